@@ -138,16 +138,16 @@ async def answer(replica: Replica, request: dict[str, Any], started: float) -> d
         await asyncio.sleep(seconds)
         return {"cpu_percent": round((usage() - before) / seconds * 100, 2)}
     elif request["do"] == "apply":
-        while replica.raft.leader is None:  # noqa: ASYNC110 - the interval is the figure's error, here and below
+        while replica.raft.state.leader is None:  # noqa: ASYNC110 - the interval is the figure's error, here and below
             await asyncio.sleep(LOOK)
         found = time.perf_counter()
-        while replica.raft.applied_index < request["index"]:  # noqa: ASYNC110
+        while replica.raft.state.applied_index < request["index"]:  # noqa: ASYNC110
             await asyncio.sleep(LOOK)
         level = time.perf_counter()
         return {
             "leader_found_s": round(found - started, 3),
             "level_s": round(level - found, 3),
-            "truncated": replica.raft.counts["truncated"],
+            "truncated": replica.raft.state.counts["truncated"],
         }
     return {"rss_mib": round(memory() / 2**20, 1)}
 

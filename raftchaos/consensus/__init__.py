@@ -1,4 +1,4 @@
-"""The replicated log: PySyncObj, fixed, behind one small class. DESIGN.md beside this file says why it is as it is."""
+"""The replicated log, behind one class: `replica.Replica`. DESIGN.md beside this file has its contract."""
 
 import socket
 from _socket import inet_ntop

@@ -34,15 +34,15 @@ class Changes:
 
     def _check_leads(self) -> None:
         raft = self._raft
-        if raft.role != LEADER:
-            leader = raft.leader.name if raft.leader is not None else "no known peer"
+        if raft.state.role != LEADER:
+            leader = raft.state.leader.name if raft.state.leader is not None else "no known peer"
             raise Conflict(f"{self._replica.name} does not lead; {leader} does", hint="ask the leader")
         if self._busy:
             raise Refused("another membership change is in progress", hint="wait a moment and try again")
 
     async def add_voter(self, name: str, address: str, timeout: float) -> None:
         """See ReplicatedLog."""
-        voters = self._raft.configuration.voters
+        voters = self._raft.members.configuration.voters
         if name not in voters and len(voters) >= limits.VOTERS:
             raise Refused(
                 f"{name} cannot vote: there are {len(voters)} voters, at most {limits.VOTERS} are allowed",
@@ -52,7 +52,7 @@ class Changes:
 
     async def add_observer(self, name: str, address: str, timeout: float) -> None:
         """See ReplicatedLog."""
-        present = self._raft.configuration
+        present = self._raft.members.configuration
         await self._add(name, address, timeout, Configuration.with_observer, {**present.observers, **present.voters})
 
     async def _add(
@@ -71,15 +71,15 @@ class Changes:
             if known[name] != address:
                 raise Conflict(f"{name} is already a member, at {known[name]}")
             return
-        term, appended = raft.term, False
+        term, appended = raft.state.term, False
         self._busy = True
         try:
             async with asyncio.timeout(timeout):
-                node = raft.add_learner(name, address, now() + timeout)
-                raft.owner.wake()
+                node = raft.members.add_learner(name, address, now() + timeout)
+                raft.state.owner.wake()
                 await self._waiting.until(lambda: self._has_log(node, term))
                 await self._settled(term)
-                index = raft.change_configuration(change(raft.configuration, name, address))
+                index = raft.members.change_configuration(change(raft.members.configuration, name, address))
                 appended = True
                 await self._committed(index, term)
         except TimeoutError:
@@ -93,34 +93,29 @@ class Changes:
         finally:
             self._busy = False
             if not appended:
-                raft.drop_extra(name)
+                raft.members.drop_extra(name)
 
     def _connected(self, name: str) -> bool:
-        extra = self._raft.extras.get(name)
-        return extra is not None and self._raft.is_connected(extra.node)
+        extra = self._raft.members.extras.get(name)
+        return extra is not None and self._raft.state.is_connected(extra.node)
 
     def _has_log(self, node: PeerNode, term: int) -> bool:
         raft = self._raft
-        if raft.role != LEADER or raft.term != term:
+        if not raft.state.leads(term):
             return True  # `_settled` then says so
-        return raft.is_connected(node) and raft.match_index.get(node, 0) >= raft.commit_index > 0
+        return raft.state.is_connected(node) and raft.state.match_index.get(node, 0) >= raft.state.commit_index > 0
 
     async def _settled(self, term: int) -> None:
         """Wait until an entry of this term and the last change are committed. Raises Conflict if another peer leads."""
         raft = self._raft
-
-        def settled() -> bool:
-            leads = raft.role == LEADER and raft.term == term
-            return not leads or (raft.leader_ready and raft.configuration_index <= raft.commit_index)
-
-        await self._waiting.until(settled)
-        if raft.role != LEADER or raft.term != term:
+        await self._waiting.until(lambda: not raft.state.leads(term) or raft.members.settled)
+        if not raft.state.leads(term):
             raise Conflict(f"{self._replica.name} is no longer the leader; the members did not change")
 
     async def _committed(self, index: int, term: int) -> None:
         raft = self._raft
-        await self._waiting.until(lambda: raft.applied_index >= index or raft.role != LEADER or raft.term != term)
-        if raft.role != LEADER or raft.term != term:
+        await self._waiting.until(lambda: raft.state.applied_index >= index or not raft.state.leads(term))
+        if not raft.state.leads(term):
             raise OutcomeUnknown(
                 "leadership changed during the membership change", hint="see `raftchaos node list`, then try again"
             )
@@ -132,11 +127,11 @@ class Changes:
             await self._remove_self(timeout)
             return
         self._check_leads()
-        present = raft.configuration
+        present = raft.members.configuration
         if name not in present.voters and name not in present.observers:
             members = ", ".join(sorted({**present.voters, **present.observers}))
             raise NotFound(f"{name} is not a member; the members are {members}")
-        term, appended = raft.term, False
+        term, appended = raft.state.term, False
         self._busy = True
         try:
             async with asyncio.timeout(timeout):
@@ -154,36 +149,36 @@ class Changes:
     def _remove(self, name: str) -> int:
         """Append the configuration without `name`. Raises Refused if the rest would have no quorum."""
         raft = self._raft
-        rest = raft.configuration.without(name)
+        rest = raft.members.configuration.without(name)
         voters = rest.voters
-        alive = [node.name for node in raft.others if raft.is_connected(node) and node.name in voters]
+        alive = [node.name for node in raft.state.others if raft.state.is_connected(node) and node.name in voters]
         if self._replica.name in voters:
             alive.append(self._replica.name)
         needed = len(voters) // 2 + 1
-        if name in raft.voters and len(alive) < needed:
+        if name in raft.state.voters and len(alive) < needed:
             raise Refused(
                 f"without {name} only {len(alive)} of {len(voters)} voters would be reachable, {needed} are needed",
                 hint="start the other peers first, or add new ones",
             )
-        return raft.change_configuration(rest)
+        return raft.members.change_configuration(rest)
 
     async def _remove_self(self, timeout: float) -> None:
         """Hand over first: a leader that is not a member cannot safely commit its own removal."""
         raft, deadline = self._raft, now() + timeout
-        if raft.is_voter and len(raft.voters) == 1:
+        if raft.state.is_voter and len(raft.state.voters) == 1:
             raise Refused("the last voter cannot be removed", hint="stop the peer and delete its data directory")
-        if raft.role == LEADER and not await self.transfer_leadership(timeout):
+        if raft.state.role == LEADER and not await self.transfer_leadership(timeout):
             raise self._replica.no_quorum(f"{self._replica.name} was not removed: no other voter took over")
-        while raft.is_member and now() < deadline:
-            leader = raft.leader
-            if leader is not None and leader != raft.me:
-                raft.transport.send(leader, {"type": "remove_me"})
+        while raft.state.is_member and now() < deadline:
+            leader = raft.state.leader
+            if leader is not None and leader != raft.state.me:
+                raft.state.transport.send(leader, {"type": "remove_me"})
             try:
                 async with asyncio.timeout(min(ASK_AGAIN, max(0.0, deadline - now()))):
-                    await self._waiting.until(lambda: not raft.is_member)
+                    await self._waiting.until(lambda: not raft.state.is_member)
             except TimeoutError:
                 continue
-        if raft.is_member and not self._replica.removed:
+        if raft.state.is_member and not self._replica.removed:
             raise OutcomeUnknown(
                 f"the removal of {self._replica.name} was requested, but not confirmed within {timeout:g} s"
             )
@@ -191,8 +186,8 @@ class Changes:
     def asked_to_remove(self, peer: str) -> None:
         """A member wants to leave. It asks again until it is gone, so that a refusal needs no answer."""
         raft = self._raft
-        settled = raft.leader_ready and raft.configuration_index <= raft.commit_index and not self._busy
-        present = raft.configuration
+        settled = raft.members.settled and not self._busy
+        present = raft.members.configuration
         is_member = peer in present.voters or peer in present.observers
         if settled and is_member and peer != self._replica.name:
             try:
@@ -203,20 +198,22 @@ class Changes:
     async def transfer_leadership(self, timeout: float) -> bool:
         """See ReplicatedLog."""
         raft = self._raft
-        if raft.role != LEADER:
+        if raft.state.role != LEADER:
             return False
-        candidates = [node for node in raft.others if raft.is_connected(node)]
+        candidates = [node for node in raft.state.others if raft.state.is_connected(node)]
         if not candidates:
             return False
-        term = raft.term
-        raft.begin_hand_over(max(candidates, key=lambda node: (raft.match_index.get(node, 0), node.name)))
+        term = raft.state.term
+        raft.leadership.begin_hand_over(
+            max(candidates, key=lambda node: (raft.state.match_index.get(node, 0), node.name))
+        )
         try:
             async with asyncio.timeout(timeout):
-                await self._waiting.until(lambda: raft.role != LEADER or raft.term != term)
-                await self._waiting.until(lambda: raft.leader is not None)
+                await self._waiting.until(lambda: not raft.state.leads(term))
+                await self._waiting.until(lambda: raft.state.leader is not None)
         except TimeoutError:
             pass
         finally:
-            if raft.role == LEADER and raft.term == term:
-                raft.end_hand_over()
-        return raft.role != LEADER
+            if raft.state.leads(term):
+                raft.leadership.end_hand_over()
+        return raft.state.role != LEADER

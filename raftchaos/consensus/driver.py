@@ -77,7 +77,7 @@ class Driver:
             return
         self.ticks += 1
         try:
-            self.raft.doTick(0)
+            self.raft.tick()
             at = self.raft.next_tick_at()
         except Exception as error:  # noqa: BLE001 - whatever it is, this replica is over, and says so
             self.fail(error)

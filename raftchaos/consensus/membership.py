@@ -16,8 +16,9 @@ from typing import Final
 
 from raftchaos.consensus.entries import Configuration, LogEntry, decode_configuration, encode_configuration
 from raftchaos.consensus.node import PeerNode
-from raftchaos.consensus.seams import LEADER, Seams, now
+from raftchaos.consensus.seams import LEADER, now
 from raftchaos.consensus.snapshot import Snapshot
+from raftchaos.consensus.state import RaftState
 from raftchaos.errors import MachineUnusable, Refused
 
 LEARNER: Final = "learner"
@@ -40,24 +41,22 @@ class Extra:
     """Of a departing peer: the entry that removed it."""
 
 
-class Membership(Seams):
+class Membership:
     """Configurations from the log, and the connections that follow from them."""
 
-    is_voter: bool
-    is_member: bool
-    """It votes or observes, as its newest configuration says."""
-    observers: list[PeerNode]
-    """The observers that this peer, as a voter, keeps a connection to, by name."""
-    hints: dict[str, str]
-    _configurations: list[tuple[int, Configuration]]
-    _nodes: dict[str, PeerNode]
-    _addresses: dict[str, str]
-    _was_member: bool
+    def __init__(self, state: RaftState) -> None:
+        self._state = state
+        self.extras: dict[str, Extra] = {}
+        self._hints = dict(state.log.hints)
+        self._configurations: list[tuple[int, Configuration]] = []
+        self._nodes: dict[str, PeerNode] = {}
+        self._addresses: dict[str, str] = {}
+        self._was_member = False
 
     @property
     def configuration(self) -> Configuration:
         """The newest one; until one is known, the members that this peer was given when it joined, all as voters."""
-        return self._configurations[-1][1] if self._configurations else Configuration(self.hints)
+        return self._configurations[-1][1] if self._configurations else Configuration(self._hints)
 
     @property
     def configuration_index(self) -> int:
@@ -67,7 +66,12 @@ class Membership(Seams):
     @property
     def removed(self) -> bool:
         """This peer was a member, and the entry that removed it is committed."""
-        return self._was_member and not self.is_member and self.configuration_index <= self.commit_index
+        return self._was_member and not self._state.is_member and self.configuration_index <= self._state.commit_index
+
+    @property
+    def settled(self) -> bool:
+        """This peer leads, and no change of the members is under way."""
+        return self._state.leader_ready and self.configuration_index <= self._state.commit_index
 
     # ---- the log moved
 
@@ -100,29 +104,31 @@ class Membership(Seams):
 
     def continue_from(self, snapshot: Snapshot | None) -> None:
         """Take positions and members from the snapshot and the entries after it; uncommitted configurations count."""
+        state = self._state
         last, self._configurations = 0, []
         if snapshot is not None:
             last = snapshot.key.last
-            self.set_applied_index(last)
-            self.set_commit_index(max(self.commit_index, last))
+            state.set_applied_index(last)
+            state.set_commit_index(max(state.commit_index, last))
             self._configurations.append((snapshot.configuration_index, snapshot.configuration))
-        for content, index, _ in self.log.entries:
+        for content, index, _ in state.log.entries:
             configuration = decode_configuration(content) if index > last else None
             if configuration is not None:
                 self._configurations.append((index, configuration))
         self._enact()
 
     def _enact(self) -> None:
+        state = self._state
         configuration, known = self.configuration, bool(self._configurations)
-        old = {node.name: node for node in (*self.others, *self.observers)}
-        self.voters = frozenset(configuration.voters) if known else frozenset()
-        self.is_voter = self.me.name in self.voters
-        self.is_member = self.is_voter or self.me.name in configuration.observers
-        self._was_member = self._was_member or self.is_member
+        old = {node.name: node for node in (*state.others, *state.observers)}
+        state.voters = frozenset(configuration.voters) if known else frozenset()
+        state.is_voter = state.me.name in state.voters
+        state.is_member = state.is_voter or state.me.name in configuration.observers
+        self._was_member = self._was_member or state.is_member
         voters = self._nodes_of(configuration.voters)
-        self.observers = self._nodes_of(configuration.observers) if self.is_voter else []
-        self.set_others(voters)
-        wanted = {node.name: node for node in (*voters, *self.observers)}
+        state.observers = self._nodes_of(configuration.observers) if state.is_voter else []
+        state.set_others(voters)
+        wanted = {node.name: node for node in (*voters, *state.observers)}
         for name, node in sorted(wanted.items()):
             if name not in old:
                 self._welcome(node)
@@ -131,11 +137,11 @@ class Membership(Seams):
         for name, node in sorted(old.items()):
             if name not in wanted:
                 self._farewell(node)
-        self.owner.changed()
-        self.owner.wake()
+        state.owner.changed()
+        state.owner.wake()
 
     def _nodes_of(self, members: Mapping[str, str]) -> list[PeerNode]:
-        return [self._node(name, address) for name, address in sorted(members.items()) if name != self.me.name]
+        return [self._node(name, address) for name, address in sorted(members.items()) if name != self._state.me.name]
 
     def _node(self, name: str, address: str) -> PeerNode:
         node = self._nodes.get(name)
@@ -143,45 +149,40 @@ class Membership(Seams):
             node = self._nodes[name] = PeerNode(name, address)
         elif self._addresses.get(name, address) != address:
             node.address = address
-            self.transport.addNode(node)
+            self._state.transport.addNode(node)
         self._addresses[name] = address
         return node
 
     def _welcome(self, node: PeerNode) -> None:
         if self.extras.pop(node.name, None) is None:  # a learner keeps what is known of it
-            self.start_sending(node, self.log.last_index + 1)
-        self.transport.addNode(node)
-
-    def start_sending(self, node: PeerNode, index: int) -> None:
-        """Nothing is known of what this follower has; try with this entry first."""
-        self.next_index[node] = index
-        self.match_index[node] = 0
-        self.answered_at[node] = now()
-        self.progress.pop(node, None)
+            self._state.start_sending(node, self._state.log.last_index + 1)
+        self._state.transport.addNode(node)
 
     def _farewell(self, node: PeerNode) -> None:
-        if self.role == LEADER:
-            until = now() + 4 * self.timings.election_max
+        if self._state.role == LEADER:
+            until = now() + 4 * self._state.timings.election_max
             self.extras[node.name] = Extra(node, DEPARTING, until, self.configuration_index)
         else:
             self._forget(node)
 
     def _forget(self, node: PeerNode) -> None:
-        self.next_index.pop(node, None)
-        self.match_index.pop(node, None)
-        self.answered_at.pop(node, None)
-        self.progress.pop(node, None)
+        state = self._state
+        state.next_index.pop(node, None)
+        state.match_index.pop(node, None)
+        state.answered_at.pop(node, None)
+        state.progress.pop(node, None)
         self._nodes.pop(node.name, None)
         self._addresses.pop(node.name, None)
-        self.transport.dropNode(node)
+        state.transport.dropNode(node)
 
     # ---- who is sent the log
 
     def receivers(self) -> list[PeerNode]:
         """Who is sent everything at once: the other voters, learners and departing peers, by name."""
+        state = self._state
         if not self.extras:
-            return self.others
-        return sorted([*self.others, *(extra.node for extra in self.extras.values())], key=lambda node: node.name)
+            return state.others
+        return sorted([*state.others, *(extra.node for extra in self.extras.values())], key=lambda node: node.name)
 
     def is_spread_to(self, node: PeerNode) -> bool:
         """It is an observer, which is sent what is committed from time to time. One that is to vote is a learner."""
@@ -189,29 +190,30 @@ class Membership(Seams):
 
     def add_learner(self, name: str, address: str, until: float) -> PeerNode:
         """Send the log at once to a peer that is no member, or no voter, yet."""
+        state = self._state
         present = self.extras.get(name)
         if present is not None and present.kind == DEPARTING:
             self.drop_extra(name)  # the same name, but another peer: nothing that the old one had is there
         node = self._node(name, address)
-        if name not in self.extras and node not in self.observers:
-            self.start_sending(node, self.log.last_index + 1)
+        if name not in self.extras and node not in state.observers:
+            state.start_sending(node, state.log.last_index + 1)
         self.extras[name] = Extra(node, LEARNER, until)
-        self.transport.addNode(node)
+        state.transport.addNode(node)
         return node
 
     def drop_extra(self, name: str) -> None:
         """End its special treatment: an observer stays one, any other peer no longer gets the log."""
         extra = self.extras.pop(name, None)
-        if extra is not None and extra.node not in self.observers:
+        if extra is not None and extra.node not in self._state.observers:
             self._forget(extra.node)
 
     def dismiss_extras(self, at: float) -> None:
         """Drop departing peers that know of their removal, and every extra whose time is over."""
         for extra in list(self.extras.values()):
-            told = extra.kind == DEPARTING and extra.index <= self.commit_index
-            if told and self.match_index.get(extra.node, 0) >= extra.index:
+            told = extra.kind == DEPARTING and extra.index <= self._state.commit_index
+            if told and self._state.match_index.get(extra.node, 0) >= extra.index:
                 # What it was sent holds the removal; the commit index that makes it final left with the last beat.
-                extra.until = min(extra.until, at + 3 * self.timings.append_period)
+                extra.until = min(extra.until, at + 3 * self._state.timings.append_period)
             if at >= extra.until:
                 self.drop_extra(extra.node.name)
 
@@ -220,7 +222,7 @@ class Membership(Seams):
         node = self._nodes.get(name)
         if node is not None and node.address != address:
             node.address = address
-            self.transport.addNode(node)
+            self._state.transport.addNode(node)
 
     # ---- changing it
 
@@ -229,14 +231,15 @@ class Membership(Seams):
 
         Raises Refused if it cannot be done now.
         """
-        if self.role != LEADER or self.applied_index < self.noop_index:
+        state = self._state
+        if state.role != LEADER or state.applied_index < state.noop_index:
             raise Refused("this peer does not lead, or has not committed an entry of its term yet")
-        if self.configuration_index > self.commit_index:
+        if self.configuration_index > state.commit_index:
             raise Refused("another membership change is not committed yet", hint="wait a moment and try again")
-        if len(set(configuration.voters) ^ self.voters) > 1:
+        if len(set(configuration.voters) ^ state.voters) > 1:
             raise Refused("only one voter at a time can be added or removed")
         content = encode_configuration(configuration)
-        index = self.log.last_index + 1
-        self.log.add(content, index, self.term)
-        self.entry_added((content, index, self.term))
+        index = state.log.last_index + 1
+        state.log.add(content, index, state.term)
+        self.entry_added((content, index, state.term))
         return index

@@ -115,15 +115,15 @@ class Proposals:
 
     def _submit(self, proposal: _Proposal) -> None:
         raft = self._raft()
-        leader = raft.leader
+        leader = raft.state.leader
         if leader is None or self._closed:
             return
         proposal.sent_as = self._way(raft)
         proposal.attempt += 1
-        if leader == raft.me:
+        if leader == raft.state.me:
             taken = self.append(proposal.request_id, proposal.command)
         else:
-            taken = raft.transport.send(
+            taken = raft.state.transport.send(
                 leader,
                 {
                     "type": "propose",
@@ -138,7 +138,7 @@ class Proposals:
             self._again(proposal)
 
     def _way(self, raft: Raft) -> object:
-        return (raft.leader, raft.term, self._connection)
+        return (raft.state.leader, raft.state.term, self._connection)
 
     def _again(self, proposal: _Proposal) -> None:
         if proposal.retry is not None:
@@ -175,9 +175,9 @@ class Proposals:
         A leader that knows that it has no majority takes nothing, so that its callers get a definite answer.
         """
         raft = self._raft()
-        if not raft.hasQuorum:
+        if not raft.state.hasQuorum:
             return False
-        return raft.append(encode_command(request_id, int(self._wall() * 1000), command)) is not None
+        return raft.leadership.append(encode_command(request_id, int(self._wall() * 1000), command)) is not None
 
     def forwarded(self, peer: str, message: dict[str, Any], reply: Callable[[str, dict[str, Any]], object]) -> None:
         """Another peer's command. Only a refusal is answered: success shows in the log."""

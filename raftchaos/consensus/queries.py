@@ -37,47 +37,47 @@ class Queries:
             if not future.done():
                 future.set_result(index)
 
-        self._replica.raft.confirm(answer)
+        self._replica.raft.reads.confirm(answer)
         return await future
 
     async def read_barrier(self, timeout: float) -> int:
         """See ReplicatedLog. Asks again when the leader changes, which is safe: a read has no effect."""
-        raft = self._replica.raft
+        state = self._replica.raft.state
         try:
             async with asyncio.timeout(timeout):
                 while True:
-                    await self._waiting.until(lambda: raft.leader is not None)
-                    asked = (raft.leader, raft.term)
-                    index = await (self._confirmed() if raft.leader == raft.me else self._ask(asked))
+                    await self._waiting.until(lambda: state.leader is not None)
+                    asked = (state.leader, state.term)
+                    index = await (self._confirmed() if state.leader == state.me else self._ask(asked))
                     if index is not None:
                         break
                     await self._moment_or_change(asked)
-                await self._waiting.until(lambda: raft.applied_index >= index)
+                await self._waiting.until(lambda: state.applied_index >= index)
                 return index
         except TimeoutError:
             raise self._replica.no_quorum("the current state is not known") from None
 
     async def _moment_or_change(self, asked: object) -> None:
         """The leader did not confirm: ask again when there is another one, or in a moment."""
-        raft = self._replica.raft
+        state = self._replica.raft.state
         try:
             async with asyncio.timeout(self._replica.config.timings.append_period):
-                await self._waiting.until(lambda: (raft.leader, raft.term) != asked)
+                await self._waiting.until(lambda: (state.leader, state.term) != asked)
         except TimeoutError:
             return
 
     async def _ask(self, asked: object) -> int | None:
         """The leader's answer; None if it does not lead, or is gone."""
-        raft = self._replica.raft
+        state = self._replica.raft.state
         config = self._replica.config
         self._counter += 1
         # Ids hold the incarnation: a late answer to a question of an earlier life must not match a new one.
         request = f"{config.name}:{config.incarnation}:{self._counter}"
         future = self._asked[request] = asyncio.get_running_loop().create_future()
         try:
-            if raft.leader is None or not raft.transport.send(raft.leader, {"type": "read_index", "id": request}):
+            if state.leader is None or not state.transport.send(state.leader, {"type": "read_index", "id": request}):
                 return None
-            await self._waiting.until(lambda: future.done() or (raft.leader, raft.term) != asked)
+            await self._waiting.until(lambda: future.done() or (state.leader, state.term) != asked)
             return future.result() if future.done() else None
         finally:
             del self._asked[request]
@@ -90,7 +90,7 @@ class Queries:
             def answer(index: int | None) -> None:
                 self._replica.transmit(peer, {"type": "read_index_reply", "id": request, "index": index})
 
-            self._replica.raft.confirm(answer)
+            self._replica.raft.reads.confirm(answer)
             return
         future = self._asked.get(request)
         if future is not None and not future.done():

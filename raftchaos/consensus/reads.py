@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from raftchaos.consensus.doubts import Doubts
 from raftchaos.consensus.seams import LEADER
+from raftchaos.consensus.state import RaftState
 
 Confirmed = Callable[[int | None], None]
 """Called with the commit index, or with None if this peer does not lead (any more)."""
@@ -23,46 +24,47 @@ class _Waiting(NamedTuple):
     confirmed: Confirmed
 
 
-class Reads(Doubts):
+class Reads:
     """Rounds of confirmation, shared by all that wait."""
 
-    _waiting: deque[_Waiting]
-
-    @property
-    def leader_ready(self) -> bool:
-        """Leads, and an entry of its own term is committed and applied."""
-        return self.role == LEADER and self.applied_index >= self.noop_index
+    def __init__(self, state: RaftState, doubts: Doubts) -> None:
+        self._state, self._doubts = state, doubts
+        self._waiting: deque[_Waiting] = deque()
 
     def confirm(self, confirmed: Confirmed) -> None:
         """Ask a majority of the voters whether this peer still leads."""
-        if self.role != LEADER:
+        state = self._state
+        if state.role != LEADER:
             confirmed(None)
             return
         # Until an entry of the own term is committed, the commit index may lag behind what the last leader answered.
-        index = max(self.commit_index, self.noop_index)
-        self._waiting.append(_Waiting(self.round + 1, index, confirmed))
-        self.owner.wake()
+        index = max(state.commit_index, state.noop_index)
+        self._waiting.append(_Waiting(state.round + 1, index, confirmed))
+        state.owner.wake()
 
     def begin_round(self) -> bool:
         """Begin the next round if somebody waits for it."""
-        if self._waiting and self._waiting[-1].round > self.round:
-            self.round += 1
+        if self._waiting and self._waiting[-1].round > self._state.round:
+            self._state.round += 1
             return True
         return False
 
     def finish_rounds(self) -> None:
         """Answer every call whose round a majority has confirmed."""
-        if not self._waiting or self.role != LEADER or not self.leader_ready:
+        state = self._state
+        if not self._waiting or state.role != LEADER or not state.leader_ready:
             return
-        rounds = [self.progress[node].round if node in self.progress else 0 for node in self.others]
-        if self.is_voter:
-            rounds.append(self.round)
-        if not self.voters or len(rounds) < len(self.voters):
+        rounds = [state.progress[node].round if node in state.progress else 0 for node in state.others]
+        if state.is_voter:
+            rounds.append(state.round)
+        if not state.voters or len(rounds) < len(state.voters):
             return
-        reached = sorted(rounds, reverse=True)[len(self.voters) // 2]
-        if self.doubts:
-            names = [*(node.name for node in self.others), self.me.name]
-            reached = self.agreed(reached, zip(names, rounds, strict=False))  # an observer that leads has no own round
+        reached = sorted(rounds, reverse=True)[len(state.voters) // 2]
+        if self._doubts.by_voter:
+            names = [*(node.name for node in state.others), state.me.name]
+            reached = self._doubts.agreed(
+                reached, zip(names, rounds, strict=False)
+            )  # an observer that leads has no own round
         while self._waiting and self._waiting[0].round <= reached:
             waiting = self._waiting.popleft()
             waiting.confirmed(waiting.commit)

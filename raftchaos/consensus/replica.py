@@ -22,7 +22,7 @@ from raftchaos.consensus.offload import Offload
 from raftchaos.consensus.proposals import Proposals
 from raftchaos.consensus.queries import Queries
 from raftchaos.consensus.raft import Raft
-from raftchaos.consensus.seams import LEADER, PeerTransport
+from raftchaos.consensus.seams import PeerTransport
 from raftchaos.consensus.snapshot import Snapshot, SnapshotStore
 from raftchaos.consensus.storage import MemoryLog
 from raftchaos.consensus.transport import TcpTransport
@@ -94,7 +94,7 @@ class Replica:
             entries_before_snapshot=config.entries_before_snapshot,
             bytes_before_snapshot=config.bytes_before_snapshot,
         )
-        self._applied_seen = self._raft.applied_index
+        self._applied_seen = self._raft.state.applied_index
         self._queries = Queries(self, self.waiting)
         self._changes = Changes(self, self.waiting)
 
@@ -162,12 +162,12 @@ class Replica:
 
     async def start(self) -> None:
         """Bind the Raft port and take part. Raises MachineUnusable."""
-        transport = self.raft.transport
+        transport = self.raft.state.transport
         if isinstance(transport, TcpTransport):
             transport.failed = self._driver.fail
-            transport.leaderless = lambda: self.raft.leader is None
-            transport.configuration = lambda: self.raft.configuration_index
-            transport.outlived, transport.refused = self.raft.outlived, self.changed
+            transport.leaderless = lambda: self.raft.state.leader is None
+            transport.configuration = lambda: self.raft.members.configuration_index
+            transport.outlived, transport.refused = self.raft.elections.outlived, self.changed
             await transport.start()
         self.run()
 
@@ -181,7 +181,7 @@ class Replica:
         self._driver.stop()
         self.proposals.close(NoQuorum("the write was not made: this peer is stopping"))
         self.waiting.close()
-        transport = self.raft.transport
+        transport = self.raft.state.transport
         if isinstance(transport, TcpTransport):
             await transport.close()
         await self._driver.drain()
@@ -189,15 +189,15 @@ class Replica:
         self.stopped.set()
 
     def _let_go(self) -> None:
-        self.raft.snapshots.close()
+        self.raft.snapshots.store.close()
         if self.failure is None:
-            self.raft.log.close()
+            self.raft.state.log.close()
 
     def _failed(self, error: BaseException) -> None:
         if isinstance(error, OSError):
             error = MachineUnusable(f"cannot write the Raft log in {self.config.data_dir}: {error.strerror or error}")
         self.failure = error
-        self.raft.transport.destroy()
+        self.raft.state.transport.destroy()
         self.proposals.close(NoQuorum(f"the write was not made: this peer's replica has stopped ({error})"))
         self.waiting.close()
         self.stopped.set()
@@ -229,7 +229,7 @@ class Replica:
 
     def ticked(self) -> None:
         """After each tick: report what was applied, and wake every waiter whose condition is now true."""
-        applied = self.raft.applied_index
+        applied = self.raft.state.applied_index
         if applied != self._applied_seen or self._restored:
             if self._restored:
                 self._restored = False
@@ -246,7 +246,7 @@ class Replica:
         """Tell all listeners, once for all present changes."""
         if self._raft is None:
             return
-        if self._raft.leader is None:
+        if self._raft.state.leader is None:
             self.proposals.leader_lost()
         if not self._change_scheduled:
             self._change_scheduled = True
@@ -287,7 +287,7 @@ class Replica:
     @property
     def members(self) -> dict[str, str]:
         """Name and Raft address of every voter, as the newest configuration in the log says."""
-        return dict(self.raft.configuration.voters)
+        return dict(self.raft.members.configuration.voters)
 
     @property
     def removed(self) -> bool:
@@ -329,8 +329,7 @@ class Replica:
 
     def propose_as_leader(self, request_id: str, command: bytes, term: int) -> bool:
         """See ReplicatedLog."""
-        raft = self.raft
-        if self.stopped.is_set() or raft.role != LEADER or raft.term != term or len(command) > limits.COMMAND:
+        if self.stopped.is_set() or not self.raft.state.leads(term) or len(command) > limits.COMMAND:
             return False
         return self.proposals.append(request_id, command)
 
@@ -352,7 +351,7 @@ class Replica:
 
     def transmit(self, peer: str, message: dict[str, Any]) -> bool:
         """Send a message to a peer by its name; False if it is not connected."""
-        return self.raft.transport.send(PeerNode(peer, ""), message)
+        return self.raft.state.transport.send(PeerNode(peer, ""), message)
 
     def send(self, peer: str, message: dict[str, Any]) -> bool:
         """See ReplicatedLog."""
@@ -361,7 +360,7 @@ class Replica:
         if peer == self.name:
             self._scheduler.call_soon(self._listeners.tell_message, peer, message)
             return True
-        if self.raft.transport.pending(PeerNode(peer, "")) > APPLICATION_PENDING:
+        if self.raft.state.transport.pending(PeerNode(peer, "")) > APPLICATION_PENDING:
             return False
         return self.transmit(peer, {"type": "application", "body": message})
 
@@ -394,7 +393,7 @@ class Replica:
 
     def set_address(self, name: str, raft_address: str) -> None:
         """See ReplicatedLog."""
-        self.raft.set_address(name, raft_address)
+        self.raft.members.set_address(name, raft_address)
 
     async def transfer_leadership(self, *, timeout: float) -> bool:
         """See ReplicatedLog."""

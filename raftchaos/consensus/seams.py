@@ -11,21 +11,15 @@ from __future__ import annotations
 import random
 import time
 from abc import ABC, abstractmethod
-from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import Any, Final, Protocol
 
 import pysyncobj.syncobj as base
 
 from raftchaos.consensus import codec
 from raftchaos.consensus.node import PeerNode
-from raftchaos.consensus.snapshot import SnapshotStore
 from raftchaos.consensus.storage import MemoryLog
 from raftchaos.consensus.timings import Timings
-
-if TYPE_CHECKING:
-    from raftchaos.consensus.membership import Extra
-    from raftchaos.consensus.replication import Progress
 
 FOLLOWER: Final = 0
 CANDIDATE: Final = 1
@@ -133,44 +127,57 @@ class RaftOwner(Protocol):
         """A message that is not Raft's own arrived."""
 
 
+class RaftEvents(Protocol):
+    """Where PySyncObj's callbacks lead: to `raft.Raft`."""
+
+    def receive(self, node: PeerNode, message: dict[str, Any]) -> None:
+        """A checked message arrived."""
+
+    def connected(self, node: PeerNode) -> None:
+        """A connection is established."""
+
+    def disconnected(self, node: PeerNode) -> None:
+        """A connection broke."""
+
+    def send_appends(self) -> None:
+        """This peer has become the leader, and has appended the first entry of its term."""
+
+
 class _SyncObj(base.SyncObj):
-    """PySyncObj's object with its privates under plain names. The other modules add what it cannot do."""
+    """PySyncObj's object with its private fields under plain names. `state.RaftState` adds the fields that it lacks."""
 
-    owner: RaftOwner
-    timings: Timings
-    random: random.Random
-    snapshots: SnapshotStore
-    extras: dict[str, Extra]
-    progress: dict[PeerNode, Progress]
-    heard_leader_at: float
-    lost_leader: bool
-    patience: float
-    round: int
-    held: deque[tuple[int, PeerNode, dict[str, Any]]]
-    counts: dict[str, int]
-    voters: frozenset[str]
-
-    def __init__(self, me: PeerNode, others: list[PeerNode], log: MemoryLog, transport: PeerTransport) -> None:
+    def __init__(
+        self,
+        me: PeerNode,
+        *,
+        events: RaftEvents,
+        owner: RaftOwner,
+        transport: PeerTransport,
+        log: MemoryLog,
+        timings: Timings,
+        rng: random.Random,
+    ) -> None:
+        self._events, self.owner, self.timings, self.random = events, owner, timings, rng
         self.__newAppendEntriesTime = 0.0  # read by name before PySyncObj sets it
         self.__others: list[PeerNode] = []
-        super().__init__(me, others, self.timings.configuration(log), nodeClass=None, transport=transport)
+        super().__init__(me, [], timings.configuration(log), nodeClass=None, transport=transport)
         self.__needLoadDumpFile = False
 
     # ---- what PySyncObj calls
 
     def __onMessageReceived(self, node: PeerNode, message: dict[str, Any]) -> None:
-        self.receive(node, message)
+        self._events.receive(node, message)
 
     def __onNodeConnected(self, node: PeerNode) -> None:
         super().__onNodeConnected(node)
-        self.connected(node)
+        self._events.connected(node)
 
     def __onNodeDisconnected(self, node: PeerNode) -> None:
         super().__onNodeDisconnected(node)
-        self.disconnected(node)
+        self._events.disconnected(node)
 
     def __sendAppendEntries(self) -> None:
-        self.send_appends()
+        self._events.send_appends()
 
     def __generateRaftTimeout(self) -> float:
         return self.random.uniform(self.timings.election_min, self.timings.election_max)
@@ -183,7 +190,7 @@ class _SyncObj(base.SyncObj):
         self.__raftLog.setCurrentTerm(term, vote)  # safe before it is used; the base class does it the other way round
         self.__raftCurrentTerm, self.__votedForNodeId = term, vote
 
-    # ---- what the fixes use
+    # ---- what Raft uses
 
     @property
     def me(self) -> PeerNode:
@@ -326,20 +333,6 @@ class _SyncObj(base.SyncObj):
             return False
         self.__numOneSecondDumps = int(at - self.__startTime) + 1
         return True
-
-    # ---- what the modules above define, and those below them call
-
-    receive: Callable[[PeerNode, dict[str, Any]], None]
-    connected: Callable[[PeerNode], None]
-    disconnected: Callable[[PeerNode], None]
-    append: Callable[[bytes], int | None]
-    begin_term_as_leader: Callable[[], None]
-    end_term_as_leader: Callable[[], None]
-    forget_uncommitted: Callable[[int], None]
-    note_leader_commit: Callable[[int], None]
-    send_appends: Callable[[], None]
-    send_chunk: Callable[[PeerNode, Progress, float], None]
-    spread: Callable[[], None]
 
 
 Seams = _SyncObj

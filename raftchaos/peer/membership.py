@@ -59,7 +59,7 @@ class PeerReplica(Replica):
             return
         later = self.config.previous < message["incarnation"] != self.config.incarnation
         if later and message["directory"] == self.config.directory_id:
-            self.raft.older_disk()
+            self.raft.doubts.older_disk()
 
     async def propose(self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT) -> Outcome:
         """See ReplicatedLog. Raises Refused for a command that is newer than the release of some node."""
@@ -159,7 +159,7 @@ def is_let_in(replica: PeerReplica, identity: Identity) -> bool:
     """Whether this peer is a member. A new peer first gets the old log, in which another peer may have had its name:
     for it, only membership after the registry has its data directory counts.
     """
-    if not replica.raft.is_member:
+    if not replica.raft.state.is_member:
         return False
     if identity.voted:  # it was a member before, or founded the cluster
         return True
@@ -177,7 +177,7 @@ def removed(name: str) -> Refused:
 
 def _check_removed(replica: PeerReplica) -> None:
     """Raises Refused if this peer's own log and most voters say that it is not a member."""
-    if not replica.raft.is_member and replica.refused:
+    if not replica.raft.state.is_member and replica.refused:
         raise removed(replica.name)
 
 

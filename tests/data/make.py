@@ -76,7 +76,7 @@ async def take_snapshot(data: Path) -> None:
     replica = Replica.open(config, machine, clock=SystemClock())
     await replica.start()
     async with asyncio.timeout(60):  # a copy waits a while for those whom it may not know
-        await replica.waiting.until(lambda: replica.status().leader_ready and replica.raft.log.first_index > 1)
+        await replica.waiting.until(lambda: replica.status().leader_ready and replica.raft.state.log.first_index > 1)
     await replica.close()
     directory.close()
 

@@ -119,7 +119,7 @@ class Cluster:
 
     def spoil(self, peer: PeerProcess) -> None:
         """Its messages are lost, repeated and reordered from now on, if this cluster's are."""
-        transport = peer.replica.raft.transport
+        transport = peer.replica.raft.state.transport
         if self.unruly.part and isinstance(transport, TcpTransport):
             self.unruly.spoil(transport, peer)
 
@@ -165,4 +165,4 @@ class Cluster:
     def leader(self) -> PeerProcess | None:
         """Who leads in the highest term, if it is ready to."""
         leading = [peer for peer in self.peers() if peer.replica.status().leader_ready]
-        return max(leading, key=lambda peer: peer.replica.raft.term, default=None)
+        return max(leading, key=lambda peer: peer.replica.raft.state.term, default=None)

@@ -144,7 +144,7 @@ class PeerProcess:
 
     def unwritten(self) -> bytes:
         """What was on its way into its Raft log: the kernel may have got a part of it."""
-        log = self.replica.raft.log if self.started else None
+        log = self.replica.raft.state.log if self.started else None
         if isinstance(log, SyncedLog):  # a thread writes one piece after the other; the next one waits in memory
             job = log._job
             return job.data if isinstance(job, _Append) and not job.complete else b""

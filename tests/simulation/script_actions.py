@@ -63,7 +63,7 @@ class Actions:
         leader = self._cluster.leader()
         if leader is not None and leader.name != name:
             raft = leader.replica.raft
-            raft.begin_hand_over(next(node for node in raft.others if node.name == name))
+            raft.leadership.begin_hand_over(next(node for node in raft.state.others if node.name == name))
 
     def leads(self, name: str) -> bool:
         """It does, and everybody knows."""

@@ -164,7 +164,7 @@ class SeedRun:
                 return f"{sorted(machine.effects)} was not reverted on {machine.name}"
             if machine.main.state.applied_index != leader.state.applied_index:
                 return f"{machine.name} is behind"
-            if machine.main.replica.raft.configuration != leader.replica.raft.configuration:
+            if machine.main.replica.raft.members.configuration != leader.replica.raft.members.configuration:
                 return f"{machine.name} knows other members than the leader"
         if state.schedules:
             return f"schedules are still due: {sorted(state.schedules)}"
@@ -185,7 +185,7 @@ class SeedRun:
         machines = {name: machine for name, machine in self.cluster.machines.items() if not machine.removed}
         voters = {name for name, machine in machines.items() if not machine.observer}
         for peer in peers:
-            found = peer.replica.raft.configuration
+            found = peer.replica.raft.members.configuration
             if not voters <= set(found.voters) or {*found.voters, *found.observers} != set(machines):
                 told = f"{sorted(voters)} of {sorted(machines)} were given a vote, {peer.name} knows {found}"
                 self.world.violated("MEMBERS", told)

@@ -27,13 +27,13 @@ class LosesAll(random.Random):
 def last(machine: Machine) -> int:
     """The newest entry of this machine's log."""
     assert machine.main is not None
-    return machine.main.replica.raft.log.last_index
+    return machine.main.replica.raft.state.log.last_index
 
 
 def level(cluster: Cluster) -> bool:
     """All peers run, and have the same log, committed and applied."""
     peers = list(cluster.peers())
-    found = {(last(peer.machine), peer.replica.raft.commit_index, peer.state.applied_index) for peer in peers}
+    found = {(last(peer.machine), peer.replica.raft.state.commit_index, peer.state.applied_index) for peer in peers}
     return len(peers) == len(cluster.machines) and len(found) == 1 and cluster.leader() is not None
 
 
@@ -56,5 +56,5 @@ def test_a_follower_that_lost_what_it_had_confirmed_is_level_soon_under_the_same
             assert world.run(world.now + SOON, lambda each=machine: each.main is not None and each.main.started)  # type: ignore[misc]
             assert last(machine) < before, "the power cut took nothing"
             assert world.run(world.now + SOON, lambda: level(cluster)), world.trace
-        assert (cluster.leader(), leader.replica.raft.term) == (leader, 1), "only another leader helped"
+        assert (cluster.leader(), leader.replica.raft.state.term) == (leader, 1), "only another leader helped"
         assert not world.violations

@@ -43,15 +43,15 @@ class LogCheck:
     def may_forget(self, name: str) -> bool:
         """Enough of the other voters know all that they have promised: what this one loses, the cluster has."""
         leader = self._cluster.leader()
-        if leader is None or leader.replica.raft.configuration_index > leader.replica.raft.commit_index:
+        if leader is None or leader.replica.raft.members.configuration_index > leader.replica.raft.state.commit_index:
             return False
         raft = leader.replica.raft
-        sure = [each for each in raft.voters - {name} if each in self._logs and not self._logs[each].doubt]
-        return len(sure) >= raft.sure_needed
+        sure = [each for each in raft.state.voters - {name} if each in self._logs and not self._logs[each].doubt]
+        return len(sure) >= raft.doubts.sure_needed
 
     def peer_started(self, peer: PeerProcess) -> None:
         """What it had handed to the kernel must be there again."""
-        old, new = self._logs.get(peer.name), peer.replica.raft.log
+        old, new = self._logs.get(peer.name), peer.replica.raft.state.log
         if old is not None and old.entries:
             last = min(old.stable, self.newest)
             if new.first_index <= last and not _has(new, last, old):
@@ -62,7 +62,7 @@ class LogCheck:
                 self._world.violated("LOG", f"{peer.name} has forgotten its vote in term {old.term}")
         self._logs[peer.name] = new
         self._turned.pop(peer.name, None)
-        self._seen[peer.name] = peer.replica.raft.commit_index
+        self._seen[peer.name] = peer.replica.raft.state.commit_index
         self._leads[peer.name] = -1
 
     def peer_ended(self, peer: PeerProcess) -> None:
@@ -72,59 +72,67 @@ class LogCheck:
     def turned(self, peer: PeerProcess) -> None:
         """Look whether it leads, has voted, or has committed something."""
         raft = peer.replica.raft
-        seen = raft.role, raft.term, raft.vote, raft.commit_index, raft.is_voter
+        seen = raft.state.role, raft.state.term, raft.state.vote, raft.state.commit_index, raft.state.is_voter
         if seen == self._turned.get(peer.name):
             return  # as it was after the last turn, when all of this was looked at
         self._turned[peer.name] = seen
-        if raft.role != FOLLOWER and not raft.is_voter:
-            self._world.violated("LOG", f"{peer.name} stands or leads in term {raft.term} without a vote")
-        if self._voted.get(peer.name) != (raft.term, raft.vote):
-            self._voted[peer.name] = raft.term, raft.vote
+        if raft.state.role != FOLLOWER and not raft.state.is_voter:
+            self._world.violated("LOG", f"{peer.name} stands or leads in term {raft.state.term} without a vote")
+        if self._voted.get(peer.name) != (raft.state.term, raft.state.vote):
+            self._voted[peer.name] = raft.state.term, raft.state.vote
             self._votes(peer, raft)
-        if raft.role == LEADER and self._leads[peer.name] != raft.term:
-            self._leads[peer.name] = raft.term
+        if raft.state.role == LEADER and self._leads[peer.name] != raft.state.term:
+            self._leads[peer.name] = raft.state.term
             self._begins_to_lead(peer, raft)
-        if raft.commit_index > self._seen[peer.name]:
+        if raft.state.commit_index > self._seen[peer.name]:
             self._commits(peer, raft)
 
     def _votes(self, peer: PeerProcess, raft: Raft) -> None:
         """One that does not know of its vote yet may be asked for it, but only by somebody who does."""
-        if raft.vote is None or raft.is_voter:
+        if raft.state.vote is None or raft.state.is_voter:
             return
-        candidate = next((other.replica.raft for other in self._cluster.peers() if other.name == raft.vote), None)
-        if candidate is not None and candidate.term == raft.term:
-            known = [configuration.voters for _, configuration in candidate._configurations]
+        candidate = next((other.replica.raft for other in self._cluster.peers() if other.name == raft.state.vote), None)
+        if candidate is not None and candidate.state.term == raft.state.term:
+            known = [configuration.voters for _, configuration in candidate.members._configurations]
             if not any(peer.name in voters for voters in known):
-                self._world.violated("LOG", f"{peer.name} observes, and {raft.vote} asked for its vote")
+                self._world.violated("LOG", f"{peer.name} observes, and {raft.state.vote} asked for its vote")
 
     def _begins_to_lead(self, peer: PeerProcess, raft: Raft) -> None:
-        self._world.note(peer.name, f"leads in term {raft.term}")
-        if self._leaders.setdefault(raft.term, peer.name) != peer.name:
-            self._world.violated("LOG", f"term {raft.term} has two leaders: {self._leaders[raft.term]} and {peer.name}")
-        newest = max((index for term, index in self._committed_in.items() if term < raft.term), default=0)
-        if newest > raft.log.first_index and self._print(raft.log, newest) != self.committed[newest]:
-            self._world.violated("LOG", f"{peer.name} leads in term {raft.term} without the committed entry {newest}")
+        self._world.note(peer.name, f"leads in term {raft.state.term}")
+        if self._leaders.setdefault(raft.state.term, peer.name) != peer.name:
+            self._world.violated(
+                "LOG", f"term {raft.state.term} has two leaders: {self._leaders[raft.state.term]} and {peer.name}"
+            )
+        newest = max((index for term, index in self._committed_in.items() if term < raft.state.term), default=0)
+        if newest > raft.state.log.first_index and self._print(raft.state.log, newest) != self.committed[newest]:
+            self._world.violated(
+                "LOG", f"{peer.name} leads in term {raft.state.term} without the committed entry {newest}"
+            )
 
     def _commits(self, peer: PeerProcess, raft: Raft) -> None:
-        log = raft.log
+        log = raft.state.log
         # The first entry of a log may stand for the end of a snapshot, without its content.
-        for index in range(max(self._seen[peer.name], log.first_index) + 1, raft.commit_index + 1):
+        for index in range(max(self._seen[peer.name], log.first_index) + 1, raft.state.commit_index + 1):
             found = self._print(log, index)
             if self.committed.setdefault(index, found) != found:
                 self._world.violated(
                     "LOG", f"{peer.name} has committed another entry {index} than was committed before"
                 )
             if index > self.newest:
-                self.newest = self._committed_in[raft.term] = index
+                self.newest = self._committed_in[raft.state.term] = index
                 self._on_a_majority(peer, raft, index)
-        self._seen[peer.name] = raft.commit_index
+        self._seen[peer.name] = raft.state.commit_index
 
     def _on_a_majority(self, peer: PeerProcess, raft: Raft, index: int) -> None:
         """Of the voters of its newest configuration; of those of the one before if the newest came after this entry: it
         may have been appended just after this one was committed."""
-        known = raft._configurations[-2:] if index < raft.configuration_index else raft._configurations[-1:]
+        known = (
+            raft.members._configurations[-2:]
+            if index < raft.members.configuration_index
+            else raft.members._configurations[-1:]
+        )
         voters = [set(configuration.voters) for _, configuration in known]
-        holders = [{name for name in names if self._holds(name, index, raft.log)} for names in voters]
+        holders = [{name for name in names if self._holds(name, index, raft.state.log)} for names in voters]
         if all(2 * len(held) <= len(names) for held, names in zip(holders, voters, strict=True)):
             held, names = sorted(holders[-1]), sorted(voters[-1])
             self._world.violated("LOG", f"{peer.name} has committed entry {index}, which only {held} of {names} hold")

@@ -25,31 +25,31 @@ def leading(clock: VirtualClock, names: tuple[str, ...] = ("a", "b", "c"), **opt
     raft, transport, owner = one_raft(names=names, **options)
     elect(raft, transport, clock)
     for name in sorted(set(names) - {"b"}):
-        tell(raft, name, agreed(raft, raft.log.last_index))
+        tell(raft, name, agreed(raft, raft.state.log.last_index))
     transport.take()
-    assert raft.leader_ready
+    assert raft.state.leader_ready
     return raft, transport, owner
 
 
 def elect(raft: Raft, transport: Any, clock: VirtualClock) -> None:
-    clock.now = raft.election_at + 0.001
-    raft.doTick(0)
+    clock.now = raft.state.election_at + 0.001
+    raft.tick()
     (_, question) = transport.take()[0]
-    tell(raft, "a", {"type": "pre_vote_reply", "term": raft.term, "round": question["round"], "granted": True})
-    assert raft.role == CANDIDATE
-    tell(raft, "a", {"type": "vote_reply", "term": raft.term, "granted": True})
-    assert raft.role == LEADER
+    tell(raft, "a", {"type": "pre_vote_reply", "term": raft.state.term, "round": question["round"], "granted": True})
+    assert raft.state.role == CANDIDATE
+    tell(raft, "a", {"type": "vote_reply", "term": raft.state.term, "granted": True})
+    assert raft.state.role == LEADER
 
 
 def agreed(raft: Raft, index: int, prev: int = 2) -> dict[str, Any]:
     return {
         "type": "append_reply",
-        "term": raft.term,
+        "term": raft.state.term,
         "success": True,
         "next": index + 1,
         "conflict": 0,
         "prev": prev,
-        "round": raft.round,
+        "round": raft.state.round,
     }
 
 
@@ -59,10 +59,10 @@ def only(sent: list[tuple[str, dict[str, Any]]], kind: str) -> dict[str, Any]:
 
 
 def vote(term: int, raft: Raft, **more: Any) -> dict[str, Any]:
-    last = raft.log.entries[-1]
+    last = raft.state.log.entries[-1]
     return {"type": "vote", "term": term, "last_term": last[2], "last_index": last[1], "handed_over": False, **more}
 
 
 def reject(raft: Raft, *, prev: int, at: int, conflict: int) -> dict[str, Any]:
-    reply = {"type": "append_reply", "term": raft.term, "success": False, "next": at, "prev": prev, "round": 0}
+    reply = {"type": "append_reply", "term": raft.state.term, "success": False, "next": at, "prev": prev, "round": 0}
     return {**reply, "conflict": conflict}

@@ -153,7 +153,7 @@ def one_raft(
         rng=random.Random(1),
         **options,
     )
-    for node in raft.others:
+    for node in raft.state.others:
         transport._onNodeConnected(node)
     transport.take()
     return raft, transport, owner
@@ -161,9 +161,9 @@ def one_raft(
 
 def tell(raft: Raft, sender: str, message: dict[str, Any]) -> list[tuple[str, dict[str, Any]]]:
     """Deliver a message and tick; returns what was sent because of it."""
-    transport: Any = raft.transport
+    transport: Any = raft.state.transport
     transport._onMessageReceived(PeerNode(sender, f"{sender}:1"), check(message))
-    raft.doTick(0)
+    raft.tick()
     sent: list[tuple[str, dict[str, Any]]] = transport.take()
     return sent
 
@@ -290,20 +290,20 @@ class VirtualCluster:
         for other in self.names:
             if other != name and other in self.rafts and frozenset((name, other)) not in self.cut:
                 self.connect(name, other)
-        raft.doTick(0)
+        raft.tick()
 
     def connect(self, a: str, b: str) -> None:
         pair = frozenset((a, b))
         self.epoch[pair] = self.epoch.get(pair, 0) + 1
         for one, other in ((a, b), (b, a)):
-            self.rafts[one].transport._onNodeConnected(PeerNode(other, ""))
+            self.rafts[one].state.transport._onNodeConnected(PeerNode(other, ""))
 
     def disconnect(self, a: str, b: str) -> None:
         pair = frozenset((a, b))
         self.epoch[pair] = self.epoch.get(pair, 0) + 1
         for one, other in ((a, b), (b, a)):
             if one in self.rafts:
-                self.rafts[one].transport._onNodeDisconnected(PeerNode(other, ""))
+                self.rafts[one].state.transport._onNodeDisconnected(PeerNode(other, ""))
 
     def crash(self, name: str) -> None:
         del self.rafts[name]
@@ -366,16 +366,16 @@ class VirtualCluster:
             _, _, a, b, epoch, message = heapq.heappop(self.queue)
             pair = frozenset((a, b))
             if b in self.rafts and pair not in self.cut and (not self.fifo or epoch == self.epoch.get(pair, 0)):
-                self.rafts[b].transport._onMessageReceived(PeerNode(a, ""), message)
+                self.rafts[b].state.transport._onMessageReceived(PeerNode(a, ""), message)
         for name in sorted(self.rafts):
-            self.rafts[name].doTick(0)
+            self.rafts[name].tick()
             self.check(name)
 
     def check(self, name: str) -> None:
         raft, owner = self.rafts[name], self.owners[name]
-        if raft.role == seams.LEADER:
-            assert self.leaders.setdefault(raft.term, name) == name, f"two leaders in term {raft.term}"
-            assert raft.is_voter, f"{name} leads without a vote"
+        if raft.state.role == seams.LEADER:
+            assert self.leaders.setdefault(raft.state.term, name) == name, f"two leaders in term {raft.state.term}"
+            assert raft.state.is_voter, f"{name} leads without a vote"
         for index, content in owner.applied:
             assert self.committed.setdefault(index, content) == content, f"{name} applied another entry {index}"
         for _, content in owner.applied:

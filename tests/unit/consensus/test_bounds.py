@@ -40,7 +40,7 @@ async def test_the_raft_log_is_compacted_while_it_is_written(tmp_path: Path, dur
             "snapshot.new",
         }
     assert written > 10 * KEPT
-    assert replica.raft.counts["snapshots"] > 3
+    assert replica.raft.state.counts["snapshots"] > 3
     await cluster.close()
     await cluster.restart("a")
     await cluster.settled()

@@ -32,17 +32,19 @@ def until(cluster: VirtualCluster, true: Callable[[], object], seconds: float = 
 
 
 def leader(cluster: VirtualCluster, *among: str) -> Raft | None:
-    ready = [raft for name, raft in cluster.rafts.items() if raft.leader_ready and name in (among or cluster.names)]
-    return max(ready, key=lambda raft: raft.term, default=None)
+    ready = [
+        raft for name, raft in cluster.rafts.items() if raft.state.leader_ready and name in (among or cluster.names)
+    ]
+    return max(ready, key=lambda raft: raft.state.term, default=None)
 
 
 def write(cluster: VirtualCluster, by: Raft, request: str) -> bool:
     """Whether it was answered soon."""
-    index = by.append(command(request))
+    index = by.leadership.append(command(request))
     return (
         index is not None
-        and until(cluster, lambda: by.role != LEADER or by.commit_index >= index, 1.0)
-        and (by.commit_index >= index)
+        and until(cluster, lambda: by.state.role != LEADER or by.state.commit_index >= index, 1.0)
+        and (by.state.commit_index >= index)
     )
 
 
@@ -51,7 +53,7 @@ def lead(cluster: VirtualCluster) -> tuple[Raft, str, str]:
     assert until(cluster, lambda: leader(cluster) is not None)
     first = leader(cluster)
     assert first is not None
-    one, two, *_ = [name for name in cluster.names if name != first.me.name]
+    one, two, *_ = [name for name in cluster.names if name != first.state.me.name]
     return first, one, two
 
 
@@ -67,7 +69,7 @@ def test_an_older_copy_and_one_that_lagged_elect_nobody_without_the_third(clock:
     older = copy.deepcopy(cluster.disks[restored])
     cluster.crash(lagging)
     assert write(cluster, first, "answered")
-    cluster.partition({first.me.name})
+    cluster.partition({first.state.me.name})
     set_back(cluster, restored, older)
     cluster.start(lagging)
     assert not until(cluster, lambda: leader(cluster, restored, lagging), 3 * PATIENCE)
@@ -82,15 +84,15 @@ def test_an_older_copy_and_one_that_lagged_elect_nobody_without_the_third(clock:
 def test_a_leader_neither_commits_nor_is_confirmed_with_an_older_copy(clock: VirtualClock) -> None:
     """That one may have followed a newer leader, and forgotten it."""
     raft, _, _ = leading(clock)
-    index = raft.append(command("b:1"))
+    index = raft.leadership.append(command("b:1"))
     assert index is not None
     confirmed: list[int | None] = []
-    raft.confirm(confirmed.append)
-    raft.doTick(0)
+    raft.reads.confirm(confirmed.append)
+    raft.tick()
     tell(raft, "a", {**agreed(raft, index), "doubt": COPY})
-    assert (raft.commit_index, confirmed) == (index - 1, [])
+    assert (raft.state.commit_index, confirmed) == (index - 1, [])
     tell(raft, "c", agreed(raft, index))
-    assert (raft.commit_index, len(confirmed)) == (index, 1)
+    assert (raft.state.commit_index, len(confirmed)) == (index, 1)
 
 
 def test_a_leader_that_reaches_only_an_older_copy_steps_down_and_says_whom_it_needs(clock: VirtualClock) -> None:
@@ -98,7 +100,7 @@ def test_a_leader_that_reaches_only_an_older_copy_steps_down_and_says_whom_it_ne
     first, restored, away = lead(cluster)
     cluster.crash(away)
     set_back(cluster, restored, cluster.disks[restored])
-    assert until(cluster, lambda: first.role != LEADER)
+    assert until(cluster, lambda: first.state.role != LEADER)
     assert not until(cluster, lambda: leader(cluster))
     assert status(first, stopped=False).quorum.doubtful == (restored,)
     cluster.start(away)
@@ -108,11 +110,11 @@ def test_a_leader_that_reaches_only_an_older_copy_steps_down_and_says_whom_it_ne
 def test_a_leader_commits_with_a_follower_that_lost_the_end_of_its_log(clock: VirtualClock) -> None:
     """It remembers its term, so it follows nobody of the past."""
     raft, _, _ = leading(clock)
-    index = raft.append(command("b:1"))
+    index = raft.leadership.append(command("b:1"))
     assert index is not None
-    raft.doTick(0)
+    raft.tick()
     tell(raft, "a", {**agreed(raft, index), "doubt": CUT})
-    assert raft.commit_index == index
+    assert raft.state.commit_index == index
 
 
 def test_a_restored_voter_votes_again_only_after_an_entry_of_the_leader_it_asked(clock: VirtualClock) -> None:
@@ -120,10 +122,10 @@ def test_a_restored_voter_votes_again_only_after_an_entry_of_the_leader_it_asked
     first, restored, _ = lead(cluster)
     assert write(cluster, first, "answered")
     set_back(cluster, restored, cluster.disks[restored])  # nothing is missing, but nobody can know
-    last = first.log.last_index
+    last = first.state.log.last_index
     assert until(cluster, lambda: not cluster.disks[restored].doubt)
-    assert first.log.last_index > last
-    assert first.commit_index > last
+    assert first.state.log.last_index > last
+    assert first.state.commit_index > last
 
 
 def test_a_voter_whose_disk_was_set_back_without_a_trace_is_told_by_its_leader(clock: VirtualClock) -> None:
@@ -150,7 +152,7 @@ def test_after_a_power_cut_everywhere_the_longest_log_goes_on(
     assert write(cluster, first, "answered")
     for name in names:
         cluster.crash(name)
-        if name != first.me.name:
+        if name != first.state.me.name:
             cluster.lose_end(name)
         cluster.disks[name].doubt = "power cut"
     with caplog.at_level(logging.WARNING):
@@ -168,7 +170,7 @@ def test_a_majority_in_doubt_waits_a_while_for_the_others(clock: VirtualClock) -
     assert write(cluster, first, "answered")
     for name in cluster.names:
         cluster.crash(name)
-    older = cluster.disks[first.me.name]
+    older = cluster.disks[first.state.me.name]
     for name in (one, two):
         cluster.set_back(name, older)
         cluster.start(name)
@@ -181,15 +183,15 @@ def test_one_of_two_voters_is_brought_level_by_the_other(clock: VirtualClock) ->
     assert until(cluster, lambda: leader(cluster))
     first = leader(cluster)
     assert first is not None
-    other = "b" if first.me.name == "a" else "a"
+    other = "b" if first.state.me.name == "a" else "a"
     older = copy.deepcopy(cluster.disks[other])
     assert write(cluster, first, "answered")
-    cluster.crash(first.me.name)
+    cluster.crash(first.state.me.name)
     set_back(cluster, other, older)
-    cluster.start(first.me.name)
+    cluster.start(first.state.me.name)
     assert until(cluster, lambda: all("answered" in owner.state for owner in cluster.owners.values()))
     assert until(cluster, lambda: not cluster.disks[other].doubt)
-    assert cluster.rafts[other]._all_lost_since == NEVER
+    assert cluster.rafts[other].doubts._all_lost_since == NEVER
 
 
 def restore(cluster: VirtualCluster, names: set[str], disk: Disk, request: str) -> Raft:
@@ -213,9 +215,9 @@ def lose_twice(cluster: VirtualCluster, *, clock_ahead: float = 0.0) -> tuple[st
     cluster.check = lambda name: None  # type: ignore[method-assign]  # writes are lost, as everybody is told
     first, one, two = lead(cluster)
     assert write(cluster, first, "before")
-    older = copy.deepcopy(cluster.disks[first.me.name])
+    older = copy.deepcopy(cluster.disks[first.state.me.name])
     cluster.wall_ahead += clock_ahead
-    between = restore(cluster, {one, two}, older, "between").me.name
+    between = restore(cluster, {one, two}, older, "between").state.me.name
     cluster.wall_ahead -= clock_ahead
     rest = sorted({*cluster.names} - {between})
     restore(cluster, {*rest}, older, "after")

@@ -30,7 +30,7 @@ async def test_a_new_peer_of_an_old_cluster_starts_from_a_snapshot(tmp_path: Pat
         await cluster.grow("a")
         await write(cluster, 300)
         leader = await cluster.leader()
-        await until(lambda: leader.raft.log.first_index > 1)
+        await until(lambda: leader.raft.state.log.first_index > 1)
         await cluster.add("b")
         await cluster.settled()
         assert cluster.machines["b"].commands == cluster.machines["a"].commands
@@ -45,7 +45,7 @@ async def test_a_joiner_waits_to_be_added_and_survives_a_restart_meanwhile(clust
     await cluster.expect("b", leader.members)
     await cluster.stop("b")
     joiner = await cluster.restart("b")
-    assert not joiner.raft.is_voter
+    assert not joiner.raft.state.is_voter
     with pytest.raises(NoQuorum):
         await joiner.propose("b:1", b"x", timeout=0.1)
     await leader.add_voter("b", cluster.addresses["b"], timeout=5)
@@ -66,7 +66,7 @@ async def test_a_removed_peer_knows_it_and_can_come_back_as_a_new_one(cluster: R
     await leader.remove_member(name, timeout=5)
     await until(lambda: leaving.removed)
     await until(lambda: bool(changes) and changes[-1])
-    await until(lambda: not leader.raft.extras)
+    await until(lambda: not leader.raft.members.extras)
     await cluster.stop(name)
     (cluster.root / name).rename(cluster.root / "old")
     await cluster.add(name)
@@ -99,7 +99,7 @@ async def test_a_peer_that_was_away_when_it_was_removed_learns_it(cluster: RealC
     await cluster.stop(name)
     await leader.remove_member(name, timeout=5)
     if long:  # the leader has given up telling it
-        await until(lambda: not leader.raft.extras)
+        await until(lambda: not leader.raft.members.extras)
     term = leader.status().term
     back = await cluster.restart(name)
     await until(lambda: back.removed)
@@ -114,19 +114,19 @@ async def test_a_peer_that_had_its_removal_but_not_its_commit_learns_it(cluster:
     name = cluster.followers()[0]
     await cluster.stop(name)
     await leader.remove_member(name, timeout=5)
-    await until(lambda: not leader.raft.extras)  # the leader has given up telling it
+    await until(lambda: not leader.raft.members.extras)  # the leader has given up telling it
     machine = cluster.machines[name] = Machine()
     back = cluster.replicas[name] = Replica.open(cluster.config(name), machine, rng=random.Random(name))
-    raft, removal = back.raft, leader.raft.configuration_index
-    assert raft.log.last_index == removal - 1
-    entry = leader.raft.log[removal - leader.raft.log.first_index]
-    raft.log.add(*entry)
-    raft.entry_added(entry)
+    raft, removal = back.raft, leader.raft.members.configuration_index
+    assert raft.state.log.last_index == removal - 1
+    entry = leader.raft.state.log[removal - leader.raft.state.log.first_index]
+    raft.state.log.add(*entry)
+    raft.members.entry_added(entry)
     changes: list[bool] = []
     back.on_change(lambda: changes.append(back.removed))
     await back.start()
     await until(lambda: bool(changes) and changes[-1])
-    assert raft.commit_index < removal
+    assert raft.state.commit_index < removal
 
 
 async def test_a_leader_that_leaves_hands_over_first(cluster: RealCluster) -> None:
@@ -172,7 +172,7 @@ async def test_a_peer_may_come_back_at_another_address(cluster: RealCluster, nam
     back = await cluster.restart(name)
     await until(lambda: len(back.status().quorum.reachable) == 3)
     other = cluster.replicas["b"]
-    await until(lambda: other.raft._nodes[name].address == cluster.addresses[name])
+    await until(lambda: other.raft.members._nodes[name].address == cluster.addresses[name])
     await cluster.settled()
 
 
@@ -180,7 +180,7 @@ async def test_an_address_can_be_set_by_hand(cluster: RealCluster) -> None:
     await cluster.grow("a", "b")
     leader = await cluster.leader()
     leader.set_address("b", "127.0.0.1:1")
-    assert leader.raft.transport._nodes["b"].address == "127.0.0.1:1"  # type: ignore[attr-defined]
+    assert leader.raft.state.transport._nodes["b"].address == "127.0.0.1:1"  # type: ignore[attr-defined]
     leader.set_address("nobody", "127.0.0.1:1")
 
 

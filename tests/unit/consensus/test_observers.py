@@ -64,12 +64,12 @@ def observed(clock: VirtualClock) -> tuple[Raft, Any]:
     """The configuration with the observers is committed, and they are connected and level."""
     raft, transport, _ = leading(clock)
     for name in ("d", "e"):
-        index = raft.change_configuration(raft.configuration.with_observer(name, f"{name}:1"))
-        raft.doTick(0)
+        index = raft.members.change_configuration(raft.members.configuration.with_observer(name, f"{name}:1"))
+        raft.tick()
         tell(raft, "a", agreed(raft, index, prev=3))
     for node in (D, E):
         transport._onNodeConnected(node)
-        tell(raft, node.name, agreed(raft, raft.commit_index, prev=raft.commit_index))
+        tell(raft, node.name, agreed(raft, raft.state.commit_index, prev=raft.state.commit_index))
     pass_time(raft, clock)
     transport.take()
     return raft, transport
@@ -78,9 +78,9 @@ def observed(clock: VirtualClock) -> tuple[Raft, Any]:
 def pass_time(raft: Raft, clock: VirtualClock) -> None:
     """Until everything that is due has been sent; the voters answer meanwhile."""
     for _ in range(8):
-        clock.now += raft.timings.append_period
+        clock.now += raft.state.timings.append_period
         for name in ("a", "c"):
-            tell(raft, name, agreed(raft, raft.log.last_index, prev=raft.log.last_index))
+            tell(raft, name, agreed(raft, raft.state.log.last_index, prev=raft.state.log.last_index))
 
 
 def appends(sent: list[tuple[str, dict[str, Any]]], to: str) -> list[dict[str, Any]]:
@@ -89,8 +89,8 @@ def appends(sent: list[tuple[str, dict[str, Any]]], to: str) -> list[dict[str, A
 
 def test_an_observer_is_sent_only_what_is_committed(clock: VirtualClock) -> None:
     raft, transport = observed(clock)
-    index = raft.append(command("b:1"))
-    raft.doTick(0)
+    index = raft.leadership.append(command("b:1"))
+    raft.tick()
     sent = transport.take()
     assert {name for name, _ in sent} == {"a", "c"}
     clock.now += 0.01
@@ -106,33 +106,33 @@ def test_the_messages_to_all_observers_are_bounded(clock: VirtualClock) -> None:
     rounds = 200
     began, count = clock.now, 0
     for number in range(rounds):
-        index = raft.append(command(f"b:{number}"))
-        raft.doTick(0)
+        index = raft.leadership.append(command(f"b:{number}"))
+        raft.tick()
         sent = tell(raft, "a", agreed(raft, index, prev=index - 1))
         count += len(appends(sent, "d")) + len(appends(sent, "e"))
         clock.now += 0.0001
     assert 0 < count <= (clock.now - began) * limits.OBSERVER_MESSAGES + 2
     clock.now += 0.01
-    raft.doTick(0)
-    assert appends(transport.take(), "d")[-1]["commit"] == raft.commit_index, "the last one follows by itself"
+    raft.tick()
+    assert appends(transport.take(), "d")[-1]["commit"] == raft.state.commit_index, "the last one follows by itself"
 
 
 def test_what_is_committed_is_due_at_observers_soon(clock: VirtualClock) -> None:
     raft, transport = observed(clock)
-    raft.append(command("b:1"))
-    raft.doTick(0)
-    tell(raft, "a", agreed(raft, raft.log.last_index, prev=3))
-    raft.append(command("b:2"))
-    raft.doTick(0)
-    tell(raft, "a", agreed(raft, raft.log.last_index, prev=3))
+    raft.leadership.append(command("b:1"))
+    raft.tick()
+    tell(raft, "a", agreed(raft, raft.state.log.last_index, prev=3))
+    raft.leadership.append(command("b:2"))
+    raft.tick()
+    tell(raft, "a", agreed(raft, raft.state.log.last_index, prev=3))
     assert raft.next_tick_at() <= clock.now + 2 / limits.OBSERVER_MESSAGES
     transport.take()
 
 
 def test_a_removed_observer_is_sent_its_removal_and_that_it_is_committed(clock: VirtualClock) -> None:
     raft, transport = observed(clock)
-    index = raft.change_configuration(raft.configuration.without("d"))
-    raft.doTick(0)
+    index = raft.members.change_configuration(raft.members.configuration.without("d"))
+    raft.tick()
     assert appends(transport.take(), "d")[-1]["entries"][-1][1] == index
     sent = tell(raft, "a", agreed(raft, index, prev=index - 1))
     sent += tell(raft, "d", agreed(raft, index, prev=index - 1))
@@ -142,27 +142,27 @@ def test_a_removed_observer_is_sent_its_removal_and_that_it_is_committed(clock: 
 def test_observers_have_no_part_in_rounds(clock: VirtualClock) -> None:
     raft, transport = observed(clock)
     answers: list[int | None] = []
-    raft.confirm(answers.append)
-    raft.doTick(0)
+    raft.reads.confirm(answers.append)
+    raft.tick()
     assert {name for name, _ in transport.take()} == {"a", "c"}
     for name in ("d", "e"):
-        tell(raft, name, {"type": "heartbeat_reply", "term": raft.term, "round": raft.round})
+        tell(raft, name, {"type": "heartbeat_reply", "term": raft.state.term, "round": raft.state.round})
     assert answers == []
-    tell(raft, "c", {"type": "heartbeat_reply", "term": raft.term, "round": raft.round})
-    assert answers == [raft.commit_index]
+    tell(raft, "c", {"type": "heartbeat_reply", "term": raft.state.term, "round": raft.state.round})
+    assert answers == [raft.state.commit_index]
 
 
 def test_observers_make_no_majority(clock: VirtualClock) -> None:
     raft, _ = observed(clock)
-    before, index = raft.commit_index, raft.append(command("b:1"))
-    raft.doTick(0)
+    before, index = raft.state.commit_index, raft.leadership.append(command("b:1"))
+    raft.tick()
     for name in ("d", "e"):
         tell(raft, name, agreed(raft, index, prev=index - 1))
-    assert raft.commit_index == before
-    clock.now += raft.timings.fallback + 0.001
+    assert raft.state.commit_index == before
+    clock.now += raft.state.timings.fallback + 0.001
     for name in ("d", "e"):
-        tell(raft, name, {"type": "heartbeat_reply", "term": raft.term, "round": raft.round})
-    assert raft.role == FOLLOWER, "it leads without a majority of the voters"
+        tell(raft, name, {"type": "heartbeat_reply", "term": raft.state.term, "round": raft.state.round})
+    assert raft.state.role == FOLLOWER, "it leads without a majority of the voters"
 
 
 def test_an_observer_keeps_to_the_voters_and_never_stands(clock: VirtualClock) -> None:
@@ -174,11 +174,11 @@ def test_an_observer_keeps_to_the_voters_and_never_stands(clock: VirtualClock) -
     transport._onNodeConnected(A)
     transport._onNodeDisconnected(A)
     for _ in range(20):
-        clock.now = raft.election_at + 0.001
-        raft.doTick(0)
-    assert (raft.role, raft.term, transport.take()) == (FOLLOWER, 0, [])
-    assert raft.is_member
-    assert not raft.is_voter
+        clock.now = raft.state.election_at + 0.001
+        raft.tick()
+    assert (raft.state.role, raft.state.term, transport.take()) == (FOLLOWER, 0, [])
+    assert raft.state.is_member
+    assert not raft.state.is_voter
 
 
 def test_who_is_asked_for_a_vote_gives_it_whether_it_knows_of_it_or_not(clock: VirtualClock) -> None:
@@ -198,11 +198,11 @@ def test_a_new_leader_reaches_the_observers_at_once(clock: VirtualClock) -> None
     for node in (D, E):
         transport._onNodeConnected(node)
     transport.take()
-    clock.now = raft.election_at + 0.001
-    raft.doTick(0)
+    clock.now = raft.state.election_at + 0.001
+    raft.tick()
     (_, question) = transport.take()[0]
-    tell(raft, "a", {"type": "pre_vote_reply", "term": raft.term, "round": question["round"], "granted": True})
-    sent = tell(raft, "a", {"type": "vote_reply", "term": raft.term, "granted": True})
+    tell(raft, "a", {"type": "pre_vote_reply", "term": raft.state.term, "round": question["round"], "granted": True})
+    sent = tell(raft, "a", {"type": "vote_reply", "term": raft.state.term, "granted": True})
     assert {name for name, message in sent if message["type"] == "append"} >= {"d", "e"}
 
 
@@ -313,8 +313,8 @@ async def test_observers_keep_no_connection_to_each_other(cluster: RealCluster) 
     for name in ("d", "e"):
         await add_observer(cluster, name)
     await cluster.settled()
-    await until(lambda: set(cluster.replicas["d"].raft.transport._connections) == {"a", "b", "c"})  # type: ignore[attr-defined]
-    await until(lambda: set(cluster.replicas["a"].raft.transport._connections) == {"b", "c", "d", "e"})  # type: ignore[attr-defined]
+    await until(lambda: set(cluster.replicas["d"].raft.state.transport._connections) == {"a", "b", "c"})  # type: ignore[attr-defined]
+    await until(lambda: set(cluster.replicas["a"].raft.state.transport._connections) == {"b", "c", "d", "e"})  # type: ignore[attr-defined]
 
 
 async def test_a_restarted_observer_finds_its_role_in_its_data(tmp_path: Path) -> None:
@@ -341,7 +341,7 @@ async def test_a_removed_observer_knows_it_also_if_it_was_away(cluster: RealClus
     for name in ("d", "e"):
         await leader.remove_member(name, timeout=5)
     await until(lambda: here.removed)
-    await until(lambda: not leader.raft.extras)
+    await until(lambda: not leader.raft.members.extras)
     back = await cluster.restart("e")
     await until(lambda: back.removed)
     assert not away.removed

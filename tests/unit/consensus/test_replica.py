@@ -102,10 +102,10 @@ async def test_a_lagging_peer_gets_a_snapshot(tmp_path: Path) -> None:
         await cluster.stop(lagging)
         await write(cluster, 500, size=2_000)
         leader = await cluster.leader()
-        await until(lambda: leader.raft.log.first_index > 100)
+        await until(lambda: leader.raft.state.log.first_index > 100)
         await cluster.restart(lagging)
         await cluster.settled()
-        assert cluster.replicas[lagging].raft.counts["installed"] >= 1
+        assert cluster.replicas[lagging].raft.state.counts["installed"] >= 1
         assert cluster.machines[lagging].restores >= 1
         await write(cluster, 10, prefix="v")
         await cluster.settled()
@@ -143,11 +143,11 @@ async def test_a_peer_without_inodes_goes_on_without_a_snapshot_until_there_are_
                 (few_files / str(number)).touch()
         await write(cluster, 200)
         assert alone.failure is None
-        assert alone.raft.snapshots.key is None
+        assert alone.raft.snapshots.store.key is None
         for number in range(5):
             (few_files / str(number)).unlink()
         await write(cluster, 1, prefix="v")
-        await until(lambda: alone.raft.log.first_index > 1)
+        await until(lambda: alone.raft.state.log.first_index > 1)
     finally:
         await cluster.close()
 
@@ -225,7 +225,7 @@ async def test_a_port_in_use_is_named(cluster: RealCluster) -> None:
 async def test_a_silent_connection_is_dropped(cluster: RealCluster) -> None:
     await cluster.grow("a", "b", "c")
     leader = await cluster.leader()
-    transport = leader.raft.transport
+    transport = leader.raft.state.transport
     name = cluster.followers()[0]
     connection = transport._connections[name]  # type: ignore[attr-defined]
     connection._transport.pause_reading()
@@ -239,8 +239,8 @@ async def test_a_peer_that_does_not_read_loses_its_connection(cluster: RealClust
     leader = await cluster.leader()
     (name,) = cluster.followers()
     follower = cluster.replicas[name]
-    follower.raft.transport._connections[leader.name]._transport.pause_reading()  # type: ignore[attr-defined]
-    connection = leader.raft.transport._connections[name]  # type: ignore[attr-defined]
+    follower.raft.state.transport._connections[leader.name]._transport.pause_reading()  # type: ignore[attr-defined]
+    connection = leader.raft.state.transport._connections[name]  # type: ignore[attr-defined]
     sent = 0
     while leader.transmit(name, {"type": "application", "body": {"x": b"x" * 1_000_000}}):
         sent += 1
@@ -259,7 +259,7 @@ async def test_a_full_disk_stops_the_replica_and_says_so(
     def full() -> None:
         raise OSError(28, "No space left on device")
 
-    leader.raft.log.flush = full  # type: ignore[method-assign]
+    leader.raft.state.log.flush = full  # type: ignore[method-assign]
     with pytest.raises((NoQuorum, OutcomeUnknown)):
         await leader.propose("w:1", b"x")
     await leader.stopped.wait()
@@ -270,7 +270,7 @@ async def test_a_full_disk_stops_the_replica_and_says_so(
     assert leader.status().leader is None
     with pytest.raises(NoQuorum, match="stopped"):
         await leader.propose("w:2", b"x")
-    del leader.raft.log.flush
+    del leader.raft.state.log.flush
     cluster.replicas.pop(leader.name)
     await leader.close()
     await write(cluster, 5)
@@ -295,7 +295,7 @@ async def test_a_state_that_the_machine_does_not_believe_is_refused(tmp_path: Pa
         await cluster.grow("a")
         await write(cluster, 100)
         replica = cluster.replicas["a"]
-        await until(lambda: replica.raft.snapshots.key is not None)
+        await until(lambda: replica.raft.snapshots.store.key is not None)
         await cluster.stop("a")
 
         class Unbelieving(Machine):
@@ -398,4 +398,4 @@ async def test_late_answers_to_read_questions_match_nothing(cluster: RealCluster
     leader.transmit(name, {"type": "read_index_reply", "id": before, "index": 1})
     index = (await leader.propose("w:1", b"x")).index
     assert await follower.read_barrier(timeout=5) >= index
-    assert PeerNode(name, "") in leader.raft.match_index
+    assert PeerNode(name, "") in leader.raft.state.match_index

@@ -37,8 +37,8 @@ def disturb(cluster: VirtualCluster, chance: random.Random, crashes: bool) -> No
 
 def change_members(raft: Raft, cluster: VirtualCluster, chance: random.Random) -> None:
     """Remove a member, promote an observer, or add a voter or an observer, if the leader may just now."""
-    name, present = chance.choice(cluster.names), raft.configuration
-    if name == raft.me.name or (name in present.voters and len(present.voters) <= 2):
+    name, present = chance.choice(cluster.names), raft.members.configuration
+    if name == raft.state.me.name or (name in present.voters and len(present.voters) <= 2):
         return
     if name in present.voters or (name in present.observers and chance.random() < 0.3):
         wanted = present.without(name)
@@ -47,7 +47,7 @@ def change_members(raft: Raft, cluster: VirtualCluster, chance: random.Random) -
     else:
         wanted = present.with_observer(name, f"{name}:1")
     with contextlib.suppress(Refused):
-        raft.change_configuration(wanted)
+        raft.members.change_configuration(wanted)
 
 
 def run(
@@ -61,9 +61,9 @@ def run(
         while clock.now < end:
             cluster.step()
             for raft in list(cluster.rafts.values()):
-                if raft.role == LEADER and chance.random() < 0.7:
+                if raft.state.role == LEADER and chance.random() < 0.7:
                     proposed += 1
-                    raft.append(command(f"{seed}:{proposed}", size=chance.choice((10, 10, 2_000))))
+                    raft.leadership.append(command(f"{seed}:{proposed}", size=chance.choice((10, 10, 2_000))))
                     if membership and chance.random() < 0.02:
                         change_members(raft, cluster, chance)
             if clock.now >= next_disturbance:
@@ -83,12 +83,12 @@ def calm(cluster: VirtualCluster, clock: VirtualClock) -> None:
     members: set[str] = set()
     while clock.now < end:
         cluster.step()
-        leaders = [raft for raft in cluster.rafts.values() if raft.leader_ready]
-        present = max(leaders, key=lambda raft: raft.term).configuration if leaders else Configuration({})
+        leaders = [raft for raft in cluster.rafts.values() if raft.state.leader_ready]
+        present = max(leaders, key=lambda raft: raft.state.term).members.configuration if leaders else Configuration({})
         members = {*present.voters, *present.observers}
         rafts = [cluster.rafts[name] for name in sorted(members)]
-        applied = {raft.applied_index for raft in rafts}
-        if len(applied) == 1 and all(raft.applied_index == raft.log.last_index for raft in rafts):
+        applied = {raft.state.applied_index for raft in rafts}
+        if len(applied) == 1 and all(raft.state.applied_index == raft.state.log.last_index for raft in rafts):
             break
     assert members, "nobody leads"
     states = [cluster.owners[name].state for name in sorted(members)]
@@ -130,9 +130,9 @@ def test_nothing_acknowledged_is_lost_by_voters_that_forget(seed: int, size: int
         while clock.now < end:
             cluster.step()
             for raft in list(cluster.rafts.values()):
-                if raft.role == LEADER and chance.random() < 0.7:
+                if raft.state.role == LEADER and chance.random() < 0.7:
                     proposed += 1
-                    raft.append(command(f"{seed}:{proposed}"))
+                    raft.leadership.append(command(f"{seed}:{proposed}"))
             if clock.now >= next_disturbance:
                 next_disturbance = clock.now + chance.uniform(0.1, 0.6)
                 if chance.random() < 0.5:
@@ -150,42 +150,42 @@ def test_nothing_acknowledged_is_lost_by_voters_that_forget(seed: int, size: int
 @pytest.mark.parametrize("fifo", [True, False])
 def test_nothing_is_lost_while_members_change(seed: int, fifo: bool) -> None:
     cluster = run(1_000 + seed, fifo=fifo, crashes=seed % 2 == 0, size=5, membership=True)
-    assert max(raft.configuration_index for raft in cluster.rafts.values()) > 2
+    assert max(raft.members.configuration_index for raft in cluster.rafts.values()) > 2
 
 
 def test_a_peer_that_was_cut_off_does_not_depose_the_leader() -> None:
     for seed in range(6):
         with virtual_time() as clock:
             cluster = VirtualCluster(clock, seed, NAMES[:3], fifo=True, compact=1_000)
-            while not any(raft.role == LEADER for raft in cluster.rafts.values()):
+            while not any(raft.state.role == LEADER for raft in cluster.rafts.values()):
                 cluster.step()
             for _ in range(100):
                 cluster.step()
-            (leader,) = [raft for raft in cluster.rafts.values() if raft.role == LEADER]
-            term = leader.term
-            cluster.partition({next(name for name in cluster.names if name != leader.me.name)})
+            (leader,) = [raft for raft in cluster.rafts.values() if raft.state.role == LEADER]
+            term = leader.state.term
+            cluster.partition({next(name for name in cluster.names if name != leader.state.me.name)})
             for _ in range(600):
                 cluster.step()
             cluster.heal()
             for _ in range(200):
                 cluster.step()
-            assert (leader.role, leader.term) == (LEADER, term)
+            assert (leader.state.role, leader.state.term) == (LEADER, term)
 
 
 def test_a_diverged_tail_is_level_within_a_moment() -> None:
     with virtual_time() as clock:
         cluster = VirtualCluster(clock, 1, NAMES[:3], fifo=True, compact=10**6)
-        while not any(raft.leader_ready for raft in cluster.rafts.values()):
+        while not any(raft.state.leader_ready for raft in cluster.rafts.values()):
             cluster.step()
-        (leader,) = [raft for raft in cluster.rafts.values() if raft.role == LEADER]
-        cluster.partition({leader.me.name})
+        (leader,) = [raft for raft in cluster.rafts.values() if raft.state.role == LEADER]
+        cluster.partition({leader.state.me.name})
         for i in range(10_000):
-            leader.log.add(command(f"lost:{i}"), leader.log.last_index + 1, leader.term)
-        while not any(raft.leader_ready and raft is not leader for raft in cluster.rafts.values()):
+            leader.state.log.add(command(f"lost:{i}"), leader.state.log.last_index + 1, leader.state.term)
+        while not any(raft.state.leader_ready and raft is not leader for raft in cluster.rafts.values()):
             cluster.step()
         cluster.heal()
         healed = clock.now
-        while len({raft.log.last_index for raft in cluster.rafts.values()}) > 1:
+        while len({raft.state.log.last_index for raft in cluster.rafts.values()}) > 1:
             cluster.step()
             assert clock.now < healed + 1.0
-        assert leader.counts["truncated"] == 10_000
+        assert leader.state.counts["truncated"] == 10_000

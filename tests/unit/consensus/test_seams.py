@@ -62,8 +62,7 @@ def test_every_name_that_the_stubs_declare_exists() -> None:
     assert attributes > 10
 
 
-def test_the_tick_that_is_driven_and_the_callbacks_exist() -> None:
-    assert "self._onTick(timeToWait)" in inspect.getsource(pysyncobj.SyncObj.doTick)
+def test_the_callbacks_exist() -> None:
     for name in ("_onMessageReceived", "_onNodeConnected", "_onNodeDisconnected"):
         assert callable(getattr(pysyncobj.syncobj.Transport, name))
 

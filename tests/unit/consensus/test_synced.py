@@ -163,8 +163,8 @@ def test_a_follower_answers_heartbeats_at_once_and_appends_when_they_are_on_the_
         sent = tell(raft, "a", append(1, 2, 0))
         assert [message["next"] for _, message in sent] == [3], "what is stable is acknowledged at once"
         disk.finish()
-        raft.doTick(0)
-        (_, reply), *more = raft.transport.take()  # type: ignore[attr-defined]
+        raft.tick()
+        (_, reply), *more = raft.state.transport.take()  # type: ignore[attr-defined]
         assert (reply["type"], reply["success"], reply["next"], more) == ("append_reply", True, 4, [])
 
 
@@ -174,9 +174,9 @@ def test_a_promise_of_an_earlier_term_is_forgotten(log: SyncedLog, disk: SlowDis
         tell(raft, "a", append(1, 2, 0, [(command("x"), 3, 1)]))
         tell(raft, "c", append(2, 2, 0, [(command("y"), 3, 2)]))
         disk.finish()
-        raft.doTick(0)
+        raft.tick()
         disk.finish()
-        raft.doTick(0)
+        raft.tick()
         sent = [(to, m["term"], m["next"]) for to, m in _taken(raft) if m["type"] == "append_reply"]
         assert sent == [("c", 2, 4)]
 
@@ -184,27 +184,27 @@ def test_a_promise_of_an_earlier_term_is_forgotten(log: SyncedLog, disk: SlowDis
 def test_a_leader_does_not_count_itself_before_its_disk_has_the_entry(log: SyncedLog, disk: SlowDisk) -> None:
     with virtual_time():
         raft, _, _ = one_raft("b", log=_three(log, disk))
-        raft.stand(raft.election_at, handed_over=False)
+        raft.elections.stand(raft.state.election_at, handed_over=False)
         tell(raft, "a", {"type": "vote_reply", "term": 1, "granted": True})
-        assert raft.role == LEADER
-        index = raft.log.last_index
-        raft.match_index[raft.others[0]] = index
-        raft.doTick(0)
-        assert raft.commit_index < index
+        assert raft.state.role == LEADER
+        index = raft.state.log.last_index
+        raft.state.match_index[raft.state.others[0]] = index
+        raft.tick()
+        assert raft.state.commit_index < index
         disk.finish()
-        raft.doTick(0)
-        assert raft.commit_index == index
+        raft.tick()
+        assert raft.state.commit_index == index
 
 
 def test_a_leader_whose_disk_is_slow_commits_what_the_others_have(log: SyncedLog, disk: SlowDisk) -> None:
     with virtual_time():
         raft, _, _ = one_raft("b", log=_three(log, disk))
-        raft.stand(raft.election_at, handed_over=False)
+        raft.elections.stand(raft.state.election_at, handed_over=False)
         tell(raft, "a", {"type": "vote_reply", "term": 1, "granted": True})
-        for node in raft.others:
-            raft.match_index[node] = raft.log.last_index
-        raft.doTick(0)
-        assert raft.commit_index == raft.log.last_index > raft.log.stable
+        for node in raft.state.others:
+            raft.state.match_index[node] = raft.state.log.last_index
+        raft.tick()
+        assert raft.state.commit_index == raft.state.log.last_index > raft.state.log.stable
 
 
 def _three(log: SyncedLog, disk: SlowDisk) -> SyncedLog:
@@ -218,7 +218,7 @@ def _three(log: SyncedLog, disk: SlowDisk) -> SyncedLog:
 
 
 def _taken(raft: Any) -> list[tuple[str, dict[str, Any]]]:
-    taken: list[tuple[str, dict[str, Any]]] = raft.transport.take()
+    taken: list[tuple[str, dict[str, Any]]] = raft.state.transport.take()
     return taken
 
 

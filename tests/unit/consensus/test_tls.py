@@ -128,7 +128,7 @@ async def test_a_refusal_is_believed_of_the_peer_that_was_called_only(secure: Se
     host, port = parse_address(secure.addresses["b"])
     authorities, chain = secure.files("c")
     liar = await asyncio.start_server(refuse, host, port, ssl=server_context(authorities, chain, required=True))
-    refused: dict[str, Refusal] = secure.replicas["a"].raft.transport.refused_by  # type: ignore[attr-defined]
+    refused: dict[str, Refusal] = secure.replicas["a"].raft.state.transport.refused_by  # type: ignore[attr-defined]
     await until(lambda: "b" in refused and "is for c" in refused["b"].why)
     assert refused["b"].configuration == 0
     liar.close()
@@ -148,10 +148,10 @@ async def test_certificates_and_the_ca_are_replaced_while_the_cluster_works(secu
     leader = await secure.leader()
 
     def connections() -> dict[str, dict[str, object]]:
-        return {name: dict(replica.raft.transport._connections) for name, replica in secure.replicas.items()}
+        return {name: dict(replica.raft.state.transport._connections) for name, replica in secure.replicas.items()}
 
     for replica in secure.replicas.values():
-        replica.raft.transport.silence = 60.0  # a busy machine must not be the reason for which one is closed
+        replica.raft.state.transport.silence = 60.0  # a busy machine must not be the reason for which one is closed
     seen = [connections()]
 
     def still() -> bool:
@@ -196,7 +196,7 @@ async def test_half_a_handshake_is_given_up(secure: SecureCluster, monkeypatch: 
     monkeypatch.setattr(limits, "HANDSHAKE", 1.0)
     monkeypatch.setattr(limits, "HANDSHAKES_OPEN", 8)
     await secure.grow("a", "b")
-    transport: Any = secure.replicas["a"].raft.transport
+    transport: Any = secure.replicas["a"].raft.state.transport
     silent = [await asyncio.open_connection(*parse_address(secure.addresses["a"])) for _ in range(40)]
     for _, writer in silent:
         writer.write(b"\x16\x03\x01\x02\x00")  # the beginning of a ClientHello, and no more

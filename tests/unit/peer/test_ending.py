@@ -49,7 +49,7 @@ class Replica(SimpleNamespace):
 
     def __init__(self, **fields: Any) -> None:
         self.doubts: list[str] = []
-        raft = SimpleNamespace(outdone=lambda: self.doubts.append("copy"))
+        raft = SimpleNamespace(doubts=SimpleNamespace(outdone=lambda: self.doubts.append("copy")))
         super().__init__(name="a", stopped=asyncio.Event(), raft=raft, **fields)
 
 

@@ -36,22 +36,22 @@ def config(folder: Path) -> ReplicaConfig:
 async def test_a_newcomer_does_not_take_the_past_of_its_name_for_its_own(tmp_path: Path) -> None:
     replica = PeerReplica.join(config(tmp_path), ReplicatedState(), members={"a": "127.0.0.1:1"})
     both = {"a": "127.0.0.1:1", "b": "127.0.0.1:2"}
-    replica.raft.entry_added((encode_configuration(Configuration(both)), 2, 1))
-    assert replica.raft.is_member  # so says what it has of the log: one of its name was, before it was removed
+    replica.raft.members.entry_added((encode_configuration(Configuration(both)), 2, 1))
+    assert replica.raft.state.is_member  # so says what it has of the log: one of its name was, before it was removed
     assert not is_let_in(replica, NEW)
     replica.nodes = lambda: {"b": replace(NODE, directory="old")}
     assert not is_let_in(replica, NEW)
-    replica.raft.entry_added((encode_configuration(Configuration({"a": "127.0.0.1:1"})), 3, 1))
+    replica.raft.members.entry_added((encode_configuration(Configuration({"a": "127.0.0.1:1"})), 3, 1))
     replica.nodes = lambda: {"b": NODE}
     assert not is_let_in(replica, NEW)
-    replica.raft.entry_added((encode_configuration(Configuration(both)), 5, 1))
+    replica.raft.members.entry_added((encode_configuration(Configuration(both)), 5, 1))
     assert is_let_in(replica, NEW)
     await replica.close()
 
 
 async def test_one_that_was_let_in_before_is_a_member(tmp_path: Path) -> None:
     replica = PeerReplica.join(config(tmp_path / "other"), ReplicatedState(), members={"a": "127.0.0.1:1"})
-    replica.raft.entry_added((encode_configuration(Configuration({"b": "127.0.0.1:2"})), 2, 1))
+    replica.raft.members.entry_added((encode_configuration(Configuration({"b": "127.0.0.1:2"})), 2, 1))
     assert is_let_in(replica, replace(NEW, voted=True))
     await replica.close()
 
@@ -94,10 +94,10 @@ async def test_a_disk_that_was_set_back_without_a_trace_is_older_than_the_regist
     )
     other.other, other.nodes = replica, lambda: {"b": replace(NODE, incarnation=7)}
     other.raft.connected(PeerNode("b", ""))
-    assert replica.raft.log.doubt == doubt
-    replica.raft.log.set_doubt("")
-    replica.raft._was_level = True
+    assert replica.raft.state.log.doubt == doubt
+    replica.raft.state.log.set_doubt("")
+    replica.raft.doubts._was_level = True
     other.raft.connected(PeerNode("b", ""))
-    assert replica.raft.log.doubt == "", "a leader knows better"
+    assert replica.raft.state.log.doubt == "", "a leader knows better"
     await replica.close()
     await other.close()
