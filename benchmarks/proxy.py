@@ -24,6 +24,7 @@ import resource
 import statistics
 import sys
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -80,12 +81,12 @@ async def asked(way: Way, message: bytes, answer: bytes, count: int, seconds: fl
     return found if way.process is None else found | {"cpu_us": round(used / len(times) * 1e6, 1)}
 
 
-async def asked_under(way: Way, message: bytes, answer: bytes, count: int, seconds: float) -> Figures:
-    """The same while a latency of a millisecond is active."""
+async def asked_under(way: Way, fault: tuple[str, int], kind: tuple[bytes, bytes, int], seconds: float) -> Figures:
+    """The same while a fault is active."""
     assert way.breaker is not None
-    await way.breaker.inject(LATENCY, 1)
-    found = await asked(way, message, answer, count, seconds)
-    await way.breaker.revert(LATENCY)
+    await way.breaker.inject(*fault)
+    found = await asked(way, *kind, seconds)
+    await way.breaker.revert(fault[0])
     return found
 
 
@@ -166,8 +167,13 @@ def measurements(places: list[Way], seconds: float) -> Measurements:
     for name, kind in kinds.items():
         found[name] = (places, lambda way, kind=kind: asked(way, *kind, seconds))
     for count in (16, 256):
-        name = f"HTTP with ids under a latency of 1 ms, {count} connections"
-        found[name] = (breakable, lambda way, count=count: asked_under(way, *ids, count, seconds))
+        for name, fault, messages in (
+            ("HTTP with ids under a latency of 1 ms", (LATENCY, 1), ids),
+            ("HTTP with ids under a limit of 100 kB/s", (BANDWIDTH, 100), ids),
+            ("bytes under a latency of 1 ms", (LATENCY, 1), (PLAIN_REQUEST, PLAIN_RESPONSE)),
+        ):
+            measure = partial(asked_under, fault=fault, kind=(*messages, count), seconds=seconds)
+            found[f"{name}, {count} connections"] = (breakable, measure)
     found["bulk"] = (places, lambda way: bulk_of(way, seconds))
     for milliseconds in LATENCIES:
         name = f"latency of {milliseconds} ms"

@@ -92,7 +92,10 @@ class Conversation(Tracker):
         if self.kind:
             self._raw(UPSTREAM, data, now, out)
             return
-        single = None if self.toxics else self._requests.single(data)
+        single = self._requests.single(data, bodies=not self.toxics)
+        if single is not None and self.toxics:
+            self._request_piece(Piece(HEAD, single, data, True), now, out)
+            return
         if single is not None:
             self._begin(single, now)
             self._pipes.emit(UPSTREAM, single, data, now, out)

@@ -56,7 +56,7 @@ class Counts:
         """Requests over HTTP/2, and those of them that failed."""
         self.upgraded: dict[str, int] = {}
         """Connections that speak HTTP/2, or became WebSockets."""
-        self.touched: dict[str, int] = {}
+        self.touched: defaultdict[str, int] = defaultdict(int)
         """Requests that a fault has touched, by endpoint."""
         self.samples: list[dict[str, Any]] = []
 
@@ -72,13 +72,13 @@ class Counts:
             self.calls[0] += 1
             self.calls[1] += failed(status)
 
-    def answered(self, line: bytes, status: int, seconds: float) -> None:
-        """The same for HTTP/1.1; `line` is the method and target as received."""
+    def answered(self, line: bytes, status: int, seconds: float, *, touched: bool = False) -> None:
+        """The same for HTTP/1.1; `line` is the method and target as received. `touched`: by a fault."""
+        if touched:
+            self.touched[_endpoint_of_line(line)] += 1
         counts = self._by_target.get(line)
         if counts is None:
-            method, _, target = line.partition(b" ")
-            head = RequestHead(method.decode("ascii"), target, "1.1", b"", False, False, False, 0)
-            counts = self._first(line, head, status, seconds)
+            counts = self._first(line, _head_of(line), status, seconds)
         bucket = ceil(log(seconds) * SCALE + _SHIFT) if 1e-6 < seconds < 1e6 else bucket_of(seconds * 1e3)
         counts[status * STATUS + bucket] += 1
 
@@ -111,8 +111,7 @@ class Counts:
 
     def touch(self, head: RequestHead) -> None:
         """A fault has touched a request that ends now."""
-        endpoint = endpoint_of(head.method, path_of(head))
-        self.touched[endpoint] = self.touched.get(endpoint, 0) + 1
+        self.touched[endpoint_of(head.method, path_of(head))] += 1
 
     def _first(self, key: tuple[str, bytes] | bytes, head: RequestHead, status: int, seconds: float) -> Ends:
         """The counts for a target that is new in this second."""
@@ -134,6 +133,17 @@ def failed(status: int) -> bool:
     return status >= _FAILED or not status
 
 
+def _head_of(line: bytes) -> RequestHead:
+    method, _, target = line.partition(b" ")
+    return RequestHead(method.decode("ascii"), target, "1.1", b"", False, False, False, 0)
+
+
+@lru_cache(maxsize=256)
+def _endpoint_of_line(line: bytes) -> str:
+    head = _head_of(line)
+    return endpoint_of(head.method, path_of(head))
+
+
 @lru_cache(maxsize=4096)
 def endpoint_of(method: str, path: str) -> str:
     """Method and path, with `{id}` for each segment that looks like an identifier: digits, a UUID or other hexadecimal
@@ -141,4 +151,6 @@ def endpoint_of(method: str, path: str) -> str:
     """
     segments = ["{id}" if _ID.fullmatch(segment) else segment for segment in path.split("/")]
     text = f"{method} {'/'.join(segments)}".replace('"', "'")  # names stand between quotes in the labels of metrics
-    return "".join(character if character.isprintable() else "?" for character in text)[: limits.ENDPOINT]
+    if not text.isprintable():
+        text = "".join(character if character.isprintable() else "?" for character in text)
+    return text[: limits.ENDPOINT]

@@ -190,7 +190,7 @@ class Proxy:
     # ---- as the owner of relays
 
     def check_lease(self, now: float) -> None:
-        if self.faults:
+        if now >= self._plane.table.next_end and self.faults:
             self._plane.table.expire(now)
 
     def opened(self, relay: Relay) -> list[Command]:

@@ -129,12 +129,13 @@ class RequestReader:
         """Whether the next byte begins a request."""
         return not (self.part or self.body is not None or self.waiting or self.broken)
 
-    def single(self, data: bytes) -> Exchange | None:
-        """The exchange that `data` begins, if it is exactly one whole request: the quick way for most."""
+    def single(self, data: bytes, *, bodies: bool = True) -> Exchange | None:
+        """The exchange that `data` begins, if it is exactly one whole request: the quick way for most. `bodies`: also
+        if it has one."""
         if self.part or self.body is not None or self.waiting or self.broken or self._doubt is not None:
             return None
         head = usual_request(data)
-        if head is None or len(head.fields) + head.length != len(data):
+        if head is None or len(head.fields) + head.length != len(data) or (head.length and not bodies):
             return None
         self.current = exchange = Exchange(self.count, head)
         self.count += 1

@@ -9,26 +9,22 @@ passed to the engine, in order; so is all that was noted, before anything that t
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
 from typing import Final, Protocol
 
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command
+from raftchaos.proxy import shaping
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine import Engine
 from raftchaos.proxy.heads import whole_request, whole_response
+from raftchaos.proxy.shaping import SMALL, Shaping
 from raftchaos.proxy.stats import Stats
 from raftchaos.proxy.turns import Turns
 
 log = logging.getLogger("raftchaos.proxy")
-SMALL: Final = 16 * 1024  # bytes; larger reads are not noted
 MANY: Final = 32  # pairs parsed in a row: a tenth of a millisecond
 
 
-class Owner(Protocol):
+class Owner(shaping.Owner, Protocol):
     """The owner of the sockets of a connection."""
-
-    def run(self, commands: Sequence[Command]) -> None:
-        """Carry out commands of the engine."""
-        ...
 
     def abort(self) -> None:
         """End the connection."""
@@ -63,7 +59,19 @@ class Passed:
 class Passing:
     """What passes on one connection."""
 
-    __slots__ = ("_began", "_engine", "_owner", "_passed", "_request", "_turns", "count", "plain", "rests", "stats")
+    __slots__ = (
+        "_began",
+        "_engine",
+        "_owner",
+        "_passed",
+        "_request",
+        "_turns",
+        "count",
+        "plain",
+        "rests",
+        "shaping",
+        "stats",
+    )
 
     def __init__(self, owner: Owner, engine: Engine, stats: Stats, passed: Passed) -> None:
         self._owner = owner
@@ -73,6 +81,8 @@ class Passing:
         self._began = 0.0
         self._turns: Turns | None = None
         self.stats = stats
+        self.shaping = Shaping(owner, engine, stats)
+        """What passes while a fault is active."""
         self.count = 0
         """Requests that were answered and that the engine does not know of."""
         self.rests = False
@@ -121,6 +131,8 @@ class Passing:
             self.tell((UPSTREAM, request, self._began))
         elif self.count:
             self.tell()
+        elif self.shaping.shapes is not None:
+            self.shaping.hand_over()
         self.rests = self.plain = False
 
     def settle(self) -> None:

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command, Ending, Pause, Resume, Send, Shutdown
 from raftchaos.proxy.delayline import NEVER, Budget, DelayLine
 from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.toxic import Toxic
+from raftchaos.proxy.toxic import Chunks, Shape, Toxic
 from raftchaos.proxy.turns import Turns
 
 DIRECTIONS = (UPSTREAM, DOWNSTREAM)
@@ -35,7 +35,19 @@ class Stage:
 class Pipes:
     """What has been sent, what waits, and what has ended, in both directions."""
 
-    __slots__ = ("_cuts", "_entered", "_paused", "_stages", "broken", "budget", "ended", "over", "shut", "turns")
+    __slots__ = (
+        "_cuts",
+        "_entered",
+        "_paused",
+        "_stages",
+        "broken",
+        "budget",
+        "decided",
+        "ended",
+        "over",
+        "shut",
+        "turns",
+    )
 
     def __init__(self, budget: Budget) -> None:
         self.budget = budget
@@ -51,6 +63,8 @@ class Pipes:
         """By direction: its end has been passed on."""
         self.over: Ending | None = None
         """The end that a toxic has made of a direction has come out: the connection ends so."""
+        self.decided: Chunks | None = None
+        """What is left to send of the data that comes next, if its toxic has been asked already (`shaping`)."""
         self.turns: Turns | None = None
         """The exchanges, if nobody reads this protocol and they count."""
 
@@ -103,10 +117,34 @@ class Pipes:
         """Send data, now or when the stages let it go. Nothing follows an end."""
         if not data or self.ended[direction]:
             return
-        if self._stages[direction]:
+        if self.decided is not None:
+            for at, chunk in self.decided:
+                self._take(direction, exchange, at, chunk, now, out)
+            self.decided = []
+        elif self._stages[direction]:
             self._through(0, direction, exchange, now, data, now, out)
         else:
             self._send(direction, data, now, out)
+
+    def _take(
+        self, direction: int, exchange: Exchange | None, at: float, chunk: bytes, now: float, out: list[Command]
+    ) -> None:
+        """A chunk of the only stage of a direction."""
+        line = self._stages[direction][0].line
+        if at <= now and not line.chunks:
+            self._send(direction, chunk, now, out)
+        else:
+            line.push(at, chunk, exchange)
+
+    def shapes(self) -> tuple[Shape | None, Shape | None] | None:
+        """By direction, what says when data continues. None unless that is all there is to do: nothing waits or has
+        ended, and at most one toxic shapes, which does not end the connection."""
+        up, down = self._stages
+        if len(up) > 1 or len(down) > 1 or not self.idle():
+            return None
+        if any(stage.over or stage.toxic.ends for stage in up + down):
+            return None
+        return up[0].toxic.shape if up else None, down[0].toxic.shape if down else None
 
     def _send(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
         if direction == DOWNSTREAM and self.turns is not None:

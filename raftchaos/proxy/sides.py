@@ -31,8 +31,8 @@ class Between(Protocol):
         """A socket is connected."""
         ...
 
-    def data(self, direction: int, data: bytes) -> None:
-        """Data from there that may not take the fast path."""
+    def data(self, direction: int, data: bytes, now: float) -> None:
+        """Data that came from there at this instant, and may not take the fast path."""
         ...
 
     def eof(self, direction: int) -> None:
@@ -71,11 +71,11 @@ class Side(asyncio.Protocol):
         self._relay.made(self._direction)
 
     def data_received(self, data: bytes) -> None:
-        write = self.write
-        if write is not None and self._passes(data, self._now()):
+        write, now = self.write, self._now()
+        if write is not None and self._passes(data, now):
             write(data)
         else:
-            self._relay.data(self._direction, data)
+            self._relay.data(self._direction, data, now)
 
     def eof_received(self) -> bool:
         self._relay.eof(self._direction)

@@ -1,4 +1,4 @@
-"""Wake-ups at instants of CLOCK_BOOTTIME, to a tenth of a millisecond: one kernel timer for all connections.
+"""Wake-ups at instants of CLOCK_BOOTTIME, to a quarter of a millisecond: one kernel timer for all connections.
 
 The timers of the loop count whole milliseconds, and would cost more per connection than the rest of a delay.
 """
@@ -15,6 +15,7 @@ from collections.abc import Callable
 from typing import Final
 
 _PROXY_STALE_TIMERS: Final = 1_000  # cancelled wakes that may be kept until they are half of all
+_APART: Final = 0.00025  # seconds between two turns at least: a busy process wakes many connections in one
 
 log = logging.getLogger("raftchaos.proxy")
 _BOOTTIME = 7
@@ -39,7 +40,7 @@ class Entry:
 
     __slots__ = ("at", "wake")
 
-    def __init__(self, at: float, wake: Callable[[], None] | None) -> None:
+    def __init__(self, at: float, wake: Callable[[float], None] | None) -> None:
         self.at = at
         self.wake = wake
 
@@ -54,7 +55,9 @@ class Timers:
         self._stale = 0
         self._numbers = itertools.count()
         self._armed = _NEVER
+        self._rested = _APART  # the earliest instant of the next turn; 0 would stop the kernel's timer
         self._spec = _Spec()
+        self._pointer = ctypes.byref(self._spec)
         self._libc = ctypes.CDLL(None, use_errno=True)
         self._fd = self._libc.timerfd_create(_BOOTTIME, _FLAGS)
         if self._fd < 0:
@@ -62,11 +65,11 @@ class Timers:
         self._loop = asyncio.get_running_loop()
         self._loop.add_reader(self._fd, self._fire)
 
-    def set(self, at: float, wake: Callable[[], None]) -> Entry:
-        """Call `wake` at this instant, or a little later. Returns an entry for `cancel`."""
+    def set(self, at: float, wake: Callable[[float], None]) -> Entry:
+        """Call `wake` with the time at this instant, or a little later. Returns an entry for `cancel`."""
         entry = Entry(at, wake)
         heapq.heappush(self._entries, (at, next(self._numbers), entry))
-        if at < self._armed:
+        if at < self._armed and self._rested < self._armed:
             self._arm(at)
         return entry
 
@@ -88,18 +91,15 @@ class Timers:
         self._entries.clear()
 
     def _arm(self, at: float) -> None:
-        self._armed = at
-        self._spec.seconds = int(at)
-        self._spec.nanoseconds = max(1, int((at - int(at)) * 1e9))
-        self._libc.timerfd_settime(self._fd, _ABSOLUTE, ctypes.byref(self._spec), None)
+        """Set the kernel's timer, which also forgets that it has expired: so it need not be read."""
+        self._armed = at = max(at, self._rested)
+        seconds, part = (0.0, 0.0) if at == _NEVER else divmod(at, 1)
+        self._spec.seconds, self._spec.nanoseconds = int(seconds), int(part * 1e9)
+        self._libc.timerfd_settime(self._fd, _ABSOLUTE, self._pointer, None)
 
     def _fire(self) -> None:
-        try:
-            os.read(self._fd, 8)
-        except BlockingIOError:
-            return  # set again since
-        self._armed = _NEVER
         now = self._now()
+        self._armed, self._rested = 0.0, now + _APART  # nobody sets it meanwhile
         due: list[Entry] = []
         while self._entries and self._entries[0][0] <= now:
             due.append(heapq.heappop(self._entries)[2])
@@ -109,8 +109,7 @@ class Timers:
                 self._stale -= 1
                 continue
             try:
-                wake()
+                wake(self._now())
             except Exception:  # a defect on one connection: wake the others all the same
                 log.exception("a connection could not be woken")
-        if self._entries and self._entries[0][0] < self._armed:
-            self._arm(self._entries[0][0])
+        self._arm(self._entries[0][0] if self._entries else _NEVER)

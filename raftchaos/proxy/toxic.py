@@ -8,7 +8,8 @@ of the request or burst on it) since the fault began, so that the same seed touc
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, ClassVar, Final, NamedTuple, Self
 
 from msgspec import convert
@@ -32,6 +33,9 @@ Directed = list[tuple[int, bytes]]
 
 Chunks = list[tuple[float, bytes]]
 """Bytes with the instants at which they may continue."""
+
+Shape = Callable[[int, Exchange | None, float, bytes], Chunks]
+"""See `Toxic.shape`."""
 
 
 class Client(NamedTuple):
@@ -61,25 +65,29 @@ class Effect:
     __slots__ = ("_counts", "delays", "seen")
 
     def __init__(self) -> None:
-        self._counts: dict[str, float] = {"touched": 0}
+        self._counts: defaultdict[str, float] = defaultdict(int, touched=0)
         self.seen = 0
         """How many connections there were. Reported where nothing else was counted: else they seem to be missing."""
         self.delays = LogHistogram()
         """The delays that were given, in milliseconds; whoever exports them gives one for all faults."""
 
-    def delay(self, seconds: float) -> None:
-        """Count a delay."""
-        self.add("delayedMs", seconds * 1000)
+    def delay(self, seconds: float, what: str = "") -> None:
+        """Count a delay, and that it touches one more of `what`, if that is given."""
+        counts = self._counts
+        counts["delayedMs"] += seconds * 1000
         self.delays.add(seconds * 1000)
+        if what:
+            counts["touched"] += 1
+            counts[what] += 1
 
     def add(self, name: str, amount: float = 1) -> None:
         """Count `amount` more of `name`."""
-        self._counts[name] = self._counts.get(name, 0) + amount
+        self._counts[name] += amount
 
     def touch(self, name: str, amount: float = 1) -> None:
         """Count `amount` more of `name`, which is what this fault changes."""
-        self.add("touched", amount)
-        self.add(name, amount)
+        self._counts["touched"] += amount
+        self._counts[name] += amount
 
     def report(self) -> dict[str, int]:
         """All counts, rounded to whole numbers."""
@@ -173,7 +181,8 @@ class Toxic:
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
         """What to send for data that came at this instant, and when: in order, at instants that never decrease.
 
-        `exchange` is what the bytes belong to; None if the connection is not HTTP.
+        `exchange` is what the bytes belong to; None if the connection is not HTTP. A toxic that is `on_bytes` may rely
+        on its number alone.
         """
         return [(at, data)]
 

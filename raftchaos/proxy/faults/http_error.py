@@ -7,6 +7,7 @@ from typing import ClassVar
 from raftchaos.model.proxy_faults.http_error import HttpErrorParameters
 from raftchaos.proxy.calls import Call
 from raftchaos.proxy.chance import draw
+from raftchaos.proxy.heads import RequestHead
 from raftchaos.proxy.http1_messages import Exchange
 from raftchaos.proxy.http_fault import TEXT, HttpFault, HttpToxic, Table
 from raftchaos.proxy.matching import Key
@@ -25,8 +26,7 @@ class HttpErrorToxic(HttpToxic["HttpError"]):
             return None
         fault = self.fault
         fault.effect.touch("requests")
-        status = fault.status(*self.place)
-        answer = fault.answer(status, fault.body, exchange.head, *fault.headers, kind=fault.content_type)
+        answer = fault.error(fault.status(self._position, self._count), exchange.head)
         return Answer(answer, now + fault.delay if fault.delay else 0.0)
 
 
@@ -39,17 +39,25 @@ class HttpError(HttpFault):
     def __init__(self, parameters: HttpErrorParameters, seed: int) -> None:
         super().__init__(parameters, seed)
         self._codes = parameters.codes()
-        self.body = _BODY if parameters.body is None else parameters.body.encode()
-        self.content_type = parameters.content_type or TEXT
-        self.headers = [f"{name}: {value}" for name, value in (parameters.headers or {}).items()]
+        self._body = _BODY if parameters.body is None else parameters.body.encode()
+        self._content_type = parameters.content_type or TEXT
+        self._headers = [f"{name}: {value}" for name, value in (parameters.headers or {}).items()]
         self.delay = parameters.delay_ms / 1000
         """Until the answer; it is given at once when the fault ends."""
         self._pattern = parameters.pattern
         self._errors = parameters.errors_in_row
         self._passes = parameters.passes_in_row or 0
         self._per = Key(parameters.per)
+        self._errors_made: dict[tuple[int, bool, bool], bytes] = {}
         self._left = 0  # errors of the present burst
         self._counts: Table[list[int]] = Table()  # requests of each client
+
+    def error(self, status: int, request: RequestHead) -> bytes:
+        """The answer with this status; each of the few that there are is made once."""
+        key = status, request.keep_alive, request.method == "HEAD"
+        if key not in self._errors_made:
+            self._errors_made[key] = self.answer(status, self._body, request, *self._headers, kind=self._content_type)
+        return self._errors_made[key]
 
     def status(self, *position: int | str) -> int:
         """The status of the answer at this position."""

@@ -48,9 +48,10 @@ class LatencyToxic(HttpToxic["Latency"]):
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
         if exchange is None:
-            delay = self.fault.delay(self._position, "burst", self._bursts)
+            delay = self.fault.constant or self.fault.delay(self._position, "burst", self._bursts)
             self._bursts += 1
-            self._count_delay("bursts", delay)
+            if delay:
+                self.fault.effect.delay(delay, "bursts")
         else:
             known, delay = self._delays[direction]
             if known != exchange.number:
@@ -83,18 +84,15 @@ class LatencyToxic(HttpToxic["Latency"]):
 
     def _delay(self, direction: int, exchange: Exchange) -> float:
         exchange.touched = True
-        delay = self.fault.delay(self._position, direction, exchange.number)
+        fault, number = self.fault, exchange.number
+        delay = fault.constant or fault.delay(self._position, direction, number)
         # a request that is delayed both ways is one request; the oldest open one is never behind by more
-        self._count_delay("requests" if exchange.number > self._touched else "", delay)
-        self._touched = max(self._touched, exchange.number)
+        new = number > self._touched
+        if new:
+            self._touched = number
+        if delay:
+            fault.effect.delay(delay, "requests" if new else "")
         return delay
-
-    def _count_delay(self, what: str, delay: float) -> None:
-        if not delay:
-            return
-        self.fault.effect.delay(delay)
-        if what:
-            self.fault.effect.touch(what)
 
 
 class EventLatencyToxic(LatencyToxic):
@@ -173,6 +171,8 @@ class Latency(HttpFault):
         self._jitter = parameters.jitter_ms / 1000
         self._distribution = parameters.distribution
         self._quantiles = [(point.percent / 100, point.latency_ms / 1000) for point in parameters.quantiles or []]
+        self.constant = 0.0 if self._jitter or self._quantiles else self._latency
+        """The delay in seconds if it is the same at every position; otherwise 0."""
         self.directions = DIRECTIONS[parameters.direction]
         self.every_event = parameters.every_event
         self._by_request = parameters.asks_for_http()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from raftchaos.core.measures.cells import Cell
@@ -22,7 +22,7 @@ from raftchaos.proxy.commands import (
     Shutdown,
     Wake,
 )
-from raftchaos.proxy.delayline import Budget
+from raftchaos.proxy.delayline import NEVER, Budget
 from raftchaos.proxy.engine import Engine
 from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.passing import Passed, Passing
@@ -63,6 +63,7 @@ class Driver:
     paused: list[bool] = field(default_factory=lambda: [False, False])
     over: type[Command] | None = None
     wake_at: float | None = None
+    reminder: tuple[float, Callable[[float], None]] | None = None
     address: str = "192.0.2.1"
 
     def __post_init__(self) -> None:
@@ -87,6 +88,7 @@ class Driver:
                     assert data
                     assert not self.shut[direction], "data after the end of its direction"
                     self.sent[direction] += data
+                    self.stats.unsent[direction] -= len(data)
                     self.times.append((self.now, direction, data))
                 case Shutdown(direction):
                     assert not self.shut[direction]
@@ -102,6 +104,13 @@ class Driver:
                 case Connect():
                     pass
 
+    def send(self, direction: int, data: bytes) -> None:
+        self.stats.unsent[direction] += len(data)
+        self.run([Send(direction, data)])
+
+    def remind(self, at: float, wake: Callable[[float], None]) -> None:
+        self.reminder = at, wake
+
     def abort(self) -> None:
         raise AssertionError("a connection could not be followed")
 
@@ -110,11 +119,21 @@ class Driver:
         if (self.passing.response if direction else self.passing.request)(data, self.now):
             self.sent[direction] += data
             return
+        shaping = self.passing.shaping
+        if not self._engine.passive and (shaping.response if direction else shaping.request)(data, self.now):
+            return
+        self.follow(direction, data)
+
+    def follow(self, direction: int, data: bytes) -> None:
+        """Data that takes no fast path."""
         self.passing.catch_up()
+        self.stats.bytes_down += len(data) * direction
+        self.stats.bytes_up += len(data) * (1 - direction)
         if self._engine.passive and self._engine.track(direction, data, self.now):
             self.sent[direction] += data
             self.passing.settle()
         else:
+            self.stats.unsent[direction] += len(data)
             self.run(self._engine.receive(direction, data, self.now))
 
     def cell(self) -> Cell:
@@ -146,7 +165,15 @@ class Driver:
     def advance(self, seconds: float) -> None:
         """Let time pass; wake the engine when it asked for it."""
         end = self.now + seconds
-        while self.wake_at is not None and self.wake_at <= end and self.over is None:
-            self.now, self.wake_at = max(self.now, self.wake_at), None
-            self.run(self._engine.wake(self.now))
+        while self.over is None:
+            woken = NEVER if self.wake_at is None else self.wake_at
+            if self.reminder is not None and self.reminder[0] <= min(woken, end):
+                (at, wake), self.reminder = self.reminder, None
+                self.now = max(self.now, at)
+                wake(self.now)
+            elif woken <= end:
+                self.now, self.wake_at = max(self.now, woken), None
+                self.run(self.engine.wake(self.now))
+            else:
+                break
         self.now = end

@@ -9,6 +9,7 @@ import pytest
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.heads import whole_request, whole_response
 from raftchaos.proxy.passing import MANY
+from raftchaos.proxy.toxic import Fault
 from tests.unit.proxy.engine_driver import Driver, fault
 
 GET = b"GET /a HTTP/1.1\r\nHost: x\r\n\r\n"
@@ -75,8 +76,7 @@ class Seen(Driver):
     """A connection of which the engine sees everything at once."""
 
     def data(self, direction: int, data: bytes) -> None:
-        self.passing.catch_up()
-        super().data(direction, data)
+        self.follow(direction, data)
 
 
 @pytest.mark.parametrize("seed", range(40))
@@ -110,3 +110,69 @@ def test_whatever_has_passed_a_fault_finds_the_same_as_if_it_had_been_followed(s
         cell = driver.folding.close(1_700_000_000, {})
         found.append((driver.sent, driver.shut, driver.over, error.effect.report(), driver.stats.requests, cell.counts))
     assert found[0] == found[1]
+
+
+ON_BYTES: list[tuple[str, dict[str, object]]] = [
+    ("latency", {"latencyMs": 7}),
+    ("latency", {"latencyMs": 7, "jitterMs": 9, "direction": "both"}),
+    ("latency", {"latencyMs": 3, "direction": "upstream"}),
+    ("bandwidth", {"kilobytesPerSecond": 9, "direction": "both"}),
+    ("slicer", {"averageBytes": 50, "delayMs": 2}),
+    ("corrupt", {"rate": 0.01}),
+    ("corrupt", {"rate": 0.3, "mode": "truncation"}),
+    ("slow_close", {"delayMs": 13}),
+    ("reset_peer", {"afterMs": 701}),
+    ("limit_data", {"limitBytes": 2000}),
+]
+
+
+def summed(driver: Driver) -> tuple[object, ...]:
+    """The cell of the second that is over, without the single requests that it has picked."""
+    cell = driver.cell()
+    return cell.counts, {name: found.counts for name, found in cell.latencies.items()}, cell.waiting
+
+
+def shaped(driver: Driver, seed: int) -> tuple[object, ...]:
+    """All that can be seen of a connection on which faults come and go, and anything happens at any time."""
+    chance = random.Random(seed)
+    usual = 0.98 if seed % 2 else 0.85
+    first = chance.choice([b"", b"", b"\x00", b"\x16\x03"])  # of each message: HTTP, an unknown protocol, TLS
+    faults: list[Fault] = []
+    cells = []
+    for turn in range(120):
+        if not turn or chance.random() > usual:
+            more = [fault(kind, **given) for kind, given in chance.sample(ON_BYTES, chance.choice([0, 1, 1, 1, 2]))]
+            driver.set_faults(*faults[-1:] * (chance.random() < 0.3), *more)
+            faults += more
+        if driver.over is not None:
+            break
+        if chance.random() > usual:
+            cells.append(summed(driver))
+        direction = turn % 2 if chance.random() < 0.99 else chance.randrange(2)
+        odd = chance.random() < 0.02
+        messages = (NOT_RESPONSES if odd else [OK]) if direction else (NOT_REQUESTS if odd else [GET, POST])
+        driver.data(direction, first + chance.choice(messages))
+        driver.advance(0.03 if chance.random() < usual else 0.0011)
+    if driver.over is None:
+        driver.eof(chance.randrange(2))
+        driver.advance(1)
+    driver.engine.drop()
+    effects = [one.effect.report() for one in faults]
+    return driver.sent, driver.shut, driver.over, effects, driver.stats.report(), cells, summed(driver)
+
+
+@pytest.mark.parametrize("seed", range(80))
+def test_what_is_shaped_without_the_engine_arrives_and_counts_as_with_it(seed: int) -> None:
+    fast, seen = Driver(), Seen()
+    assert shaped(fast, seed) == shaped(seen, seed)
+    assert set(fast.times) <= set(seen.times)
+
+
+def test_usual_messages_under_a_delay_do_not_reach_the_engine() -> None:
+    driver = Driver([fault("latency", latencyMs=5)])
+    for _ in range(3):
+        driver.client(GET)
+        driver.service(OK)
+        held = driver.budget.held
+        driver.advance(0.006)
+    assert (held, driver.sent[DOWNSTREAM]) == (0, 3 * OK)
