@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 from benchmarks.traffic import REQUEST, RESPONSE, load
-from raftchaos.agent.proxies import listen_on
+from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import ProxySpec
 from raftchaos.faults.resources import own_groups

@@ -69,6 +69,7 @@ def command(
       raftchaos init --service http://127.0.0.1:8080/cart --depends-on 127.0.0.1:6379 --below-ms 500
     """
     from raftchaos.cli import init_questions as questions
+    from raftchaos.first_steps.clusters import clusters_among
     from raftchaos.first_steps.experiments import Well, experiments, read_dependency, read_status
     from raftchaos.first_steps.peer import place_peer
     from raftchaos.first_steps.service import look, read_service
@@ -90,11 +91,18 @@ def command(
     named = named or questions.ask_dependencies(found)
     well = well or questions.ask_well(found, seen, status)
 
-    peer = place_peer(found, named, config)
+    clusters = asyncio.run(clusters_among(address for _, address in named))
+    peer = place_peer(found, named, config, set(clusters))
     documents = experiments(found, well, peer.name, peer.proxies)
     files = {folder / "experiments" / f"{name}.yaml": document for name, document in documents.items()}
     texts = {file: _text(file, document) for file, document in files.items()}
     problems = _checked(texts, peer.proxies)
+    problems += [
+        f"{proxy.upstream} is {clusters[proxy.upstream]}, which tells clients the addresses of its servers: these get "
+        f"proxies at {proxy.cluster}, so that clients stay behind them; `cluster` in {config} says so"
+        for proxy in peer.proxies
+        if proxy.cluster and proxy.upstream in clusters
+    ]
     if exposed := [proxy.listen for proxy in peer.proxies if not is_loopback(parse_address(proxy.listen)[0])]:
         problems.append(
             f"anyone who can connect to {', '.join(exposed)} reaches your dependencies: allow only your service"
@@ -164,7 +172,7 @@ def _tell(output: str, config: Path, files: Sequence[Path], peer: FirstPeer) -> 
     ]
     data = {
         "files": [str(config), *map(str, files)],
-        "proxies": [proxy._asdict() for proxy in peer.proxies],
+        "proxies": [proxy.written() for proxy in peer.proxies],
         "commands": commands,
     }
     show(output, data, plain("\n".join(lines)))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from raftchaos.address import parse_address, parse_service
+from raftchaos.address import parse_address, parse_ports, parse_service
 from raftchaos.cli.connection import ask
 from raftchaos.cli.names import PROXIES
 from raftchaos.cli.options import Noun, client_options
@@ -30,13 +30,14 @@ def list_(peers: str, output: str) -> None:
     rows = table("node", "proxy", "listens on", "upstream", *numbers.values(), right=[*numbers.values()])
     for proxy in proxies:
         counters = [str(proxy.stats.get(number, "-")) for number in numbers]
-        rows.add_row(*map(plain, (proxy.node, proxy.name, proxy.listen, proxy.upstream)), *counters)
+        rows.add_row(*map(plain, (proxy.node, proxy.name, proxy.listen, proxy.upstream or "(spare)")), *counters)
     refused = [
         f"clients refused the certificate of {plain(proxy.name)} {count} time{'s' * (count > 1)}"
         for proxy in proxies
         if (count := proxy.stats.get("distrusted", 0))
     ]
-    show(output, {"proxies": proxies}, rows, *refused)
+    problems = [plain(f"{proxy.name}: {problem}") for proxy in proxies for problem in proxy.problems]
+    show(output, {"proxies": proxies}, rows, *refused, *problems)
 
 
 @command.command("add")
@@ -54,27 +55,41 @@ def list_(peers: str, output: str) -> None:
 @click.option(
     "--client-certificate", default="", metavar="FILE", help="Shown to an https:// service; with its key, PEM."
 )
+@click.option(
+    "--cluster",
+    default="",
+    metavar="HOST:FIRST-LAST",
+    help="Ports for the servers that UPSTREAM announces (Redis Cluster, Sentinel): each gets a proxy.",
+)
 @client_options
-def add(name: str, listen: str, upstream: str, peers: str, output: str, **files: str) -> None:
+def add(name: str, listen: str, upstream: str, cluster: str, peers: str, output: str, **files: str) -> None:
     """Add the proxy NAME, which relays TCP from LISTEN (HOST:PORT) to UPSTREAM (HOST:PORT, or https://HOST).
 
     The peer stores the proxy in its data directory, so it survives a restart. With a certificate the proxy terminates
     TLS, so that HTTP and gRPC faults work. It connects to UPSTREAM without TLS, but for an https:// service, whose
     certificate it verifies; clients then speak plain HTTP to the proxy. Renewed files are used for new connections.
 
+    With --cluster clients learn the addresses of proxies in place of those of the servers: NAME-1, NAME-2 and so on. A
+    fault on NAME hits all of them, one on NAME-2 a single server.
+
     \b
     Examples:
       raftchaos proxy add payments 127.0.0.1:9101 127.0.0.1:9001
+      raftchaos proxy add redis 127.0.0.1:17000 127.0.0.1:7000 --cluster 127.0.0.1:17001-17008
       raftchaos proxy add stripe 127.0.0.1:19443 https://api.stripe.com
       raftchaos proxy add stripe 127.1.0.1:443 https://api.stripe.com --certificate auto
       raftchaos proxy add shop 0.0.0.0:8443 127.0.0.1:8080 --certificate /etc/shop/tls.crt --key /etc/shop/tls.key
     """
     parse_address(listen, what="LISTEN", any_port=True)
     parse_service(upstream, what="UPSTREAM")
-    proxy = ask(peers, lambda client: client.add_proxy(name, listen, upstream, **files))
+    if cluster:
+        parse_ports(cluster, what="--cluster")
+    proxy = ask(peers, lambda client: client.add_proxy(name, listen, upstream, cluster=cluster, **files))
     told = f"{plain(proxy.node)} relays {plain(proxy.listen)} to {plain(proxy.upstream)} as {plain(name)}"
     if proxy.own_certificate:
         told += ", for programs that `raftchaos exec -- COMMAND` starts"
+    if cluster:
+        told += f"; the servers that it announces get {plain(cluster)}, as {plain(name)}-1 and so on"
     show(output, proxy, told)
 
 
@@ -82,7 +97,7 @@ def add(name: str, listen: str, upstream: str, peers: str, output: str, **files:
 @click.argument("name", shell_complete=PROXIES)
 @client_options
 def remove(name: str, peers: str, output: str) -> None:
-    """Remove the proxy NAME. Refused while it has an active fault.
+    """Remove the proxy NAME, with those of its cluster. Refused while it has an active fault.
 
     \b
     Example:

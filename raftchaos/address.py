@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
+from raftchaos import limits
 from raftchaos.errors import UsageError
 
 if TYPE_CHECKING:
@@ -47,6 +48,18 @@ def parse_service(text: str, *, what: str = "an address") -> tuple[str, int, boo
     place = text.removeprefix(HTTPS).removesuffix("/")
     named = re.search(r":[0-9]+$", place) and not place.endswith("]")
     return *parse_address(place if named else f"{place}:443", what=what), True
+
+
+def parse_ports(text: str, *, what: str = "the ports of a cluster") -> tuple[str, range]:
+    """The host and ports in `HOST:FIRST-LAST`. Raises UsageError, which says `what` the text is for."""
+    found = re.fullmatch(r"(.*):([0-9]{1,5})-([0-9]{1,5})", text)
+    if found is None or not 0 < int(found[2]) <= int(found[3]) <= min(int(found[2]) + limits.CLUSTER_PORTS - 1, 65_535):
+        raise UsageError(
+            f"found {text[:80]!r} for {what}, expected HOST:FIRST-LAST with at most {limits.CLUSTER_PORTS} ports, for "
+            "example 127.0.0.1:19093-19100"
+        )
+    host, first = parse_address(f"{found[1]}:{found[2]}", what=what)
+    return host, range(first, int(found[3]) + 1)
 
 
 def instead(listen: str, upstream: str) -> str:

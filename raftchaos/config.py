@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from raftchaos import limits
-from raftchaos.address import DEFAULT_API, is_host, is_loopback, is_wildcard, parse_address, parse_service
+from raftchaos.address import DEFAULT_API, is_host, is_loopback, is_wildcard, parse_address, parse_ports, parse_service
 from raftchaos.errors import InvalidDocument, UsageError
 from raftchaos.files import absolute, read_text
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from raftchaos.model.notifiers import NotifierSettings
     from raftchaos.model.problems import Origin, Problems
 
-_TLS_FILES: Final = "certificate", "key", "ca", "clientCertificate"
+_OPTIONAL: Final = "certificate", "key", "ca", "clientCertificate", "cluster"
 _CERTIFICATE: Final = 7 * 24 * 3600.0  # renewed when half of it is over: a cluster may be down for three days
 _CERTIFICATE_LONGEST: Final = 30 * 24 * 3600.0  # callers take that of a removed node until it ends
 
@@ -57,7 +57,7 @@ class PeerSettings:
     join: str | None = None
     insecure: bool = False
     proxies: tuple[tuple[str, ...], ...] = ()
-    """Name, address to listen on, address of the service, and the paths of `TlsFiles`, empty for none."""
+    """Name, address to listen on, that of the service, paths of `TlsFiles`, ports of a cluster; empty for none."""
     log_level: str = "info"
     proxy_workers: int | None = 1
     """At most this many processes relay the traffic of its proxies; None: as many as it has CPUs."""
@@ -166,7 +166,7 @@ def _check_toxiproxy(settings: PeerSettings) -> None:
 
 
 def _proxies(said: list[dict[str, str]]) -> tuple[tuple[str, ...], ...]:
-    return tuple((p["name"], p["listen"], p["upstream"], *(p.get(file, "") for file in _TLS_FILES)) for p in said)
+    return tuple((p["name"], p["listen"], p["upstream"], *(p.get(key, "") for key in _OPTIONAL)) for p in said)
 
 
 def _workers(said: object) -> int | None:
@@ -288,7 +288,7 @@ def _check_proxies(value: object, origin: Origin, problems: Problems) -> None:
     from raftchaos.model.names import PROXY_NAME_RULE, is_proxy_name
     from raftchaos.model.problems import choices, shown
 
-    fields, files = ("name", "listen", "upstream"), _TLS_FILES
+    fields = "name", "listen", "upstream"
     if not isinstance(value, list):
         problems.add(origin, ("proxies",), shown(value), "a list of {name, listen, upstream}")
         return
@@ -298,12 +298,12 @@ def _check_proxies(value: object, origin: Origin, problems: Problems) -> None:
         if not isinstance(proxy, dict):
             problems.add(origin, here, shown(proxy), "{name, listen, upstream}")
             continue
-        known = (*fields, *files)
+        known = (*fields, *_OPTIONAL)
         for key in proxy.keys() - set(known):
             problems.add(origin, (*here, key), "an unknown field", choices(known), word=key, known=known)
-        for key in (*fields, *(proxy.keys() & set(files))):
+        for key in (*fields, *(proxy.keys() & set(_OPTIONAL))):
             text = proxy.get(key)
-            if isinstance(text, str) and key in files:
+            if isinstance(text, str) and key in _OPTIONAL and not (key == "cluster" and text):
                 continue
             if not isinstance(text, str):
                 problems.add(origin, (*here, key), shown(text), "a text")
@@ -322,6 +322,8 @@ def _no_address(key: str, text: str) -> str:
     try:
         if key == "upstream":
             parse_service(text, what=key)
+        elif key == "cluster":
+            parse_ports(text, what=key)
         else:
             parse_address(text, what=key, any_port=True)
     except UsageError as error:

@@ -8,19 +8,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import errno
 import logging
-import os
-import socket
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from raftchaos import limits
-from raftchaos.address import format_address, is_address, is_loopback, parse_address, parse_service
+from raftchaos.address import format_address, is_address, is_loopback, parse_address, parse_ports, parse_service
+from raftchaos.agent.listening import address_of, listen_on, place_of, shown
 from raftchaos.core.interfaces import HasFileno, ProxyControl
-from raftchaos.core.proxied import OWN, ProxySpec, TlsFiles
+from raftchaos.core.proxied import OWN, Announced, ClusterSpec, ProxySpec, TlsFiles
 from raftchaos.core.service_records import ProxyRecord
 from raftchaos.errors import Conflict, MachineUnusable, NotFound, RaftchaosError, Refused, UsageError
 from raftchaos.identity.stand_in import stand_in
@@ -53,7 +52,14 @@ class KeptProxy:
     called: str = ""
     """Its name for the caller of the toxiproxy API who made it; empty if none did."""
     own_certificate: str = ""
-    """See `ProxyRecord`."""
+    """This and the next: see `ProxyRecord`."""
+    cluster: str = ""
+
+    @property
+    def parts(self) -> dict[str, str]:
+        """The addresses of the proxies for the servers of its cluster, by their names."""
+        host, ports = parse_ports(self.cluster) if self.cluster else ("", range(0))
+        return {f"{self.name}-{number}": format_address(host, port) for number, port in enumerate(ports, 1)}
 
     @property
     def files(self) -> TlsFiles:
@@ -62,9 +68,8 @@ class KeptProxy:
 
     def record(self) -> ProxyRecord:
         """As the peer's API has it, without counters."""
-        return ProxyRecord(
-            self.name, self.listen, self.upstream, {}, self.certificate, self.own_certificate, self.called
-        )
+        tls = self.certificate, self.own_certificate
+        return ProxyRecord(self.name, self.listen, self.upstream, {}, *tls, self.called, self.cluster)
 
 
 class NodeProxies:
@@ -91,8 +96,12 @@ class NodeProxies:
         self._turn = asyncio.Lock()
 
     def names(self) -> tuple[str, ...]:
-        """Their names, sorted."""
-        return tuple(sorted(self._kept))
+        """Their names, sorted, with those for the servers of clusters."""
+        return tuple(sorted(name for kept in self._kept.values() for name in (kept.name, *kept.parts)))
+
+    def clusters(self) -> dict[str, tuple[str, ...]]:
+        """The names of the proxies for the servers of each cluster, by the name of its first proxy."""
+        return {name: tuple(kept.parts) for name, kept in list(self._kept.items()) if kept.cluster}
 
     def stand_ins(self) -> frozenset[str]:
         """Those with certificates that this peer has made."""
@@ -104,8 +113,8 @@ class NodeProxies:
         return kept is not None and listen in (kept.asked, kept.listen) and upstream == kept.upstream
 
     async def open(self, configured: Iterable[tuple[str, ...]] = ()) -> None:
-        """Listen for every kept proxy and those of the configuration (name, listen, upstream, and `TlsFiles`), which go
-        first. One that is only kept may have lost its port to another program: then the others serve without it.
+        """Listen for every kept proxy and those of the configuration (name, listen, upstream, `TlsFiles`, cluster),
+        which go first. One that is only kept may have lost a port to another program: then the others serve without it.
 
         Raises `MachineUnusable` naming the address if one of the configuration cannot be listened on, `UsageError` for
         a bad entry.
@@ -114,15 +123,16 @@ class NodeProxies:
         async with self._turn:
             taken = await self._control.take_sockets()
             try:
-                for name, listen, upstream, *files in configured:
-                    await asyncio.to_thread(_check, name, listen, upstream, TlsFiles(*files))
+                for name, listen, upstream, *more in configured:
+                    wanted = KeptProxy(name, listen, listen, upstream, *TlsFiles(*more[:4]), cluster="".join(more[4:]))
+                    await asyncio.to_thread(_check, wanted)
                     wanted_here.add(name)
-                    wanted, kept = KeptProxy(name, listen, listen, upstream, *files), self._kept.get(name)
-                    if kept is None or replace(kept, listen=listen) != wanted:
-                        self._kept[name] = wanted
-                if len(self._kept) > limits.PROXIES:
-                    raise UsageError(f"found {len(self._kept)} proxies, at most {limits.PROXIES} are allowed")
-                for name in self.names():
+                    await self._configure(wanted, taken)
+                if len(self.names()) > limits.PROXIES:
+                    raise UsageError(f"found {len(self.names())} proxies, at most {limits.PROXIES} are allowed")
+                if twice := [name for name, count in Counter(self.names()).items() if count > 1]:
+                    raise UsageError(f"found the proxy {twice[0]}, which is the name of a part of a cluster, too")
+                for name in sorted(self._kept):
                     try:
                         await self._open_kept(self._kept[name], taken)
                     except MachineUnusable as error:
@@ -138,42 +148,61 @@ class NodeProxies:
                         await self._control.remove_proxy(name)
             await self._write()
 
+    async def _configure(self, wanted: KeptProxy, taken: Collection[str]) -> None:
+        """Let a proxy of the configuration take the place of the kept one, if that differs."""
+        kept = self._kept.get(wanted.name)
+        if kept is not None and replace(kept, listen=wanted.listen) == wanted:
+            return
+        if kept is not None and kept.name in taken and (kept.cluster or wanted.cluster):
+            await self._stop(kept)
+        if kept is None or kept.upstream != wanted.upstream:
+            await self._forget_servers(wanted)
+        self._kept[wanted.name] = wanted
+
     async def moves(self, name: str, listen: str, upstream: str) -> bool:
         """Whether these addresses differ from the proxy's, however they are written. Raises `NotFound`, `UsageError`,
         and `MachineUnusable` for a host that cannot be resolved."""
         parse_address(listen, any_port=True)
-        _, where = await asyncio.to_thread(_place, listen)
+        _, where = await asyncio.to_thread(place_of, listen)
         kept = self._known(name)
-        return (_shown(where), upstream) != (kept.listen, kept.upstream)
+        return (shown(where), upstream) != (kept.listen, kept.upstream)
 
-    async def add(self, name: str, listen: str, upstream: str, *files: str, called: str = "") -> KeptProxy:
+    async def add(
+        self, name: str, listen: str, upstream: str, *files: str, called: str = "", cluster: str = ""
+    ) -> KeptProxy:
         """Start a proxy and keep it; repeating the request is harmless.
 
-        `files` are `TlsFiles`, which are read again whenever they have changed.
+        `files` are `TlsFiles`, which are read again whenever they have changed. `cluster`: see `ProxyRecord`.
 
         Raises `UsageError` for invalid names, addresses and certificates, `Conflict` if the name has other values,
         `Refused` if there are `limits.PROXIES`, `MachineUnusable` if it cannot listen on the address.
         """
-        tls = TlsFiles(*files)
-        await asyncio.to_thread(_check, name, listen, upstream, tls)
+        wanted = KeptProxy(name, listen, listen, upstream, *TlsFiles(*files), called, cluster=cluster)
+        await asyncio.to_thread(_check, wanted)
         async with self._turn:
             kept = self._kept.get(name)
             if kept is not None:
-                if self.holds(name, listen, upstream) and kept.files == tls:
+                if self.holds(name, listen, upstream) and (kept.files, kept.cluster) == (wanted.files, cluster):
                     return kept
                 raise Conflict(
                     f"the proxy {name} already exists: it listens on {kept.listen} and relays to {kept.upstream}"
                 )
-            if len(self._kept) >= limits.PROXIES:
-                raise Refused(f"this node already has {len(self._kept)} proxies, the maximum")
+            names = self.names()
+            if twice := [one for one in (name, *wanted.parts) if one in names]:
+                raise Conflict(
+                    f"the proxy {twice[0]} already exists, and those of a cluster are called NAME-1 and so on"
+                )
+            if len(names) + len(wanted.parts) >= limits.PROXIES:
+                raise Refused(f"this node already has {len(names)} proxies; the maximum is {limits.PROXIES}")
             self._shut.pop(name, None)
-            self._kept[name] = KeptProxy(name, listen, listen, upstream, *tls, called)
+            await self._forget_servers(wanted)
+            self._kept[name] = wanted
             try:
                 await self._open_kept(self._kept[name], {})
                 await self._write()
             except RaftchaosError:
                 with contextlib.suppress(RaftchaosError):
-                    await self._control.remove_proxy(name)
+                    await self._stop(wanted)
                 self._drop(name)
                 raise
             kept = self._kept[name]
@@ -188,7 +217,7 @@ class NodeProxies:
         """
         async with self._turn:
             before = self._known(name)
-            await asyncio.to_thread(_check, name, listen, upstream, before.files)
+            await asyncio.to_thread(_check, replace(before, listen=listen, upstream=upstream))
             asked, place = (before.asked, before.listen) if listen == before.listen else (listen, listen)
             await self._withdraw(before)
             self._drop(name)  # first: the new address may be the old one, written differently
@@ -205,6 +234,8 @@ class NodeProxies:
             return self._kept[name]
 
     def _known(self, name: str) -> KeptProxy:
+        if whole := [first for first, parts in self.clusters().items() if name in parts]:
+            raise Refused(f"the proxy {name} is a part of the cluster {whole[0]}", hint=f"name {whole[0]} instead")
         if name not in self._kept:
             known = ", ".join(self.names()) or "none"
             raise NotFound(f"this node has no proxy {name}; its proxies: {known}")
@@ -217,7 +248,7 @@ class NodeProxies:
                 await self._write()
                 return
             kept = self._known(name)
-            if self._in_use(f"proxy:{name}"):
+            if any(self._in_use(f"proxy:{one}") for one in (name, *kept.parts)):
                 raise Refused(
                     f"a fault is, or is about to be, active on the proxy {name}",
                     hint="cancel its task, or remove the toxic; `raftchaos fault list` shows active faults",
@@ -225,6 +256,7 @@ class NodeProxies:
             await self._withdraw(kept)
             self._drop(name)
             await self._write()
+            await self._forget_servers(kept)
         self._on_change()
 
     async def records(self) -> tuple[ProxyRecord, ...]:
@@ -234,11 +266,27 @@ class NodeProxies:
             stats = await self._control.stats()
         except RaftchaosError as error:
             log.debug("the proxy process returned no counters: %s", error)
-        return tuple(replace(record, stats=stats.get(record.name, {})) for record in self.uncounted())
+        found = []
+        for record in self.uncounted():
+            found += await self._with_parts(record) if record.cluster else [record]
+        return tuple(replace(record, stats=stats.get(record.name, {})) for record in found)
+
+    async def _with_parts(self, first: ProxyRecord) -> list[ProxyRecord]:
+        """The first proxy of a cluster, and those of its servers."""
+        parts = self._kept[first.name].parts if first.name in self._kept else {}
+        try:
+            known = await asyncio.to_thread(read_record, self._servers(first.name), Announced) or Announced()
+        except RaftchaosError as error:
+            known = Announced(problems=(str(error),))
+        servers = dict(zip(parts, known.servers, strict=False))
+        return [replace(first, problems=known.problems)] + [
+            ProxyRecord(name, listen, servers.get(name, ""), {}, first.certificate, part_of=first.name)
+            for name, listen in parts.items()
+        ]
 
     def uncounted(self) -> tuple[ProxyRecord, ...]:
-        """All proxies by name, without counters."""
-        return tuple(self._kept[name].record() for name in self.names())
+        """All proxies by name, without counters, and without those for the servers of clusters."""
+        return tuple(self._kept[name].record() for name in sorted(self._kept))
 
     async def missed(self, called: Collection[str]) -> list[str]:
         """A sentence for each proxy that its clients miss when it ends now: it has connections, or was `called`."""
@@ -260,49 +308,69 @@ class NodeProxies:
     # ---- sockets
 
     async def _open_kept(self, kept: KeptProxy, taken: dict[str, HasFileno]) -> None:
-        sock = taken.pop(kept.name, None)
-        if sock is not None and _address_of(sock) != kept.listen:
-            sock.close()
-            sock = None
-        if sock is None:
-            sock = await asyncio.to_thread(_listen_again, kept)
-        self._sockets[kept.name] = sock
-        kept, files = replace(kept, listen=_address_of(sock)), kept.files
+        places = {kept.name: (kept.listen, kept.asked), **{name: (at, at) for name, at in kept.parts.items()}}
+        socks: dict[str, HasFileno] = {}
+        with contextlib.ExitStack() as stack:  # all or none: clients must not be sent to the port of another program
+            for name, (listen, asked) in places.items():
+                socks[name] = await asyncio.to_thread(_listen_again, listen, asked, taken.pop(name, None))
+                stack.callback(socks[name].close)
+            stack.pop_all()
+        self._sockets |= socks
+        kept, files = replace(kept, listen=address_of(socks[kept.name])), kept.files
         if kept.certificate == OWN:
-            file, own = await asyncio.to_thread(stand_in, self._certificates, parse_service(kept.upstream)[0])
-            kept, files = replace(kept, own_certificate=own), files._replace(certificate=str(file), key=str(file))
+            made, own = await asyncio.to_thread(stand_in, self._certificates, parse_service(kept.upstream)[0])
+            kept, files = replace(kept, own_certificate=own), files._replace(certificate=str(made), key=str(made))
         self._kept[kept.name] = kept
-        spec = ProxySpec(kept.name, kept.listen, kept.upstream, *files)
-        await self._control.add_proxy(spec, sock)
+        file = str(self._servers(kept.name).absolute())
+        cluster = ClusterSpec(kept.name, kept.listen, kept.cluster, file) if kept.cluster else None
+        for number, (name, listen) in enumerate({kept.name: kept.listen, **kept.parts}.items()):
+            spec = ProxySpec(name, listen, kept.upstream, *files, cluster=cluster, number=number)
+            await self._control.add_proxy(spec, socks[name])
+
+    async def _stop(self, kept: KeptProxy) -> None:
+        for name in (kept.name, *kept.parts):
+            await self._control.remove_proxy(name)
 
     async def _withdraw(self, kept: KeptProxy) -> None:
         """Stop relaying in the proxy process. If it does not answer, the next process relays as before."""
         try:
-            await self._control.remove_proxy(kept.name)
+            await self._stop(kept)
         except RaftchaosError:
             with contextlib.suppress(RaftchaosError):
                 await self._open_kept(kept, dict(self._sockets))
             raise
 
     def _drop(self, name: str) -> None:
-        self._kept.pop(name, None)
-        sock = self._sockets.pop(name, None)
-        if sock is not None:
-            sock.close()
+        kept = self._kept.pop(name, None)
+        for one in (name, *(kept.parts if kept else ())):
+            if (sock := self._sockets.pop(one, None)) is not None:
+                sock.close()
 
-    # ---- the file
+    # ---- files
+
+    def _servers(self, name: str) -> Path:
+        return self._file.with_name(f"cluster-{name}.msgpack")
+
+    async def _forget_servers(self, kept: KeptProxy) -> None:
+        """Its ports are spare again."""
+        if kept.cluster:
+            await asyncio.to_thread(self._servers(kept.name).unlink, missing_ok=True)
 
     def _read(self) -> dict[str, KeptProxy]:
         return {kept.name: kept for kept in read_record(self._file, list[KeptProxy]) or ()}
 
     async def _write(self) -> None:
-        kept = [*(self._kept[name] for name in self.names()), *self._shut.values()]
+        kept = [*(self._kept[name] for name in sorted(self._kept)), *self._shut.values()]
         await asyncio.to_thread(write_record, self._file, kept)
 
 
-def _check(name: str, listen: str, upstream: str, files: TlsFiles) -> None:
-    if not is_proxy_name(name):
-        raise UsageError(f"found the proxy name {name[:80]!r}, expected {PROXY_NAME_RULE}")
+def _check(wanted: KeptProxy) -> None:
+    listen, upstream, files = wanted.listen, wanted.upstream, wanted.files
+    for name in (wanted.name, *wanted.parts):
+        if not is_proxy_name(name):
+            raise UsageError(f"found the proxy name {name[:80]!r}, expected {PROXY_NAME_RULE}")
+    if wanted.cluster and files.certificate == OWN:
+        raise UsageError(f"found the certificate {OWN} for a cluster, expected a file: its servers have many names")
     ours, port = parse_address(listen, any_port=True)
     theirs, same, https = parse_service(upstream)
     if port == same and _HERE.get(ours, ours) == _HERE.get(theirs, theirs):
@@ -326,90 +394,16 @@ def _check(name: str, listen: str, upstream: str, files: TlsFiles) -> None:
         raise UsageError(f"found files for TLS with the service {upstream}, expected https://{upstream}")
 
 
-def _listen_again(kept: KeptProxy) -> socket.socket:
-    """Listen where the proxy listened before; if the kernel had chosen that port, another one will do."""
+def _listen_again(listen: str, asked: str, taken: HasFileno | None) -> HasFileno:
+    """Listen where the proxy listened before, with the socket that was `taken` over if that is there; if the kernel
+    had chosen that port, another one will do."""
+    if taken is not None:
+        if address_of(taken) == listen or address_of(taken) == shown(place_of(listen)[1]):
+            return taken
+        taken.close()
     try:
-        return listen_on(kept.listen)
+        return listen_on(listen)
     except MachineUnusable:
-        if kept.asked == kept.listen:
+        if asked == listen:
             raise
-    return listen_on(kept.asked)
-
-
-def listen_on(address: str) -> socket.socket:
-    """A listening socket; at `[::]` it takes IPv4, too. Raises `MachineUnusable` that names the address; its details
-    are the `address` in numbers and the system's `reason`."""
-    family, where = _place(address)
-    sock = None
-    try:
-        sock = _bound(family, where)
-        if where[1] == 0:
-            # Bind again to the port that the kernel chose: only an explicit port is kept while the socket does not
-            # listen, as under the fault `connection_refused`.
-            with sock:
-                sock = _bound(family, sock.getsockname())
-        sock.listen(limits.PROXY_BACKLOG)
-        sock.setblocking(False)
-    except OSError as error:
-        if sock is not None:
-            sock.close()
-        reason = error.strerror or str(error)
-        hint = "another process may use the port (`ss -ltnp` shows it), or this machine does not have the address"
-        if error.errno == errno.EACCES:
-            hint = f"let all users listen there: sudo sysctl net.ipv4.ip_unprivileged_port_start={where[1]}"
-        raise MachineUnusable(
-            f"cannot listen on {address}: {reason}",
-            hint=hint,
-            details={"address": _shown(where), "reason": reason},
-        ) from error
-    return sock
-
-
-Place = tuple[Any, ...]
-"""An address in numbers, as a socket takes it."""
-
-
-def _place(address: str) -> tuple[int, Place]:
-    """Family and place of an address to listen on. Raises `MachineUnusable`."""
-    host, port = parse_address(address, any_port=True)
-    if host == "::" and not _has_ipv6():
-        host = "0.0.0.0"
-    try:
-        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-    except OSError as error:
-        raise MachineUnusable(f"cannot listen on {address}: {error.strerror or error}") from error
-    # `localhost` is ::1 as well, but whoever names it in a proxy's address means where services listen
-    family, _, _, _, where = min(found, key=lambda one: one[0] != socket.AF_INET)
-    return family, where
-
-
-def _has_ipv6() -> bool:
-    with contextlib.suppress(OSError), socket.socket(socket.AF_INET6):
-        return True
-    return False
-
-
-def _bound(family: int, where: Place) -> socket.socket:
-    """A socket that is bound there. Raises OSError."""
-    sock = socket.socket(family, socket.SOCK_STREAM)
-    try:
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        if family == socket.AF_INET6:
-            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
-        sock.bind(where)
-    except OSError:
-        sock.close()
-        raise
-    return sock
-
-
-def _shown(where: Place) -> str:
-    return format_address(*where[:2])
-
-
-def _address_of(sock: HasFileno) -> str:
-    duplicate = socket.socket(fileno=os.dup(sock.fileno()))
-    try:
-        return _shown(duplicate.getsockname())
-    finally:
-        duplicate.close()
+    return listen_on(asked)

@@ -151,9 +151,8 @@ def _node_view(node: Node, live: list[str], replica: ReplicaStatus, behind: Mapp
 def proxy_view(node: str, proxy: ProxyRecord, said: Json) -> ProxyView:
     """A proxy of the node, with its counters."""
     stats = {_camel(key): value for key, value in proxy.stats.items()}
-    return ProxyView(
-        node, proxy.name, proxy.listen, proxy.upstream, stats, proxy.certificate, proxy.own_certificate, **said
-    )
+    more = proxy.certificate, proxy.own_certificate, proxy.cluster, proxy.part_of, proxy.problems
+    return ProxyView(node, proxy.name, proxy.listen, proxy.upstream, stats, *more, **said)
 
 
 @functools.cache

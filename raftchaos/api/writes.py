@@ -180,11 +180,10 @@ async def resume(context: Context, request: web.Request) -> web.StreamResponse:
 
 async def add_proxy(context: Context, request: web.Request) -> web.StreamResponse:
     """Start a proxy; with `certificate` (a path on the node, or `auto`) and `key` it terminates TLS. `upstream` may be
-    `https://…`."""
+    `https://…`. With `cluster` each server that it announces gets a proxy, too."""
     body = await body_of(request, ProxyBody)
-    added = await context.services.add_proxy(
-        body.name, body.listen, body.upstream, body.certificate, body.key, body.ca, body.client_certificate
-    )
+    files = body.certificate, body.key, body.ca, body.client_certificate
+    added = await context.services.add_proxy(body.name, body.listen, body.upstream, *files, cluster=body.cluster)
     return answer(proxy_view(context.services.name, added, context.index), status=201)
 
 

@@ -208,12 +208,13 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScenarioCalls, ScheduleCall
         return (await self._get("/proxies", Proxies, peer=peer or self.peers[0])).proxies
 
     async def add_proxy(
-        self, name: str, listen: str, upstream: str, *, peer: str | None = None, **files: str
+        self, name: str, listen: str, upstream: str, *, peer: str | None = None, cluster: str = "", **files: str
     ) -> ProxyView:
         """Starts a proxy on `peer` (default: the first). `files` on the peer's machine are those of `ProxyBody`:
-        `certificate` and `key` to end TLS; `ca` and `client_certificate` for an `https://` service. Raises Conflict,
-        MachineUnusable, UsageError."""
-        body = ProxyBody(name, listen, upstream, **files)
+        `certificate` and `key` to end TLS; `ca` and `client_certificate` for an `https://` service. `cluster`
+        (HOST:FIRST-LAST) has ports for the servers that the service announces. Raises Conflict, MachineUnusable,
+        UsageError."""
+        body = ProxyBody(name, listen, upstream, cluster=cluster, **files)
         return await self._send("/proxies", ProxyView, body, peer=peer or self.peers[0])
 
     async def remove_proxy(self, name: str, *, peer: str | None = None) -> None:

@@ -6,7 +6,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import Meta
 
-from raftchaos.address import parse_address, parse_service
+from raftchaos.address import parse_address, parse_ports, parse_service
 from raftchaos.model.pod_probes import PodProbe
 from raftchaos.records.record import Record
 
@@ -39,6 +39,32 @@ class TlsFiles(NamedTuple):
     """Shown to such a service, with its key in the same file."""
 
 
+class ClusterSpec(Record, frozen=True, forbid_unknown_fields=False):
+    """A cluster whose servers announce their addresses to clients, and get a proxy each. Raises UsageError."""
+
+    name: Text
+    """Of the proxy to which clients connect first; those of the servers are NAME-1, NAME-2, …"""
+    listen: Text
+    """The address of that proxy."""
+    ports: Text
+    """`HOST:FIRST-LAST`: those of the servers' proxies."""
+    file: str
+    """Path of its `Announced`, which the proxy process writes."""
+
+    def __post_init__(self) -> None:
+        parse_address(self.listen)
+        parse_ports(self.ports)
+
+
+class Announced(Record, frozen=True, forbid_unknown_fields=False):
+    """What is known of the servers of a cluster."""
+
+    servers: tuple[str, ...] = ()
+    """`HOST:PORT` of each, in the order of the ports that they have got."""
+    problems: tuple[str, ...] = ()
+    """Sentences that say why clients may bypass the proxies."""
+
+
 class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
     """A proxy: where it listens (`HOST:PORT`) and to which service it relays (`HOST:PORT`, or `https://HOST[:PORT]`).
     Raises UsageError for others."""
@@ -54,6 +80,10 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
     through: bool = False
     """It is in the way of connections that are meant for another, and passes each on to where its client wanted to go,
     in the network namespace of its listening socket."""
+    cluster: ClusterSpec | None = None
+    """The cluster that it belongs to."""
+    number: int = 0
+    """Which of the cluster's ports it has, from 1: it relays to the server that gets that one. 0: to `upstream`."""
 
     def __post_init__(self) -> None:
         parse_address(self.listen, any_port=True)

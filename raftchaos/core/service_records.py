@@ -78,6 +78,12 @@ class ProxyRecord:
     """The one that the peer has made for `auto` (PEM)."""
     called: str = ""
     """How the caller of the toxiproxy API names it who made it; empty if none did."""
+    cluster: str = ""
+    """`HOST:FIRST-LAST`: the ports for the servers that its service announces; empty: addresses are not rewritten."""
+    part_of: str = ""
+    """The proxy whose `cluster` has its port. Its `upstream` is empty until a server has got that."""
+    problems: tuple[str, ...] = ()
+    """Why clients may bypass the proxies of its cluster."""
 
 
 class Side(Record, frozen=True):

@@ -311,10 +311,10 @@ class PeerServices(Protocol):
         """The proxies of this node, by name."""
         ...
 
-    async def add_proxy(self, name: str, listen: str, upstream: str, *files: str) -> ProxyRecord:
+    async def add_proxy(self, name: str, listen: str, upstream: str, *files: str, cluster: str = "") -> ProxyRecord:
         """Starts a proxy and keeps it in the data directory; the answer has the port that a `:0` became.
 
-        `files` are `core.proxied.TlsFiles` on this machine; they are checked.
+        `files` are `core.proxied.TlsFiles` on this machine; they are checked. `cluster`: see `ProxyRecord`.
 
         The same proxy again is answered the same. Raises Conflict if the name has other values, MachineUnusable if the
         address cannot be listened on, UsageError for invalid addresses.

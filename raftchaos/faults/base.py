@@ -56,6 +56,8 @@ class Host:
     peer off from one of them is refused unless the experiment disarms that net."""
     stand_ins: Callable[[], frozenset[str]] = frozenset
     """The proxies that end TLS with certificates that this peer has made."""
+    clusters: Callable[[], Mapping[str, tuple[str, ...]]] = dict
+    """The proxies for the servers of each cluster, by the name of its first proxy."""
     meter: Meter = field(default_factory=Meter)
     kubernetes_node: str = ""
     """The node of Kubernetes that this peer is on; empty elsewhere."""

@@ -30,6 +30,7 @@ KNOWN: Final = {
     9092: "Kafka",
     9200: "Elasticsearch",
     11211: "Memcached",
+    26379: "Redis Sentinel",
     27017: "MongoDB",
 }
 """Services by the port that they usually have."""

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from msgspec import ValidationError, convert
 
 from raftchaos import limits
-from raftchaos.address import HTTPS, format_address, parse_address, parse_service
+from raftchaos.address import HTTPS, format_address, parse_address, parse_ports, parse_service
 from raftchaos.errors import UsageError
 from raftchaos.first_steps.dependencies import service_at
 from raftchaos.first_steps.service import Service, refuse_unix
@@ -22,6 +22,8 @@ Json = dict[str, Any]
 
 _PORTS: Final = range(10_000, 20_000)
 """Of the proxies: below those that the kernel gives to clients."""
+_SPARE: Final = 12
+"""Ports for the servers of a cluster: twice as many as the smallest Redis Cluster has."""
 
 
 class Proxy(NamedTuple):
@@ -30,6 +32,12 @@ class Proxy(NamedTuple):
     name: str
     listen: str
     upstream: str
+    cluster: str = ""
+    """Ports for the servers that the dependency announces; empty: it announces none."""
+
+    def written(self) -> Json:
+        """As settings have it."""
+        return {key: value for key, value in self._asdict().items() if value}
 
 
 class Well(NamedTuple):
@@ -99,27 +107,41 @@ def _named(host: str, port: int) -> str:
 
 
 def proxies(
-    dependencies: Iterable[tuple[str, str]], host: str, taken: Set[int], before: Iterable[Proxy] = ()
+    dependencies: Iterable[tuple[str, str]],
+    host: str,
+    taken: Set[int],
+    before: Iterable[Proxy] = (),
+    clusters: Set[str] = frozenset(),
 ) -> list[Proxy]:
     """A proxy for each dependency (name, address), at this host of the machine and a port that is easy to remember and
-    not `taken`: 16379 for 6379. Those of `before` stay as they are, since the service uses them already."""
+    not `taken`: 16379 for 6379. Those of `before` stay as they are, since the service uses them already. The
+    addresses in `clusters` get ports for their servers, too."""
     there = {proxy.upstream: proxy for proxy in before}
     wanted = {upstream: name for name, upstream in dependencies}
     used = {parse_address(proxy.listen)[1] for proxy in there.values()} | taken
     used |= {parse_service(upstream)[1] for upstream in (*there, *wanted)}  # one that is down now needs its port again
+    used |= {port for proxy in there.values() if proxy.cluster for port in parse_ports(proxy.cluster)[1]}
     made: dict[str, Proxy] = {}
     for upstream, name in wanted.items():
         proxy = there.get(upstream)
         if proxy is None:
             first = parse_service(upstream)[1]
             ports = (_PORTS[(first + more) % len(_PORTS)] for more in range(len(_PORTS)))
-            port = next(port for port in ports if port not in used)
-            used.add(port)
+            spare = _SPARE * (upstream in clusters)
+            port = next(port for port in ports if used.isdisjoint(range(port, port + spare + 1)))
+            used.update(range(port, port + spare + 1))
+            cluster = f"{format_address(host, port + 1)}-{port + spare}" if spare else ""
             names = itertools.chain([name], (f"{name}-{number}" for number in itertools.count(2)))
-            known = {*made, *(proxy.name for proxy in there.values())}
-            proxy = Proxy(next(name for name in names if name not in known), format_address(host, port), upstream)
+            known = {one for other in (*made.values(), *there.values()) for one in _names(other.name, other.cluster)}
+            free = next(name for name in names if known.isdisjoint(_names(name, cluster)))
+            proxy = Proxy(free, format_address(host, port), upstream, cluster)
         made[proxy.name] = proxy
     return list(made.values())
+
+
+def _names(name: str, cluster: str) -> list[str]:
+    """Those that a proxy takes."""
+    return [name, *(f"{name}-{number}" for number in range(1, len(parse_ports(cluster)[1]) + 1 if cluster else 0))]
 
 
 def experiments(service: Service, well: Well, node: str, made: Iterable[Proxy]) -> dict[str, Json]:

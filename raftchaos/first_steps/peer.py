@@ -37,19 +37,22 @@ class FirstPeer:
         return str(self.settings.get("listen", DEFAULT_API))
 
 
-def place_peer(service: Service, dependencies: Iterable[tuple[str, str]], config: Path) -> FirstPeer:
+def place_peer(
+    service: Service, dependencies: Iterable[tuple[str, str]], config: Path, clusters: Set[str] = frozenset()
+) -> FirstPeer:
     """A peer with a proxy for each dependency (name, address), where the service can reach it. If its config file
-    exists, what it says stays: the service may use its proxies already.
+    exists, what it says stays: the service may use its proxies already. `clusters` are those of the addresses at which
+    servers announce others.
 
     Raises UsageError and InvalidDocument if that file is wrong.
     """
     before: Mapping[str, Any] = read_config(config) if config.exists() else {}
     there = before.get("proxies", [])
-    kept = [Proxy(each["name"], each["listen"], each["upstream"]) for each in there]
+    kept = [Proxy(each["name"], each["listen"], each["upstream"], each.get("cluster", "")) for each in there]
     container = container_behind(service.port, commands()) if service.here else ""
     taken = {one.local[1] for one in sockets() if one.remote is None}
-    made = proxies(dependencies, reached_from(container or service.host, service.port), taken, kept)
-    written = [*there, *(proxy._asdict() for proxy in made if proxy not in kept)]
+    made = proxies(dependencies, reached_from(container or service.host, service.port), taken, kept, clusters)
+    written = [*there, *(proxy.written() for proxy in made if proxy not in kept)]
     own = before or {**_free_name(config.parent), **_free_ports(taken)}
     return FirstPeer({**own, "proxies": written}, made)
 

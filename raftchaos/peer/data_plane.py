@@ -59,6 +59,7 @@ class DataPlane:
             own_pids=own_pids,
             cluster_addresses=cluster_addresses,
             stand_ins=lambda: self.proxies.stand_ins(),
+            clusters=lambda: self.proxies.clusters(),
             meter=meter,
             kubernetes_node=settings.label.get(NODE_LABEL, ""),
         )

@@ -15,7 +15,7 @@ from raftchaos import limits
 from raftchaos._version import VERSION
 from raftchaos.address import format_address, parse_address
 from raftchaos.agent.data_directory import DataDirectory, Identity
-from raftchaos.agent.proxies import listen_on
+from raftchaos.agent.listening import listen_on
 from raftchaos.client import Client
 from raftchaos.client.ways import Credentials
 from raftchaos.clock import Clock

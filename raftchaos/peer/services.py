@@ -219,6 +219,6 @@ class Services:
 
     # ---- proxies
 
-    async def add_proxy(self, name: str, listen: str, upstream: str, *files: str) -> ProxyRecord:
+    async def add_proxy(self, name: str, listen: str, upstream: str, *files: str, cluster: str = "") -> ProxyRecord:
         """See PeerServices."""
-        return (await self.node_proxies.add(name, listen, upstream, *files)).record()
+        return (await self.node_proxies.add(name, listen, upstream, *files, cluster=cluster)).record()

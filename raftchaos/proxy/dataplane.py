@@ -18,6 +18,7 @@ from raftchaos.identity.tls_services import ServiceTls
 from raftchaos.identity.tls_termination import Termination, wrong
 from raftchaos.proxy.acceptor import Acceptor, Greeting
 from raftchaos.proxy.cells import Folding
+from raftchaos.proxy.cluster import Cluster
 from raftchaos.proxy.commands import Command
 from raftchaos.proxy.delayline import Budget
 from raftchaos.proxy.engine import Engine
@@ -26,9 +27,10 @@ from raftchaos.proxy.faults.connection_refused import ConnectionRefused
 from raftchaos.proxy.faults.http_modify import HttpModify
 from raftchaos.proxy.faults.tls_handshake import TlsHandshake
 from raftchaos.proxy.passing import Passed
+from raftchaos.proxy.readdressed import Readdressed
 from raftchaos.proxy.refused import Refused, Resets
 from raftchaos.proxy.relay import Relay
-from raftchaos.proxy.sides import reset_on_close
+from raftchaos.proxy.sides import Side, reset_on_close
 from raftchaos.proxy.splice import Splices
 from raftchaos.proxy.stats import Stats
 from raftchaos.proxy.table import Effects, FaultTable
@@ -44,8 +46,9 @@ log = logging.getLogger("raftchaos.proxy")
 class Proxy:
     """One proxy: an acceptor, an upstream, and the connections between them."""
 
-    def __init__(self, spec: ProxySpec, sock: socket.socket, plane: DataPlane) -> None:
+    def __init__(self, spec: ProxySpec, sock: socket.socket, plane: DataPlane, cluster: Cluster | None) -> None:
         self.spec = spec
+        self.cluster = cluster
         self.sock = sock
         self.stats = Stats(plane.folding.proxy(spec.name))
         host, port, https = parse_service(spec.upstream)
@@ -80,8 +83,14 @@ class Proxy:
         for relay in [] if self.spec.through else list(self._relays):  # whose clients know of no proxy
             relay.abort()
         self.sock.close()
+        if self.cluster is not None:
+            await self.cluster.written()
 
     def _accept(self) -> asyncio.Protocol:
+        if self.cluster is not None and self.spec.number:
+            self.upstream = self.cluster.server(self.spec.number)
+            if self.upstream is None:
+                return _Refused()
         if self.stats.active >= limits.PROXY_CONNECTIONS:
             self.stats.refused += 1
             self.passed.look()
@@ -206,6 +215,11 @@ class Proxy:
             del self._relays[relay]
             self.stats.active -= 1
 
+    def to_service(self, side: Side) -> asyncio.Protocol:
+        if self.cluster is None or self.upstream is None:
+            return side
+        return Readdressed(side, self.cluster, self.upstream[0])
+
     def unreached(self, error: Exception) -> None:
         if str(error) != self._trouble:  # not once for each of thousands of clients
             self._trouble = str(error)
@@ -218,7 +232,7 @@ def _called(name: str) -> Fault:
 
 
 class _Refused(asyncio.Protocol):
-    """A connection above the limit."""
+    """A connection above the limit, or to a port that no server of a cluster has yet."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         accepted = cast(asyncio.Transport, transport)
@@ -261,7 +275,9 @@ class DataPlane:
         if len(self.proxies) >= limits.PROXIES:
             sock.close()
             raise UsageError(f"there are {limits.PROXIES} proxies, which is the most")
-        proxy = Proxy(spec, sock, self)
+        shared = (one.cluster for one in self.proxies.values() if one.spec.cluster == spec.cluster)
+        cluster = None if spec.cluster is None else next(shared, None) or await Cluster.read(spec.cluster)
+        proxy = Proxy(spec, sock, self, cluster)
         await proxy.start()
         self.proxies[spec.name] = proxy
         return format_address(*sock.getsockname()[:2])

@@ -131,8 +131,8 @@ def prepare(transport: asyncio.Transport) -> None:
 
 
 def is_plain(transport: asyncio.Transport) -> bool:
-    """Whether it delivers the socket's bytes unchanged, without TLS."""
-    return transport.get_extra_info("sslcontext") is None
+    """Whether it delivers the socket's bytes unchanged, without TLS and without other addresses."""
+    return transport.get_extra_info("sslcontext") is None and not transport.get_extra_info("rewritten")
 
 
 def reset_on_close(transport: asyncio.Transport) -> None:

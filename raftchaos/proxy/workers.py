@@ -128,7 +128,8 @@ class ProxyWorkers:
         the undo records of its faults name that one."""
         if proxy.name not in self._holders:
             first = self.processes[self._path.name]  # `socket_of` says so before there is such a proxy
-            self._holders[proxy.name] = first if proxy.through else await self._room()
+            beside = self._holders.get(proxy.cluster.name) if proxy.cluster else None  # they share who has which port
+            self._holders[proxy.name] = first if proxy.through else beside or await self._room()
         self._removed.discard(proxy.name)
         await self._holders[proxy.name].add_proxy(proxy, sock)
 

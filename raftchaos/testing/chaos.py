@@ -60,8 +60,8 @@ class Chaos:
         """A proxy that relays TCP to `upstream` (HOST:PORT, or https://HOST) while the block lasts.
 
         The program under test connects to its `address`. Port 0 stands for a free one. `files` are those of
-        `Client.add_proxy`: with `certificate` and `key` it terminates TLS. Raises MachineUnusable if it cannot listen,
-        and UsageError.
+        `Client.add_proxy`: with `certificate` and `key` it terminates TLS; with `cluster` the servers of a cluster stay
+        behind it. Raises MachineUnusable if it cannot listen, and UsageError.
         """
         own = f"{name}-{self._member.number}-{next(self._made)}"
         view = self.ask(lambda client: client.add_proxy(own, listen, upstream, **files))

@@ -35,15 +35,22 @@ export function Proxies() {
             columns={[
               ["Proxy", (proxy) => proxy.name],
               ["Clients use", (proxy) => <code>{proxy.listen}</code>],
-              ["Service", (proxy) => <code>{proxy.upstream}</code>],
+              ["Service", (proxy) => (proxy.upstream ? <code>{proxy.upstream}</code> : "spare")],
               ["Requests a second", (proxy) => (rates[proxy.name] == null ? "…" : many(rates[proxy.name]))],
               ["Open connections", (proxy) => many(proxy.stats.active)],
               ["Service not reached", (proxy) => (proxy.stats.upstreamErrors ? many(proxy.stats.upstreamErrors) : "–")],
-              ...(admin ? [["Actions", drop]] : []),
+              ...(admin ? [["Actions", (proxy) => (proxy.partOf ? `part of ${proxy.partOf}` : drop(proxy))]] : []),
             ]}
           />
         ) : (
           <Waiting problem={problem} />
+        )}
+        {data?.proxies.flatMap((proxy) =>
+          (proxy.problems ?? []).map((problem) => (
+            <p role="alert" key={`${proxy.name} ${problem}`}>
+              {proxy.name}: {problem}
+            </p>
+          )),
         )}
         {admin && data && <AddProxy node={data.node} />}
       </Card>
@@ -84,13 +91,13 @@ function useRates(data) {
 }
 
 function AddProxy({ node }) {
-  const [wanted, setWanted] = useState({ name: "", listen: "127.0.0.1:0", upstream: "" });
+  const [wanted, setWanted] = useState({ name: "", listen: "127.0.0.1:0", upstream: "", cluster: "" });
   const field = (name, words, example) => (
     <label>
       {words}
       <input
         name={name}
-        required
+        required={name !== "cluster"}
         placeholder={example}
         value={wanted[name]}
         onInput={(event) => setWanted({ ...wanted, [name]: event.target.value })}
@@ -104,9 +111,10 @@ function AddProxy({ node }) {
         {field("name", "Name", "payments")}
         {field("listen", "Clients use", "127.0.0.1:0")}
         {field("upstream", "Service", "127.0.0.1:9001")}
+        {field("cluster", "Ports for its cluster, if any", "127.0.0.1:19093-19100")}
         <Action
           class="primary"
-          disabled={!Object.values(wanted).every(Boolean)}
+          disabled={!(wanted.name && wanted.listen && wanted.upstream)}
           does={() => tell(path`/proxies?node=${node}`, wanted)}
         >
           Add

@@ -8,7 +8,7 @@ from msgspec import Meta, field
 from msgspec.structs import force_setattr
 
 from raftchaos import limits
-from raftchaos.address import parse_address, parse_service
+from raftchaos.address import parse_address, parse_ports, parse_service
 from raftchaos.model.api.parts import END, Address, Answer, Body, Part
 
 TOXIPROXY_RUN: Final = "toxiproxy:"
@@ -102,7 +102,8 @@ class ProxyBody(Body, frozen=True):
     """Start a proxy. With a certificate and its key (files on the peer's machine) it ends TLS; the
     certificate `auto` is made by the peer, for the host of an `https://` service. To an `https://` service
     it speaks TLS, and verifies its name by the system's CAs, or those of the file `ca`; `clientCertificate` is a file
-    with a certificate to show and its key."""
+    with a certificate to show and its key. `cluster` has ports for the servers that the service announces to its
+    clients: each gets a proxy, NAME-1, NAME-2 and so on."""
 
     name: Annotated[
         str,
@@ -118,10 +119,13 @@ class ProxyBody(Body, frozen=True):
     key: _FILE = ""
     ca: _FILE = ""
     client_certificate: _FILE = ""
+    cluster: Annotated[str, Meta(max_length=300, description="HOST:FIRST-LAST")] = ""
 
     def __post_init__(self) -> None:
         parse_address(self.listen, what="the field 'listen'", any_port=True)
         parse_service(self.upstream, what="the field 'upstream'")
+        if self.cluster:
+            parse_ports(self.cluster, what="the field 'cluster'")
 
 
 class ProxyView(Answer, frozen=True):
@@ -137,6 +141,12 @@ class ProxyView(Answer, frozen=True):
     """Path of the certificate with which it ends TLS, or `auto`; empty: it does not."""
     own_certificate: str = ""
     """The one that the peer has made for `auto`, in PEM."""
+    cluster: str = ""
+    """The ports for the servers that its service announces; empty: addresses are not rewritten."""
+    part_of: str = ""
+    """The proxy whose `cluster` has its port. Its `upstream` is empty until a server has got that."""
+    problems: tuple[str, ...] = ()
+    """Why clients may bypass the proxies of its cluster."""
 
 
 class Proxies(Answer, frozen=True):

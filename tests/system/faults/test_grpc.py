@@ -15,7 +15,7 @@ import grpc.aio
 import pytest
 
 from raftchaos.address import format_address
-from raftchaos.agent.proxies import listen_on
+from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.proxy.process import ProxyProcess

@@ -12,7 +12,8 @@ from cryptography import x509
 
 from raftchaos import limits
 from raftchaos.address import parse_address
-from raftchaos.agent.proxies import NodeProxies, listen_on
+from raftchaos.agent.listening import listen_on
+from raftchaos.agent.proxies import NodeProxies
 from raftchaos.clock import SystemClock
 from raftchaos.core.interfaces import HasFileno
 from raftchaos.core.proxied import ProxySpec
@@ -278,7 +279,7 @@ async def test_a_port_for_root_alone_is_explained(tmp_path: Path, monkeypatch: p
     def denied(*_: object) -> None:
         raise PermissionError(errno.EACCES, "Permission denied")
 
-    monkeypatch.setattr("raftchaos.agent.proxies._bound", denied)
+    monkeypatch.setattr("raftchaos.agent.listening._bound", denied)
     proxies = made(tmp_path)
     await proxies.open()
     with pytest.raises(MachineUnusable) as caught:

@@ -301,8 +301,8 @@ class FakePeer:
     async def proxies(self) -> Sequence[ProxyRecord]:
         return [self.proxy_table[name] for name in sorted(self.proxy_table)]
 
-    async def add_proxy(self, name: str, listen: str, upstream: str, *files: str) -> ProxyRecord:
-        made = ProxyRecord(name, listen, upstream, {"connections": 4, "bytes_up": 100}, *files[:1])
+    async def add_proxy(self, name: str, listen: str, upstream: str, *files: str, cluster: str = "") -> ProxyRecord:
+        made = ProxyRecord(name, listen, upstream, {"connections": 4, "bytes_up": 100}, *files[:1], cluster=cluster)
         if self.proxy_table.setdefault(name, made) != made:
             raise Conflict(f"the proxy {name} exists with other addresses")
         return made

@@ -11,14 +11,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Self
 
-from raftchaos.agent.proxies import listen_on
+from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
+from raftchaos.errors import MachineUnusable
 from raftchaos.faults.undo_plan import Done, UndoPass
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.fitting import read
 from raftchaos.proxy.client import ProxyClient
 from raftchaos.proxy.process import ProxyProcess
+from raftchaos.subprocesses.launch import free_port
 
 LEASE = 60.0
 _numbers = itertools.count()
@@ -30,6 +32,17 @@ def boot() -> float:
 
 def listener() -> socket.socket:
     return listen_on("127.0.0.1:0")
+
+
+def spare_ports(count: int) -> tuple[str, list[int]]:
+    """Free ports in a row, as a cluster takes them, and their numbers."""
+    while True:
+        first = free_port()
+        ports = list(range(first, first + count))
+        with contextlib.suppress(MachineUnusable):
+            for port in ports:
+                listen_on(f"127.0.0.1:{port}").close()
+            return f"127.0.0.1:{first}-{ports[-1]}", ports
 
 
 @dataclass

@@ -12,7 +12,7 @@ import socket
 import pytest
 
 from raftchaos import limits
-from raftchaos.agent.proxies import listen_on
+from raftchaos.agent.listening import listen_on
 from raftchaos.proxy.__main__ import event_loop
 from raftchaos.proxy.acceptor import Acceptor
 from tests.waiting import until

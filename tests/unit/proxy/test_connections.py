@@ -8,7 +8,7 @@ import contextlib
 import psutil
 import pytest
 
-from raftchaos.agent.proxies import listen_on
+from raftchaos.agent.listening import listen_on
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.errors import UsageError
 from tests.unit.proxy.proxy_world import (

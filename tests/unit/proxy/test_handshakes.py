@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.agent.proxies import listen_on
+from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.identity.stand_in import stand_in

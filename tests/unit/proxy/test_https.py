@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.agent.proxies import listen_on
+from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.model.described import nothing_touched

@@ -12,7 +12,7 @@ import pytest
 import uvloop
 
 from raftchaos import limits
-from raftchaos.agent.proxies import listen_on
+from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import ProxySpec
 from raftchaos.proxy.dataplane import DataPlane

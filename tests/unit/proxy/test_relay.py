@@ -11,7 +11,7 @@ from collections.abc import Sequence
 import pytest
 
 from raftchaos import limits
-from raftchaos.agent.proxies import listen_on
+from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.console.sessions import is_ours
 from raftchaos.core.proxied import FaultSpec, ProxySpec

@@ -8,7 +8,7 @@ import time
 import pytest
 from msgspec import convert
 
-from raftchaos.agent.proxies import listen_on
+from raftchaos.agent.listening import listen_on
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.errors import FaultRefused
 from raftchaos.model.parameters import Pulse

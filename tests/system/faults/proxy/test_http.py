@@ -12,7 +12,7 @@ from aiohttp import ClientError, ClientSession, WSMsgType, web
 from aiohttp.test_utils import TestServer
 
 from raftchaos.address import format_address
-from raftchaos.agent.proxies import listen_on
+from raftchaos.agent.listening import listen_on
 from raftchaos.core.proxied import ProxySpec
 from raftchaos.http_client import http_session
 from tests.system.faults.proxy.streams import SLACK, Streams, ended, get, inject

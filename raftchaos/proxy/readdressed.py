@@ -1,0 +1,87 @@
+"""The socket to a server of a cluster, as the relay sees it: a server that announces proxies in place of servers."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any, Final, cast
+
+from raftchaos.proxy.cluster import Cluster
+from raftchaos.proxy.redis_addresses import RedisRewriter
+from raftchaos.proxy.rewriter import Place, Rewriter
+from raftchaos.proxy.sides import Side, is_plain
+
+_TLS: Final = b"\x16"
+_SEALED: Final = (
+    "clients speak TLS with the servers, so that addresses cannot be rewritten and they bypass raftchaos: add the "
+    "proxy with --certificate and --key, and with https:// before its upstream"
+)
+
+
+class _Overheard:
+    """A transport that tells somebody what is written."""
+
+    def __init__(self, transport: asyncio.Transport, hear: Callable[[bytes], None]) -> None:
+        self._transport, self._hear = transport, hear
+
+    def write(self, data: bytes) -> None:
+        self._hear(data)
+        self._transport.write(data)
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        return True if name == "rewritten" else self._transport.get_extra_info(name, default)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._transport, name)
+
+
+class Readdressed(asyncio.Protocol):
+    """A layer between the event loop and the relay, as TLS is."""
+
+    def __init__(self, side: Side, cluster: Cluster, host: str) -> None:
+        """`side` is that of the server, which has this `host`."""
+        self._side, self._cluster, self._host = side, cluster, host
+        client = side.other.transport
+        reached = None if client is None else client.get_extra_info("sockname")
+        self._reached = str(reached[0]).removeprefix("::ffff:") if reached else ""
+        self._rewriter: Rewriter | None = None
+        self._silent = True  # the client has said nothing yet
+
+    def _move(self, server: Place) -> Place:
+        return self._cluster.address((server[0] or self._host, server[1]), self._reached)
+
+    def _asked(self, data: bytes) -> None:
+        """The server gets this. The first byte tells the protocol."""
+        if self._silent and data:
+            self._silent = False
+            if data.startswith(_TLS):
+                self._cluster.complain(_SEALED)
+            else:
+                self._rewriter = RedisRewriter(self._move, self._cluster.complain)
+        if self._rewriter is not None:
+            self._rewriter.asked(data)
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        self._side.connection_made(cast(asyncio.Transport, _Overheard(self._transport, self._asked)))
+
+    def data_received(self, data: bytes) -> None:
+        if self._rewriter is not None:
+            data = self._rewriter.said(data)
+        if data:
+            self._side.data_received(data)
+
+    def eof_received(self) -> bool:
+        if self._rewriter is not None and (rest := self._rewriter.release()):
+            self._side.data_received(rest)
+        self._side.eof_received()
+        return is_plain(self._transport)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._side.connection_lost(exc)
+
+    def pause_writing(self) -> None:
+        self._side.pause_writing()
+
+    def resume_writing(self) -> None:
+        self._side.resume_writing()

@@ -1,0 +1,106 @@
+"""The proxies of a cluster in real processes: a server keeps its port, whatever ends."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+from pathlib import Path
+
+import pytest
+
+from raftchaos.address import parse_address
+from raftchaos.agent.listening import listen_on
+from raftchaos.agent.proxies import NodeProxies
+from raftchaos.clock import SystemClock
+from raftchaos.core.proxied import Announced, ClusterSpec
+from raftchaos.errors import Conflict, MachineUnusable, Refused, UsageError
+from raftchaos.proxy.cluster import Cluster
+from raftchaos.proxy.workers import ProxyWorkers
+from raftchaos.records.files import read_record
+from tests.in_memory.proxy import InMemoryProxy
+from tests.unit.proxy.proxy_world import spare_ports
+from tests.waiting import until
+
+
+async def redirects(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Sends a client to the address that it names."""
+    with contextlib.closing(writer):
+        writer.write(b"-MOVED 1 %s\r\n" % (await reader.readline()).split()[1])
+
+
+async def sent_to(proxy: str, server: str) -> str:
+    reader, writer = await asyncio.open_connection(*parse_address(proxy))
+    with contextlib.closing(writer):
+        writer.write(f"GET {server}\r\n".encode())
+        return (await asyncio.wait_for(reader.read(), 20)).split()[-1].decode()
+
+
+async def test_a_server_keeps_its_port(tmp_path: Path) -> None:
+    """Over the end of the process, and of the peer. One that gets no port is named, and the others go on."""
+    cluster, ports = spare_ports(2)
+    first, second = (f"127.0.0.1:{port}" for port in ports)
+    plane = ProxyWorkers(tmp_path / "proxy", SystemClock(), most=4)
+    proxies = NodeProxies(tmp_path, control=plane)
+    async with await asyncio.start_server(redirects, "127.0.0.1", 0) as server, contextlib.AsyncExitStack() as stack:
+        true = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        await plane.start()
+        stack.push_async_callback(plane.stop)
+        stack.callback(proxies.close)
+        entry = (await proxies.add("db", "127.0.0.1:0", true, cluster=cluster)).listen
+        assert [await sent_to(entry, one) for one in ("z:1", true, "a:1")] == [first, second, "a:1"]
+        assert await sent_to(second, "z:1") == first
+        file = tmp_path / "cluster-db.msgpack"
+        await until(lambda: (read_record(file, Announced) or Announced()).problems, 60)
+        records = await proxies.records()
+        assert "the server a:1 got no proxy" in records[0].problems[0]
+        assert [(one.name, one.upstream) for one in records] == [("db", true), ("db-1", "z:1"), ("db-2", true)]
+
+        (process,) = plane.processes.values()
+        assert process.pid is not None
+        os.kill(process.pid, signal.SIGKILL)
+        await until(lambda: process.restarts == 1, 60)
+        assert await sent_to(second, true) == second
+
+        await plane.stop()
+        proxies.close()
+        plane = ProxyWorkers(tmp_path / "proxy", SystemClock())
+        proxies = NodeProxies(tmp_path, control=plane)
+        await plane.start()
+        stack.push_async_callback(plane.stop)
+        stack.callback(proxies.close)
+        await proxies.open()
+        assert await sent_to(second, true) == second
+
+        await proxies.remove("db")
+        assert await plane.stats() == {}
+        entry = (await proxies.add("db", "127.0.0.1:0", true, cluster=cluster)).listen
+        assert await sent_to(entry, "a:1") == first
+
+
+async def test_a_cluster_has_all_its_ports_and_names_or_none(tmp_path: Path) -> None:
+    proxies, (cluster, ports) = NodeProxies(tmp_path, control=InMemoryProxy(SystemClock())), spare_ports(3)
+    with listen_on(f"127.0.0.1:{ports[2]}"), pytest.raises(MachineUnusable, match=str(ports[2])):
+        await proxies.add("db", "127.0.0.1:0", "db:1", cluster=cluster)
+    assert proxies.names() == ()
+    with pytest.raises(UsageError, match="HOST:FIRST-LAST"):
+        await proxies.add("db", "127.0.0.1:0", "db:1", cluster="127.0.0.1:9-8")
+    await proxies.add("db", "127.0.0.1:0", "db:1", cluster=cluster)
+    assert proxies.names() == ("db", "db-1", "db-2", "db-3")
+    with pytest.raises(Conflict, match="db-2"):
+        await proxies.add("db-2", "127.0.0.1:0", "db:2")
+    with pytest.raises(Refused, match="part of the cluster db"):
+        await proxies.remove("db-2")
+    proxies.close()
+
+
+async def test_which_address_a_client_gets(tmp_path: Path) -> None:
+    """On all addresses of the machine: the one that it has reached. No proxy leads to a proxy, or to nonsense."""
+    cluster = Cluster(ClusterSpec("db", "0.0.0.0:100", "0.0.0.0:101-103", str(tmp_path / "servers")))
+    assert cluster.address(("db", 100), "10.0.0.1") == ("10.0.0.1", 101)
+    assert cluster.address(("db", 100), "127.0.0.1") == ("127.0.0.1", 101)
+    for server in (("10.0.0.1", 100), ("localhost", 103), ("?", 7000), ("db", 0), ("db", 99_999)):
+        assert cluster.address(server, "10.0.0.1") == server
+    assert (cluster.server(1), cluster.server(2)) == (("db", 100), None)
+    await cluster.written()
