@@ -103,6 +103,26 @@ _IMPACT: Final = Row(
             "Do some requests take much longer than others?",
             Query(f"sum by (le) ({rate('raftchaos_latency_observed_seconds_bucket')})", "{{le}}", format="heatmap"),
         ),
+        lines(
+            "Slowest commands and queries",
+            "What is the 95th percentile of the latency of each command or query?",
+            Query(
+                "topk(10, histogram_quantile(0.95, sum by (le, proxy, operation) "
+                f"({rate('raftchaos_operation_seconds_bucket')})) >= 0)",
+                "{{proxy}}: {{operation}}",
+            ),
+            unit="s",
+        ),
+        lines(
+            "Failed commands and queries",
+            "What share of each command or query fails?",
+            Query(
+                f"topk(10, sum by (proxy, operation) ({rate('raftchaos_operation_failures_total')})"
+                f" / (sum by (proxy, operation) ({rate('raftchaos_operations_total')}) > 0))",
+                "{{proxy}}: {{operation}}",
+            ),
+            unit="percentunit",
+        ),
     ),
 )
 

@@ -22,6 +22,7 @@ from raftchaos.api.views import (
     status_view,
 )
 from raftchaos.core.callers import CALLER
+from raftchaos.core.measures.operations import busiest
 from raftchaos.core.service_records import Health
 from raftchaos.errors import NotFound
 from raftchaos.model.api.access import AuditTrail
@@ -73,7 +74,8 @@ async def proxies(context: Context, request: web.Request) -> web.StreamResponse:
     """List the proxies of a node with their counters."""
     name = context.services.name
     found = [proxy_view(name, proxy, {}) for proxy in await context.services.proxies()]
-    return answer(Proxies(name, tuple(found), **_here(context)))
+    operations = tuple(one.view() for one in busiest(context.services.traffic.operations))
+    return answer(Proxies(name, tuple(found), operations, **_here(context)))
 
 
 async def faults(context: Context, request: web.Request) -> web.StreamResponse:

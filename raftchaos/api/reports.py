@@ -19,6 +19,7 @@ from raftchaos.core.callers import caller_share
 from raftchaos.core.history import FinishedTask, load
 from raftchaos.core.judging.steady_state import LATEST
 from raftchaos.core.service_records import Gathered
+from raftchaos.core.task_operations import of_all_nodes
 from raftchaos.core.task_records import SO_FAR, AskedFor, Spans, TaskRecord, clients, probes
 from raftchaos.errors import RaftchaosError, Refused
 from raftchaos.http_server.shares import ASIDE
@@ -160,6 +161,7 @@ def _report(
         off_ms=off_ms,
         traffic=clients(spans, records, task.started_ms, off_ms, live=task.status not in FINAL),
         probes=() if asked is None else probes(spans, asked, records),
+        operations=of_all_nodes(one for record in records for one in record.operations),
         anomalies=None,
         nodes=tuple(ReportedNode(one.node, one.version) for one in sorted(records, key=lambda one: one.node)),
         missing=tuple(MissingNode(node, why) for node, why in sorted(missing.items())),

@@ -12,6 +12,7 @@ from typing import Any, Protocol
 
 from raftchaos.core.commands import Command
 from raftchaos.core.interfaces import Deeds, Outcome, ReplicaStatus
+from raftchaos.core.measures.traffic import Traffic
 from raftchaos.core.service_records import EventId, Gap, Gathered, Health, ProxyRecord
 from raftchaos.core.state import ClusterState, HaltRecord
 from raftchaos.core.task_records import TaskRecord
@@ -306,6 +307,11 @@ class PeerServices(Protocol):
         ...
 
     # ---- proxies of this node ----------------------------------------------------------------------------------
+
+    @property
+    def traffic(self) -> Traffic:
+        """What the proxies of this node have relayed."""
+        ...
 
     async def proxies(self) -> Sequence[ProxyRecord]:
         """The proxies of this node, by name."""

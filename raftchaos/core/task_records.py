@@ -18,6 +18,7 @@ from raftchaos.core.judging.readings import Reading, Sent
 from raftchaos.core.judging.requests import TrafficProbe, kept
 from raftchaos.core.measures.cells import ALL, totals
 from raftchaos.core.measures.histogram import LogHistogram
+from raftchaos.core.task_operations import SeenOperation
 from raftchaos.model.api.report import ProbeState, ReportedProbe, ReportedTraffic, Told, TrafficPhase
 from raftchaos.model.for_people import experiment_for_people
 from raftchaos.model.probes import traffic
@@ -134,6 +135,7 @@ class TaskRecord(Record, frozen=True):
     """In the order of the steady state."""
     asked: AskedFor | None
     """None in what a node sends to a peer that has it."""
+    operations: tuple[SeenOperation, ...] = ()
 
 
 def record(

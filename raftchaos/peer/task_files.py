@@ -18,8 +18,10 @@ from raftchaos.agent.this_peer import ThisPeer
 from raftchaos.core.callers import caller_share
 from raftchaos.core.judging.readings import Sent
 from raftchaos.core.measures.cell_times import OF_LOADS, OF_PROXIES, CellTimes
-from raftchaos.core.measures.cells import endpoint_of_load, second_of
+from raftchaos.core.measures.cells import endpoint_of_load, operations_of, second_of
+from raftchaos.core.measures.operations import Operation
 from raftchaos.core.state import ClusterState
+from raftchaos.core.task_operations import SeenOperation, TaskOperations
 from raftchaos.core.task_records import BEFORE, LONGEST, SO_FAR, AskedFor, Second, TaskRecord, record
 from raftchaos.errors import RaftchaosError
 from raftchaos.http_server.shares import ASIDE
@@ -45,6 +47,7 @@ class _Seen(NamedTuple):
     targets: Targets
     readings: tuple[Sent, ...]
     seconds: tuple[Second, ...]
+    operations: tuple[SeenOperation, ...]
 
 
 class TaskFiles:
@@ -60,6 +63,8 @@ class TaskFiles:
         self._copy: tuple[Second, ...] = ()
         self._loads: dict[str, deque[Second]] = {}  # what those of each task saw
         self._times, self._times_of_loads = CellTimes(OF_PROXIES), CellTimes(OF_LOADS)
+        self._before: deque[list[Operation]] = deque(maxlen=BEFORE)  # of the last seconds without a task
+        self._operations: dict[str, TaskOperations] = {}  # by task
         self._busy = False
         self._targets: dict[str, Targets] = {}  # by task
         self._ended: deque[_Seen] = deque()
@@ -77,6 +82,20 @@ class TaskFiles:
         self._copy = ()
         while not self._busy and len(self._seconds) > BEFORE:
             self._seconds.popleft()
+        self._take_operations(operations_of(cell))
+
+    def _take_operations(self, operations: list[Operation]) -> None:
+        state, known = self._peer.machine.state, self._operations
+        self._operations = {task: known.get(task) or TaskOperations(self._before) for task in state.tasks}
+        if not state.tasks:
+            self._before.append(operations)
+            return
+        self._before.clear()
+        for task, sums in self._operations.items() if operations else ():
+            sums.add(operations, self._seconds[-1].at_ms, state.runs_of(task))
+
+    def _operations_of(self, task: str) -> tuple[SeenOperation, ...]:
+        return self._operations[task].seen() if task in self._operations else ()
 
     def take_load(self, key: str, cell: bytes) -> None:
         """One second of a load, whose key begins with its task. Raises UsageError."""
@@ -104,7 +123,8 @@ class TaskFiles:
             targets = self._targets.pop(event.task, {})
             if not wanted.reported:
                 return
-            self._ended.append(_Seen(event.task, event.wall_ms, before, targets, self._readings(), seconds))
+            operations = self._operations_of(event.task)
+            self._ended.append(_Seen(event.task, event.wall_ms, before, targets, self._readings(), seconds, operations))
             self._wake.set()
 
     async def run(self) -> None:
@@ -125,7 +145,7 @@ class TaskFiles:
             return None
         seconds = self._loads.get(task, ()) if state.tasks[task].orchestration.load else self._seconds
         targets = dict(self._targets.get(task, {}))
-        seen = _Seen(task, until_ms, state, targets, self._readings(), tuple(seconds))
+        seen = _Seen(task, until_ms, state, targets, self._readings(), tuple(seconds), self._operations_of(task))
         return await ASIDE.aside(caller_share(), self._record, seen, SO_FAR)
 
     def close(self) -> None:
@@ -156,7 +176,8 @@ class TaskFiles:
     def _record(self, seen: _Seen, longest: int) -> TaskRecord:
         runs = (replace(run, targets=seen.targets.get(run.id, ())) for run in seen.state.runs_of(seen.task))
         asked = AskedFor(seen.state.tasks[seen.task], tuple(runs))
-        return record(self._peer.name, VERSION, asked, seen.ended_ms, seen.readings, seen.seconds, longest)
+        made = record(self._peer.name, VERSION, asked, seen.ended_ms, seen.readings, seen.seconds, longest)
+        return replace(made, operations=seen.operations)
 
     def _path(self, task: str) -> Path:
         return self._folder / f"{task}.msgpack"

@@ -50,6 +50,8 @@ class Counts:
         """Requests of HTTP."""
         self.plain: dict[str, Ends] = {"tcp": defaultdict(int), "tls": defaultdict(int)}
         """Exchanges in protocols that nobody reads."""
+        self.operations: dict[str, Ends] = {}
+        """Commands and queries of the protocols that are followed, by name."""
         self.groups: dict[bool, Ends] = {}
         """Requests by whether they were in a fault's sample."""
         self.calls = [0, 0]
@@ -91,6 +93,19 @@ class Counts:
     def unanswered(self, protocol: str) -> None:
         """It never will."""
         self.plain[protocol][0] += 1
+
+    def operated(self, name: str, seconds: float, *, failed: bool) -> None:
+        """A command or a query of this name was answered; `failed`: with an error."""
+        bucket = ceil(log(seconds) * SCALE + _SHIFT) if 1e-6 < seconds < 1e6 else bucket_of(seconds * 1e3)
+        (self.operations.get(name) or self._operation(name))[(_FAILED if failed else ANSWERED) * STATUS + bucket] += 1
+
+    def abandoned(self, name: str, count: int) -> None:
+        """This many of them never will be."""
+        self._operation(name)[0] += count
+
+    def _operation(self, name: str) -> Ends:
+        known = name in self.operations or len(self.operations) < _ENDPOINTS
+        return self.operations.setdefault(name if known else OTHER, defaultdict(int))
 
     def unserved(self, *, http: bool) -> None:
         """A connection ended before its client had sent anything, as the service was not reached. `http`: others have

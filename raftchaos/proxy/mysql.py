@@ -12,6 +12,7 @@ from typing import ClassVar, Final, NamedTuple
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.pipes import Pipes
 from raftchaos.proxy.spoken import Piece, Spoken, Unreadable
+from raftchaos.proxy.statement_names import name_of
 
 _TEXT: Final = 4 * 1024  # bytes that are read of a command: the beginning of a statement
 _STATEMENTS: Final = 1_000  # prepared ones whose text is known; then the oldest is forgotten
@@ -83,7 +84,10 @@ class MySql(Spoken):
     def overhear(self, direction: int, data: bytes) -> None:
         if direction == UPSTREAM:
             self.follow_requests(data)
-        elif self._prepares is not None:
+            return
+        if self.timed.open:  # an answer lasts until it begins: rows are not read
+            self.timed.answered(failed=self._instead is not None or data[4:5] == b"\xff")
+        if self._prepares is not None:
             self._prepared(data)
 
     def _prepared(self, data: bytes) -> None:
@@ -101,18 +105,26 @@ class MySql(Spoken):
                 raise Unreadable
         elif request.number == 0 and request.text[:1] == bytes([_PREPARE]):
             self._prepares = request.text[1:]
+        elif text := self._statement(request):
+            self.timed.asked(name_of(text, mysql=True))
+
+    def _statement(self, request: Packet) -> bytes:
+        """The beginning of the statement that a packet executes; b"" if there is none, or it is not known."""
+        if request.number or not self._greeted or not request.text:
+            return b""
+        if request.text[0] == _EXECUTE:
+            return self._statements.get(request.text[1:5], b"")
+        return request.text[1:] if request.text[0] == _QUERY else b""
 
     def exchange(self, request: Packet, now: float, out: list[Command]) -> bytes | None:
-        if request.number or not self._greeted or not request.text:
-            return None
-        text = request.text[1:] if request.text[0] == _QUERY else b""
-        if request.text[0] == _EXECUTE:
-            text = self._statements.get(request.text[1:5], b"")
+        text = self._statement(request)
         if not text or (error := self.refused(text.decode(errors="replace"))) is None:
             return None
+        self.timed.asked(name_of(text, mysql=True))
         if error[5:7] == b"\xbd\x04":  # 1213: a deadlock ends the transaction, which the server must know
             self._instead = error
             return _ROLLBACK
+        self.timed.answered(failed=True)
         self.pipes.emit(DOWNSTREAM, None, error, now, out)
         return b""
 

@@ -42,19 +42,18 @@ class AskedReader:
         self.left = 0
         """Bytes of the present message that are still to come."""
 
-    def skim(self, data: bytes, prepared: dict[bytes, bytes]) -> bool:
-        """Whether these are whole messages, and nothing before them is open. Adds the statements that they prepare, by
-        their names. A third of the time of `feed`."""
+    def skim(self, data: bytes) -> list[tuple[bytes, bytes]] | None:
+        """Kind and text of the messages that mean something to a follower, if these are whole messages and nothing
+        before them is open; else None. A third of the time of `feed`."""
         if self._starts or self.left or self.part:
-            return False
-        at, size = 0, len(data)
+            return None
+        at, size, found = 0, len(data), []
         while at + 5 <= size:
             end = at + 1 + int.from_bytes(data[at + 1 : at + 5], "big")
-            if data[at] == 0x50:  # P
-                name, _, text = data[at + 5 : min(end, at + _TEXT)].partition(b"\0")
-                prepared[name] = text
+            if data[at] not in b"DEHd":
+                found.append((data[at : at + 1], data[at + 5 : end if end - at < _TEXT else at + _TEXT]))
             at = end
-        return at == size
+        return found if at == size else None
 
     def feed(self, data: bytes) -> Iterator[Piece]:
         """Raises Unreadable."""

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command, Ending, Pause, Resume, Send, Shutdown
 from raftchaos.proxy.delayline import NEVER, Budget, DelayLine
 from raftchaos.proxy.http1_messages import Exchange
+from raftchaos.proxy.timed import Timed
 from raftchaos.proxy.toxic import Chunks, Shape, Toxic
 from raftchaos.proxy.turns import Turns
 
@@ -46,6 +47,7 @@ class Pipes:
         "ended",
         "over",
         "shut",
+        "timed",
         "turns",
     )
 
@@ -67,6 +69,8 @@ class Pipes:
         """What is left to send of the data that comes next, if its toxic has been asked already (`shaping`)."""
         self.turns: Turns | None = None
         """The exchanges, if nobody reads this protocol and they count."""
+        self.timed: Timed | None = None
+        """The commands or queries, if their protocol is followed."""
 
     def idle(self) -> bool:
         """Whether no data waits, and no direction has ended or is paused."""
@@ -149,6 +153,8 @@ class Pipes:
     def _send(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
         if direction == DOWNSTREAM and self.turns is not None:
             self.answered(now)
+            if self.timed is not None:
+                self.timed.sent(now, everything=not self.waits(DOWNSTREAM))
         out.append(Send(direction, data))
 
     def answered(self, now: float) -> None:

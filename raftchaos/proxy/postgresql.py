@@ -11,16 +11,22 @@ import re
 from collections.abc import Sequence
 from typing import ClassVar, Final, NamedTuple
 
+from raftchaos.core.measures.operations import REST
 from raftchaos.proxy import pgwire
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command, Ending
 from raftchaos.proxy.pgwire import AskedReader, Message, SaidReader
 from raftchaos.proxy.pipes import Pipes
 from raftchaos.proxy.spoken import Spoken
+from raftchaos.proxy.statement_names import name_of
 from raftchaos.proxy.toxic import Toxic
 
 _STATEMENTS: Final = 1_000  # prepared ones whose text is known; then the oldest is forgotten
 _MARK: Final = re.compile(rb"raftchaos_fault_(\d+)")
 _FATAL: Final = b"\0VFATAL\0"
+_ERROR: Final = b"\0VERROR\0C"
+_LAST: Final = len(_ERROR) - 1  # bytes that are kept, as a read may end in the midst of these
+_TAIL: Final = 8 * 1024  # bytes at the end of an answer in which an error is looked for
+_CONNECT: Final = "connect"
 
 
 class Asked(NamedTuple):
@@ -37,7 +43,18 @@ class Asked(NamedTuple):
 class PostgreSql(Spoken):
     """Both directions of one connection."""
 
-    __slots__ = ("_asked", "_encrypts", "_errors", "_last", "_number", "_said", "_skipped", "_statements")
+    __slots__ = (
+        "_asked",
+        "_bound",
+        "_encrypts",
+        "_errors",
+        "_failed",
+        "_last",
+        "_number",
+        "_said",
+        "_skipped",
+        "_statements",
+    )
 
     protocol: ClassVar[str] = "postgresql"
 
@@ -47,7 +64,9 @@ class PostgreSql(Spoken):
         self._said: SaidReader | None = None  # None: what the server says is not read
         self._last = b""  # the last bytes that it has said
         self._encrypts = False  # the client has asked for encryption; the next byte says whether it comes
-        self._statements: dict[bytes, bytes] = {}  # prepared ones by their names, with what follows their text
+        self._statements: dict[bytes, tuple[bytes, str]] = {}  # text and name of prepared ones, the last used last
+        self._bound: str | None = ""  # the name of what the next Sync ends; None: a COPY, which has had its own
+        self._failed = False  # the present answer has an error
         self._errors: dict[int, bytes] = {}  # what to say in place of the errors with these marks
         self._number = 0
         self._skipped = False  # the server skips what comes, until the client synchronizes
@@ -77,7 +96,7 @@ class PostgreSql(Spoken):
     @property
     def _waits(self) -> bool:
         """Whether the server waits for the client, so that its next byte begins a message."""
-        return self._last[:-1] == pgwire.READY
+        return self._last[-6:-1] == pgwire.READY
 
     def held_back(self, direction: int) -> bytes:
         if direction == DOWNSTREAM:
@@ -95,8 +114,9 @@ class PostgreSql(Spoken):
     def overhear(self, direction: int, data: bytes) -> None:
         if direction == DOWNSTREAM:
             self._hear(data)
-        elif self._asked.skim(data, self._statements):
-            self._forget()
+        elif (whole := self._asked.skim(data)) is not None:
+            for kind, text in whole:
+                self._note(kind, text)
         else:
             self.follow_requests(data)
 
@@ -104,19 +124,56 @@ class PostgreSql(Spoken):
         """The server says this."""
         if self._encrypts:
             self._encrypts, self.broken = False, data[:1] in (b"S", b"G")
-        self._last = (self._last + data[-6:])[-6:]
+        before = self._last
+        self._last = (before + data[-_LAST:])[-_LAST:]
+        if len(self.timed.open) > 1:  # a pipeline: answers end in the midst of the data
+            *whole, rest = (before + data).split(pgwire.READY)
+            del whole[: before[:-1].count(pgwire.READY)]  # it has been counted
+            if whole and not rest:  # its status is still to come
+                rest = whole.pop()
+            for answer in whole:
+                self._answered(failed=_ERROR in answer)
+            self._failed = self._failed or _ERROR in rest
+            return
+        self._failed = self._failed or _ERROR in before + data[-_TAIL:]
+        if self._waits:
+            self._answered(failed=False)
+
+    def _answered(self, *, failed: bool) -> None:
+        self.timed.answered(failed=failed or self._failed)
+        self._failed = False
 
     def take(self, request: Message) -> None:
-        if request.kind == b"P":
-            name, _, text = request.text.partition(b"\0")
-            self._statements[name] = text
-            self._forget()
-        elif request.kind == b"" and not pgwire.is_start(request):
+        if request.kind:
+            self._note(*request)
+        elif pgwire.is_start(request):
+            self.timed.asked(_CONNECT)
+        else:
             self._encrypts = True
 
-    def _forget(self) -> None:
-        while len(self._statements) > _STATEMENTS:
-            del self._statements[next(iter(self._statements))]
+    def _note(self, kind: bytes, text: bytes) -> None:
+        """The client has sent this message. Each Query and each Sync has one answer: the statements before a Sync count
+        once, as the last of them."""
+        if kind == b"B":
+            key = text.split(b"\0", 2)[1] if b"\0" in text else b""
+            if (known := self._statements.pop(key, None)) is not None:
+                self._statements[key] = known
+            self._bound = REST if known is None else known[1]
+        elif kind == b"S":
+            if self._bound is not None:
+                self.timed.asked(self._bound)
+            self._bound = ""
+        elif kind == b"P":
+            key, _, text = text.partition(b"\0")
+            text = text.partition(b"\0")[0]
+            self._statements[key] = text, name_of(text)
+            if len(self._statements) > _STATEMENTS:
+                del self._statements[next(iter(self._statements))]
+        elif kind in b"QF":
+            self.timed.asked(name_of(text) if kind == b"Q" else "")
+            self._bound = ""
+        elif kind in b"cf":
+            self._bound = None
 
     # ---- under faults
 
@@ -125,6 +182,8 @@ class PostgreSql(Spoken):
         self._skipped = self._skipped and request.kind not in (b"S", b"Q")
         if pgwire.is_start(request):
             if (error := self.refused(Asked("", begins=True))) is not None:
+                self.timed.asked(_CONNECT)
+                self.timed.answered(failed=True)
                 self._tell(error, now, out)
                 return b""
             return None
@@ -132,7 +191,7 @@ class PostgreSql(Spoken):
             text = request.text.partition(b"\0")[0]
         elif request.kind == b"B":
             portal, _, rest = request.text.partition(b"\0")
-            text = self._statements.get(rest.partition(b"\0")[0], b"").partition(b"\0")[0]
+            text = self._statements.get(rest.partition(b"\0")[0], (b"", ""))[0]
         else:
             return None
         if (
@@ -143,6 +202,7 @@ class PostgreSql(Spoken):
         ):
             return None
         self._skipped = request.kind == b"B"
+        self._note(*request)
         self._number += 1
         self._errors[self._number] = error
         mark = b"raftchaos_fault_%d" % self._number

@@ -6,10 +6,13 @@ transaction the rest follows from it as it does at a server: EXEC is refused, an
 
 from __future__ import annotations
 
+import re
 from collections import deque
+from functools import lru_cache
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos import limits
+from raftchaos.core.measures.operations import REST
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.pipes import Pipes
 from raftchaos.proxy.resp import AnswerReader, CommandReader, RedisCommand
@@ -24,6 +27,7 @@ _UNCOUNTED: Final = ("monitor", "sync", "psync", "client")
 
 _NOTABLE: Final = frozenset(name.encode() for name in ("multi", *_ENDS, *_SUBSCRIBES, *_UNCOUNTED))
 """Commands after which something is different."""
+_NAME: Final = re.compile(rb"[a-z][a-z_.]{1,31}")
 
 
 class Own(NamedTuple):
@@ -71,12 +75,13 @@ class Redis(Spoken):
     def overhear(self, direction: int, data: bytes) -> None:
         if direction == DOWNSTREAM:
             if self._due and self._answers.single(data):
-                self._answered()
+                self._answered(failed=data[0] == 0x2D)  # -
                 return
             for answer in self._answers.feed(data):
                 if answer.ends and not answer.pushed:
-                    self._answered()
+                    self._answered(failed=answer.failed)
         elif (name := self._commands.single(data)) and name not in _NOTABLE:
+            self.timed.asked(_shown(name))
             self._owe()
         else:
             self.follow_requests(data)
@@ -87,11 +92,13 @@ class Redis(Spoken):
         if request.name == "exec" and self._spoilt:
             self._spoilt = None
             self._due.append(Own(_REFUSED, instead=True))
+            self.timed.asked("EXEC")
             return _DISCARD
         if request.name in ("multi", *_ENDS) or (error := self.refused(request)) is None:
             return None
         self._spoilt = None if self._spoilt is None else True
         self._due.append(Own(error))
+        self.timed.asked(_shown(request.name.encode()))
         return b""
 
     def settled(self, now: float, out: list[Command]) -> None:
@@ -106,7 +113,7 @@ class Redis(Spoken):
                 said.append(piece.data if own is None else own.said(piece.data, ends=piece.ends))
                 length += len(piece.data)
                 if piece.ends and not piece.pushed:
-                    self._answered()
+                    self._answered(failed=piece.failed or (own is not None and own.data == _REFUSED))
                     said += self._own()
         finally:
             self.pass_on(DOWNSTREAM, b"".join(said), now, out, length=length)
@@ -116,6 +123,7 @@ class Redis(Spoken):
         found = []
         while self._due and type(own := self._due[0]) is Own and not own.instead:
             self._due.popleft()
+            self.timed.answered(failed=True)
             found.append(own.data)
         return found
 
@@ -131,6 +139,8 @@ class Redis(Spoken):
             self._spoilt = False
         elif name in _ENDS:
             self._spoilt = None
+        if name:
+            self.timed.asked(_shown(name.encode()))
         amended = next((found for toxic in self.toxics if (found := toxic.amend(request)) is not None), None)
         if amended is not None:
             self._due.append(Own(amended[1], instead=True, of=amended[0]))
@@ -144,10 +154,21 @@ class Redis(Spoken):
         else:
             self._due.append(1)
 
-    def _answered(self) -> None:
+    def _answered(self, *, failed: bool) -> None:
         """The server has answered."""
         if not self._due:
             raise Unreadable
+        self.timed.answered(failed=failed)
         due = self._due.popleft()
         if type(due) is int and due > 1:
             self._due.appendleft(due - 1)
+
+
+def _shown(name: bytes) -> str:
+    """The name of a command, given in small letters, as Redis writes it."""
+    return _capitals(name[:33])
+
+
+@lru_cache(maxsize=512)
+def _capitals(name: bytes) -> str:
+    return name.upper().decode() if _NAME.fullmatch(name) else REST

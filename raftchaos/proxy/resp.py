@@ -126,17 +126,19 @@ class AnswerPiece(NamedTuple):
     """It is the last of them."""
     pushed: bool
     """It answers no command, but tells something (RESP3)."""
+    failed: bool
+    """It is an error."""
 
 
 class AnswerReader:
     """Cuts what a server sends into pieces of answers. Every byte is in a piece at once."""
 
-    __slots__ = ("_left", "_line", "_pushed", "skip")
+    __slots__ = ("_failed", "_left", "_line", "_pushed", "skip")
 
     def __init__(self) -> None:
         self._line = b""  # what has come, and was given out, of the line in which something begins
         self._left = 0  # values of the present answer that are still to begin
-        self._pushed = False
+        self._pushed = self._failed = False
         self.skip = 0
         """Bytes of the present value that are still to come."""
 
@@ -167,19 +169,19 @@ class AnswerReader:
                 self._value(data, at, end)
                 at = end + 2
             if not (self._left or self.skip):
-                yield AnswerPiece(data[begin:at], True, self._pushed)
+                yield AnswerPiece(data[begin:at], True, self._pushed, self._failed)
                 begin = at
         self._line = data[at:]
         if len(self._line) > _LINE:
             raise Unreadable
         if begin < len(data):
-            yield AnswerPiece(data[begin:], False, self._pushed)
+            yield AnswerPiece(data[begin:], False, self._pushed, self._failed)
 
     def _value(self, data: bytes, at: int, end: int) -> None:
         """A value begins with this line."""
         kind = data[at : at + 1]
         if not self._left:
-            self._left, self._pushed = 1, kind == b">"
+            self._left, self._pushed, self._failed = 1, kind == b">", kind in b"-!"
         self._left -= 1
         if kind in _SHORT:
             return

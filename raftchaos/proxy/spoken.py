@@ -12,6 +12,7 @@ from typing import Any, ClassVar, NamedTuple, Protocol
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command, Ending
 from raftchaos.proxy.followed import Followed
 from raftchaos.proxy.pipes import Pipes
+from raftchaos.proxy.timed import Timed
 from raftchaos.proxy.toxic import Toxic
 
 
@@ -41,13 +42,15 @@ class Requests(Protocol):
 class Spoken(Followed, ABC):
     """Both directions of one connection."""
 
-    __slots__ = ("_released", "_requests", "_seen", "_swallows", "broken", "ending", "lost", "pipes", "toxics")
+    __slots__ = ("_released", "_requests", "_seen", "_swallows", "broken", "ending", "lost", "pipes", "timed", "toxics")
 
     protocol: ClassVar[str]
     """As toxics name it."""
 
     def __init__(self, pipes: Pipes, requests: Requests) -> None:
         self.pipes = pipes
+        self.timed = pipes.timed = Timed()
+        """Is told of each request and each answer."""
         self._requests = requests
         self._released = 0  # how much of the reader's part has been relayed already
         self._seen = 0  # bytes of the present data that have found their way
@@ -96,11 +99,16 @@ class Spoken(Followed, ABC):
     # ---- data
 
     def follow(self, direction: int, data: bytes, now: float) -> None:
+        self.timed.now = now
+        self._overhear(direction, data)
         if direction == DOWNSTREAM:
             self.pipes.answered(now)
+            self.timed.sent(now, everything=True)
         elif self.pipes.turns is not None:
             self.pipes.turns.asks(data, now)
-        self._overhear(direction, data)
+
+    def drop(self) -> None:
+        self.timed.drop()
 
     def _overhear(self, direction: int, data: bytes) -> None:
         try:
@@ -116,6 +124,7 @@ class Spoken(Followed, ABC):
         self._released = len(self._requests.part)
 
     def data(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
+        self.timed.now = now
         if direction == UPSTREAM and self.pipes.turns is not None:
             self.pipes.turns.asks(data, now)
         if not (self.toxics or self.unfinished):  # other faults act on the bytes

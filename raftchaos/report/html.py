@@ -122,6 +122,12 @@ def _assertions(report: TaskReport) -> Markup | None:
     return _section("What was asserted", tag("ul", *lines, class_="signs"))
 
 
+def _operations(report: TaskReport) -> Markup | None:
+    heads, rows = words.operations(report)
+    table = _table([head.capitalize() for head in heads], rows)
+    return _section("Commands and queries", table) if table else None
+
+
 def _anomalies(report: TaskReport) -> Markup | None:
     table = _table([head.capitalize() for head in words.ANOMALY], words.anomalies(report))
     return _section("Anomalies", table) if table else None
@@ -242,7 +248,7 @@ def _asked(report: TaskReport) -> Markup:
     return _section("What was asked for", done, listed, tag("details", seed, tag("pre", text)))
 
 
-_PARTS: Final = (_clients, _assertions, _timeline, _next, _anomalies, _state, _nodes, _asked)
+_PARTS: Final = (_clients, _assertions, _timeline, _next, _operations, _anomalies, _state, _nodes, _asked)
 
 
 def _facts(facts: Mapping[str, str]) -> Markup:

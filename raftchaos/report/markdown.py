@@ -55,6 +55,9 @@ def _lines(report: TaskReport) -> Iterator[str]:
             for probe in report.probes
         ]
         yield from _table(["probe", "type", "asked", "not as expected", "could not be asked"], probes)
+    if report.operations:
+        yield from ("", "## Commands and queries", "")
+        yield from _table(*words.operations(report))
     if report.anomalies:
         yield from ("", "## Anomalies", "")
         yield from _table(words.ANOMALY, words.anomalies(report))

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, Final
 
+from raftchaos.model.api.faults import OperationView
 from raftchaos.model.api.report import ReportedProbe, TaskReport, TrafficPhase
 from raftchaos.model.api.tasks import AssertionOutcome, FaultView, RunView, StepView
 from raftchaos.model.part import fields_of
@@ -92,6 +93,27 @@ def of_phase(phase: TrafficPhase) -> tuple[str, str, str, str]:
         failed = f"{failed}, no answer for {length(phase.hung_seconds)}"
     told = f"{rate:.0f}" if rate >= 10 or not rate else f"{rate:.1f}"
     return told, failed, milliseconds(phase.p50), milliseconds(phase.p95)
+
+
+def operations(report: TaskReport) -> tuple[list[str], list[list[str]]]:
+    """Heads and rows of a table of commands and queries, with a column for each part of the time that had any. Those
+    come first of which most failed under faults, then the busiest."""
+    parts = {
+        told: {(one.proxy, one.name): one for one in report.operations[name]}
+        for name, told in _PHASES.items()
+        if report.operations.get(name)
+    }
+    worst = sorted(report.operations.get("faults", ()), key=lambda one: -one.failed)
+    keys = dict.fromkeys([*((one.proxy, one.name) for one in worst), *(key for part in parts.values() for key in part)])
+    return ["proxy", "name", *parts], [[*key, *(_operation(part.get(key)) for part in parts.values())] for key in keys]
+
+
+def _operation(one: OperationView | None) -> str:
+    if one is None:
+        return "–"
+    failed = f", {share(one.failed, one.requests)} failed" if one.failed else ""
+    times = "" if one.p50 is None else f"; p50 {milliseconds(one.p50)}, p95 {milliseconds(one.p95)}"
+    return f"{many(one.requests)} sent{failed}{times}"
 
 
 def values(found: Mapping[str, Any]) -> str:

@@ -49,8 +49,14 @@ def histograms(name: str, values: Mapping[Sequence[str], Buckets]) -> Family:
 
 def milliseconds(name: str, counted: LogHistogram) -> Family:
     """A histogram in seconds, from one that another process has counted in milliseconds."""
+    return labelled_milliseconds(name, {(): counted})
+
+
+def labelled_milliseconds(name: str, values: Mapping[Sequence[str], LogHistogram]) -> Family:
+    """The same for each set of values of its labels."""
     made, bounds = _empty(name), BY_NAME[name].buckets
-    _add(made, (), bounds, counted.at_most([1000 * bound for bound in bounds]), counted.total / 1000)
+    for labels, counted in values.items():
+        _add(made, labels, bounds, counted.at_most([1000 * bound for bound in bounds]), counted.total / 1000)
     return made
 
 

@@ -4,12 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from raftchaos.core.measures.histogram import LogHistogram
+from raftchaos.core.measures.operations import REST, Operation
 from raftchaos.core.measures.traffic import PROTOCOLS, Traffic
 from raftchaos.model.api.faults import SeenFault
 from raftchaos.telemetry.catalogue.faults import FAULT_VALUES, MISMATCHES
 from raftchaos.telemetry.catalogue.metric import OTHER
 from raftchaos.telemetry.counts import Counts, count
-from raftchaos.telemetry.families import Family, by_label, histogram, milliseconds, single
+from raftchaos.telemetry.families import (
+    Family,
+    by_label,
+    family,
+    histogram,
+    labelled_milliseconds,
+    milliseconds,
+    single,
+)
 from raftchaos.telemetry.source import MetricsSource
 
 _WANTED = ("", SeenFault.MISSING, SeenFault.UNREADABLE)
@@ -43,6 +53,11 @@ def traffic_families(traffic: Traffic) -> Iterator[Family]:
     for protocol, number in traffic.protocols.items():
         count(protocols, protocol, number)
     yield by_label("raftchaos_protocol_events_total", protocols)
+    operations = {(REST, REST): Operation(REST, REST, 0, 0, LogHistogram())}
+    operations |= {(one.proxy, one.name): one for one in traffic.operations}
+    yield family("raftchaos_operations_total", ((key, one.requests) for key, one in operations.items()))
+    yield family("raftchaos_operation_failures_total", ((key, one.failed) for key, one in operations.items()))
+    yield labelled_milliseconds("raftchaos_operation_seconds", {key: one.latencies for key, one in operations.items()})
 
 
 def _by_fault(name: str, found: Iterable[str]) -> Family:

@@ -54,6 +54,9 @@ export function Proxies() {
         )}
         {admin && data && <AddProxy node={data.node} />}
       </Card>
+      {data?.operations?.length > 0 && (
+        <Operations title={`Commands and queries on ${data.node}, since it started`} rows={data.operations} />
+      )}
       {others.length > 0 && (
         <Card title="On other nodes">
           <Table
@@ -68,6 +71,29 @@ export function Proxies() {
         </Card>
       )}
     </>
+  );
+}
+
+const milliseconds = (value) => (value == null ? "–" : `${many(value)}\u00a0ms`);
+
+/** What clients of databases and brokers sent, by name. */
+export function Operations({ title, rows }) {
+  return (
+    <Card title={title}>
+      <Table
+        label={title}
+        keyOf={(one) => `${one.proxy} ${one.name}`}
+        rows={rows}
+        columns={[
+          ["Name", (one) => <code>{one.name}</code>],
+          ["Proxy", (one) => one.proxy],
+          ["Sent", (one) => many(one.requests)],
+          ["Failed", (one) => (one.failed ? many(one.failed) : "–")],
+          ["p50", (one) => milliseconds(one.p50)],
+          ["p95", (one) => milliseconds(one.p95)],
+        ]}
+      />
+    </Card>
   );
 }
 

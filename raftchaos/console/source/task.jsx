@@ -2,6 +2,7 @@ import { useContext, useEffect, useRef } from "preact/hooks";
 import { go, path, tell } from "./api.js";
 import { PEER, Reach, useAnswer } from "./live.js";
 import { Action, Card, Moment, Outcome, State, Table, Title, Waiting } from "./parts.jsx";
+import { Operations } from "./proxies.jsx";
 import { useMay } from "./session.js";
 import { Timeline } from "./timeline.jsx";
 import { byName, count, few, hasEnded, many, settings, span, spaced, sentence, timeOf, toneOf } from "./words.js";
@@ -44,6 +45,9 @@ export function Task({ name: id }) {
         )}
       </Card>
       {seen?.probes.length > 0 && <Probes probes={seen.probes} ended={ended} />}
+      {seen?.operations?.faults && (
+        <Operations title="Commands and queries under faults" rows={seen.operations.faults} />
+      )}
       <Touched task={whole} />
       <Facts task={task} />
     </>

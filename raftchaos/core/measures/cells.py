@@ -13,6 +13,7 @@ from msgspec import Meta, Raw, Struct, field
 
 from raftchaos import limits
 from raftchaos.core.measures.histogram import COUNT_MOST, LogHistogram
+from raftchaos.core.measures.operations import Operation, Operations, together
 from raftchaos.errors import UsageError
 
 _EVENT_FAULTS: Final = 63
@@ -137,6 +138,8 @@ class Cell(Struct):
     """By proxy, those that anybody used."""
     kept: _Count = 0
     """Connections that clients had open for all of it: mostly those of pools."""
+    operations: Operations = field(default_factory=list)
+    """Commands and queries, by proxy and name. They are no events: their exchanges are counted as requests."""
 
     @property
     def events(self) -> int:
@@ -168,6 +171,7 @@ class Cell(Struct):
                 self.arrivals[proxy] = (known[0] + requests, known[1] + connections)
         self.waiting = self.waiting.plus(other.waiting)
         self.kept += other.kept
+        self.operations = together(self.operations, other.operations)
         for name, served in other.proxies.items():
             if name in self.proxies or len(self.proxies) < limits.PROXIES:
                 self.proxies[name] = self.proxies[name].plus(served) if name in self.proxies else served
@@ -232,6 +236,15 @@ class Arrived(Struct):
     def of(cls, data: bytes) -> Self:
         """That of an encoded cell. Raises UsageError."""
         return _decoded(data, cls)
+
+
+class _Operated(Struct):
+    operations: Operations = field(default_factory=list)
+
+
+def operations_of(data: bytes) -> list[Operation]:
+    """The commands and queries of an encoded cell. Raises UsageError."""
+    return _decoded(data, _Operated).operations
 
 
 def second_of(data: bytes) -> int:

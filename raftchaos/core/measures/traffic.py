@@ -9,6 +9,7 @@ import msgspec
 from msgspec import Struct, field
 
 from raftchaos.core.measures.histogram import LogHistogram
+from raftchaos.core.measures.operations import Operations, together
 
 PROTOCOLS: Final = ("http", "tls", "http2", "websocket", "tcp")
 BROKEN: Final = "broken"
@@ -37,6 +38,8 @@ class Traffic(Struct):
     """How long requests took."""
     injected: LogHistogram = field(default_factory=LogHistogram)
     """Delays added by faults."""
+    operations: Operations = field(default_factory=list)
+    """Commands and queries, by proxy and name."""
 
     def add(self, other: Traffic) -> None:
         """Add what another process has relayed."""
@@ -51,6 +54,7 @@ class Traffic(Struct):
         self.oldest = max(self.oldest, other.oldest)
         self.observed.merge(other.observed)
         self.injected.merge(other.injected)
+        self.operations = together(self.operations, other.operations)
 
     def packed(self) -> dict[str, Any]:
         """Plain values, for another process."""

@@ -128,6 +128,22 @@ class ProxyBody(Body, frozen=True):
             parse_ports(self.cluster, what="the field 'cluster'")
 
 
+class OperationView(Part, frozen=True):
+    """The commands or queries of one name that clients sent through a proxy to a database or a broker."""
+
+    proxy: str
+    """`other` for all that have no room of their own."""
+    name: str
+    """Without any value: `GET`, `update orders`."""
+    requests: int
+    failed: int
+    """Those that were answered with an error, or not at all."""
+    p50: float | None
+    """Median of the latency of those that were answered, ms; null if none was."""
+    p95: float | None
+    p99: float | None
+
+
 class ProxyView(Answer, frozen=True):
     """A proxy of a node."""
 
@@ -154,3 +170,5 @@ class Proxies(Answer, frozen=True):
 
     node: str
     proxies: tuple[ProxyView, ...]
+    operations: tuple[OperationView, ...] = ()
+    """Since the proxy process started, the busiest first."""

@@ -5,7 +5,10 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Any
 
+from msgspec import field
+
 from raftchaos.model.api.analytics import Anomaly
+from raftchaos.model.api.faults import OperationView
 from raftchaos.model.api.parts import Answer, MissingNode, Part
 from raftchaos.model.api.tasks import TaskView
 
@@ -110,3 +113,6 @@ class TaskReport(Answer, frozen=True, kw_only=True):
     once may lack the last ones."""
     nodes: tuple[ReportedNode, ...]
     missing: tuple[MissingNode, ...]
+    operations: dict[str, tuple[OperationView, ...]] = field(default_factory=dict)
+    """Commands and queries through the proxies of the peers, the busiest first: `before` the first fault, while
+    `faults` were active, and `after` the last one."""

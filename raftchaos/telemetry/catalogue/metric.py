@@ -24,6 +24,8 @@ class Names(Enum):
     RUNNING = f"ids of tasks that run, pause, revert or recover (the newest {limits.TASK_SERIES})"
     TASKS = f"{RUNNING} and of the last {limits.TASK_SERIES} that ended"
     ENDPOINTS = f"the first {limits.ENDPOINT_SERIES} endpoints that are still in use, and `{OTHER}`"
+    OPERATIONS = f"the first {limits.OPERATIONS} commands and queries that are still in use, and `{OTHER}`"
+    PROXY = "the proxy of the operation"
     NAMESPACES = "namespaces of the experiments in Kubernetes that have not ended"
     RESOURCES = f"names of the experiments in Kubernetes that have not ended (the newest {limits.TASK_SERIES})"
     RELEASE = "the release"
@@ -38,6 +40,7 @@ class Names(Enum):
             Names.RUNNING: min(running, limits.TASK_SERIES),
             Names.TASKS: min(running, limits.TASK_SERIES) + min(ended, limits.TASK_SERIES),
             Names.ENDPOINTS: limits.ENDPOINT_SERIES + 1,
+            Names.OPERATIONS: limits.OPERATIONS + 1,
         }.get(self, 1)
 
 

@@ -8,6 +8,7 @@ from raftchaos.core.measures.traffic import PROTOCOLS, STATUSES
 from raftchaos.telemetry.catalogue.metric import OTHER, Metric, Names
 
 LATENCY_BUCKETS: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 60.0)
+_OPERATION: Final = {"proxy": Names.PROXY, "operation": Names.OPERATIONS}
 
 METRICS: Final = (
     Metric(
@@ -59,5 +60,27 @@ METRICS: Final = (
         "Requests of HTTP, exchanges in protocols that nobody reads (tcp), and connections of TLS, WebSockets and "
         "HTTP/2, by protocol",
         {"protocol": (*PROTOCOLS, OTHER)},
+    ),
+    Metric(
+        "raftchaos_operations_total",
+        "counter",
+        "requests",
+        "Commands and queries to databases and brokers, by name: `GET`, `update orders`",
+        _OPERATION,
+    ),
+    Metric(
+        "raftchaos_operation_failures_total",
+        "counter",
+        "requests",
+        "Commands and queries that were answered with an error, or not at all",
+        _OPERATION,
+    ),
+    Metric(
+        "raftchaos_operation_seconds",
+        "histogram",
+        "seconds",
+        "Time from a command or query until its client has the answer, within 1 %",
+        _OPERATION,
+        buckets=LATENCY_BUCKETS,
     ),
 )

@@ -133,6 +133,8 @@ ANALYTICS: Final[dict[str, Fact]] = {
     "Latency injected": lambda seen, story: 0.8 * SLOW <= seen.of("A").peak <= 2 * SLOW,
     "Requests by status": lambda seen, story: seen.of(status="5xx").peak > 0 and seen.of(status="2xx").peak > 5,
     "All latencies": lambda seen, story: seen.of(le="0.5").peak > 0,
+    "Slowest commands and queries": lambda seen, story: seen.of(proxy="cache", operation="PING").peak > 0,
+    "Failed commands and queries": lambda seen, story: seen.names("operation", 0) == {"GET"},
     "Events by type": lambda seen, story: seen.names("type") >= {"leaderChanged", "taskSubmitted", "runStatus"},
     "Events": lambda seen, story: seen.peak > 1,
     "Most affected endpoints": lambda seen, story: seen.peak > 20,

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
+import socket
+import tempfile
 import time
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from raftchaos.subprocesses.launch import free_port
 from tests.system.harness import Cluster, PeerProcess, Shop, orchestration, wait_until
+from tests.system.servers import redis
 
 LATENCY_MS = 300
 NODES = 3
@@ -51,7 +57,10 @@ def plugins(folder: Path) -> Path:
 def play(cluster: Cluster, shop: Shop, began: float) -> Story:
     """Run the experiments and kill the leader; what happened."""
     story = Story(began)
-    wait_until(lambda: all(_predicts(peer) for peer in cluster.running()), 300, "the analysts know what is usual", 1)
+    with _cache(cluster.running()[0]) as use:
+        use()  # a rate needs a count that was there before
+        wait_until(lambda: all(map(_predicts, cluster.running())), 300, "the analysts know what is usual", 1)
+        use()
     story.leaders.append(_address(cluster.leader()))
     safety = {"maxNodes": NODES, "abortOnHealthBelow": 20}
     _run(cluster, story, "slow", "parallel", [_step("latency", 12, latencyMs=LATENCY_MS)], safety=safety)
@@ -63,6 +72,27 @@ def play(cluster: Cluster, shop: Shop, began: float) -> Story:
     _kill_the_leader(cluster, shop, story)
     story.end = time.time()
     return story
+
+
+@contextlib.contextmanager
+def _cache(peer: PeerProcess) -> Iterator[Callable[[], None]]:
+    """A Redis behind a proxy, and what sends it a command that succeeds and one that fails."""
+    port = free_port()
+
+    def use() -> None:
+        before = peer.get("/api/v1/proxies").get("operations")
+        with socket.create_connection(("127.0.0.1", port), 20) as client:
+            for command in (b"*1\r\n$4\r\nPING\r\n", b"*1\r\n$3\r\nGET\r\n"):
+                client.sendall(command)
+                assert client.recv(1024)
+        wait_until(lambda: peer.get("/api/v1/proxies").get("operations") != before, 20, "the commands are counted")
+
+    with tempfile.TemporaryDirectory() as folder, redis(Path(folder)) as server:
+        peer.post(
+            "/api/v1/proxies", {"name": "cache", "listen": f"127.0.0.1:{port}", "upstream": f"127.0.0.1:{server}"}
+        )
+        yield use
+        peer.delete("/api/v1/proxies/cache")
 
 
 def _step(scenario: str, seconds: float, **parameters: Any) -> dict[str, Any]:

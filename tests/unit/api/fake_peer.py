@@ -17,6 +17,7 @@ from raftchaos.core.commands import Command
 from raftchaos.core.interfaces import Deeds, Entry, Outcome, ReplicaStatus
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.core.measures.health import score
+from raftchaos.core.measures.traffic import Traffic
 from raftchaos.core.service_records import EventId, Gap, Gathered, Health, ProxyRecord
 from raftchaos.core.services import AnalystServices, raise_for_result
 from raftchaos.core.state import ClusterState, HaltRecord
@@ -91,6 +92,7 @@ class FakePeer:
         self.error: RaftchaosError | None = None
         self.crash: Exception | None = None
         self.writes = 0
+        self.traffic = Traffic()
         self.kept: dict[str, TaskRecord] = {}
         self.asked: list[tuple[str, dict[str, str]]] = []
         self.measured: dict[str, float] = {}

@@ -19,6 +19,7 @@ from raftchaos.core.foretold import AnalystReport
 from raftchaos.core.leases.node_lease import NodeLease
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.core.measures.meter import Meter
+from raftchaos.core.measures.operations import Operation
 from raftchaos.core.measures.traffic import Traffic
 from raftchaos.core.service_records import FaultLook
 from raftchaos.core.state import HaltRecord
@@ -373,6 +374,9 @@ def test_a_large_cluster_stays_below_the_bound_that_is_stated(counts: Counts) ->
     source = large(limits.NODES, limits.TASKS_FINISHED, RUNNING)
     for number in range(limits.ENDPOINT_SERIES):
         source.traffic.affected[f"GET /{number}"] = 1
+    source.traffic.operations = [
+        Operation("db", f"select t{n}", 1, 0, LogHistogram()) for n in range(limits.OPERATIONS)
+    ]
     text = Metrics(source, FixedClock(), counts).text()
     found = [line for line in text.splitlines() if not line.startswith("#")]
     bound = series_most(limits.NODES, RUNNING, limits.TASKS_FINISHED, limits.VOTERS)
