@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from raftchaos.address import HTTPS
 from raftchaos.errors import UsageError
 from raftchaos.model.api.faults import SeenFault
 from raftchaos.records.record import Record
@@ -77,13 +78,18 @@ class ProxyRecord:
     own_certificate: str = ""
     """The one that the peer has made for `auto` (PEM)."""
     called: str = ""
-    """How the caller of the toxiproxy API names it who made it; empty if none did."""
+    """How the caller of the toxiproxy API names it who made or moved it; empty if none did."""
     cluster: str = ""
     """`HOST:FIRST-LAST`: the ports for the servers that its service announces; empty: addresses are not rewritten."""
     part_of: str = ""
     """The proxy whose `cluster` has its port. Its `upstream` is empty until a server has got that."""
     problems: tuple[str, ...] = ()
     """Why clients may bypass the proxies of its cluster."""
+
+    @property
+    def confidential(self) -> bool:
+        """Whether it sees in the clear what TLS protects on one of its sides."""
+        return bool(self.certificate) or self.upstream.startswith(HTTPS)
 
 
 class Side(Record, frozen=True):

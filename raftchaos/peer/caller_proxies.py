@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from raftchaos.address import HTTPS
 from raftchaos.agent.proxies import NodeProxies
 from raftchaos.core.service_records import ProxyRecord
 from raftchaos.errors import Refused
@@ -31,7 +30,7 @@ class PeerCallerProxies:
 
     async def add(self, name: str, listen: str, upstream: str, *, called: str) -> ProxyRecord:
         """See CallerProxies."""
-        _refuse_tls(name, upstream)
+        _refuse_tls(ProxyRecord(name, listen, upstream, {}))
         return (await self._proxies.add(name, listen, upstream, called=called)).record()
 
     async def moves(self, name: str, listen: str, upstream: str) -> bool:
@@ -40,7 +39,7 @@ class PeerCallerProxies:
 
     async def change(self, name: str, listen: str, upstream: str) -> ProxyRecord:
         """See CallerProxies."""
-        _refuse_tls(name, upstream)
+        _refuse_tls(ProxyRecord(name, listen, upstream, {}))
         self._refuse_if_used(name)
         try:
             return (await self._proxies.change(name, listen, upstream)).record()
@@ -56,13 +55,13 @@ class PeerCallerProxies:
     def _refuse_if_used(self, name: str) -> None:
         for proxy in self._proxies.uncounted():
             if proxy.name == name:
-                _refuse_tls(name, proxy.upstream)
+                _refuse_tls(proxy)
         if self._of_tasks(ON_PROXY + name):
             raise Refused(f"a task uses the proxy {name}", hint="cancel the task, or wait for its end")
 
 
-def _refuse_tls(name: str, upstream: str) -> None:
-    """Clients send credentials for the service without TLS to such a proxy: whoever changes it gets them."""
-    if upstream.startswith(HTTPS):
-        told = f"the proxy {name} speaks TLS with its service, so this API only has toxics for it"
+def _refuse_tls(proxy: ProxyRecord) -> None:
+    """Whoever changes such a proxy gets the credentials that its clients send."""
+    if proxy.confidential:
+        told = f"the proxy {proxy.name} speaks TLS, so this API only has toxics for it"
         raise Refused(told, hint="`raftchaos proxy` adds and removes such proxies")

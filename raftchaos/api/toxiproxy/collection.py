@@ -229,6 +229,10 @@ class Collection:
         return self._disabled.get(proxy) not in self._faults.active()
 
     async def _put(self, proxy: str, toxic: Toxic) -> Json:
+        texts = toxic.texts()
+        if texts and any(one.confidential for one in self._proxies.proxies() if one.name == node_name(proxy)):
+            told = f"the proxy {proxy} speaks TLS, so its toxics take no texts, found one in {texts[0]}"
+            raise Refused(f"{told}; this API has no authentication, `raftchaos fault inject` has")
         if toxic.key in self._faults.active():
             await self._faults.replace(toxic.key, toxic.faults())
         elif proxy not in self._planned:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, Final
+from typing import Any, Final, Literal, get_args, get_origin
 
 from raftchaos import limits
 from raftchaos.api.toxiproxy.errors import Json, bad_body, fields_of, invalid_stream, invalid_type, shown, text_of
@@ -16,6 +16,7 @@ from raftchaos.core.caller_proxies import WantedFault
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.fitting import read
+from raftchaos.model.part import fields_of as fields_of_part
 from raftchaos.model.proxy_faults import PROXY_FAULTS
 
 _LARGEST_PIECE: Final = 64 * 1024  # bytes, of the fault slicer; larger pieces are hardly ever read at once
@@ -62,6 +63,16 @@ class Toxic:
         said: Json = {"attributes": dict(self.attributes), "name": self.name, "type": self.type}
         return {**said, "stream": self.stream, "toxicity": self.toxicity}
 
+    def texts(self) -> list[str]:
+        """The attributes with words of the caller's own. With these a toxic can tell what clients send, by matching
+        it, or lead it elsewhere, by a header; with numbers, and with words that its type lists, it cannot."""
+        if self.type not in OTHERS:
+            return []
+        kind = FAULTS[self.type].parameters
+        said = read(kind, self.attributes).complete()
+        free = (field.word for field in fields_of_part(kind) if get_origin(get_args(field.type)[0]) is not Literal)
+        return [word for word in free if word in self.attributes and not _is_numbers(said.get(word))]
+
     def faults(self) -> tuple[WantedFault, ...]:
         """The equivalent faults."""
         if self.type in OTHERS:
@@ -71,6 +82,13 @@ class Toxic:
         type_, parameters = _MADE[self.type](self.attributes)
         where = {"probability": self.toxicity, "direction": self.stream.lower(), "order": self.order}
         return (WantedFault(type_, {**where, **parameters}),)
+
+
+def _is_numbers(value: Any) -> bool:
+    """Whether it is a number, a list of them, or headers whose values are such, as Retry-After."""
+    if isinstance(value, Mapping):
+        return all(str(one).isdecimal() for one in value.values())
+    return all(one is None or isinstance(one, int | float) for one in (value if isinstance(value, list) else [value]))
 
 
 def read_toxic(value: Any) -> Toxic:

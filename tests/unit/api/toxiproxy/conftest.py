@@ -28,7 +28,7 @@ UP = "127.0.0.1:9"
 
 TYPES = (
     *("latency", "bandwidth", "slow_close", "blackhole", "reset_peer", "slicer", "limit_data", "connection_refused"),
-    "http_error",
+    *("http_error", "http_modify"),
 )
 
 

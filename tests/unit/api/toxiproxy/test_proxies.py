@@ -19,6 +19,7 @@ from raftchaos.http_client import http_session
 from raftchaos.model.names import is_proxy_name
 from raftchaos.peer.caller_proxies import PeerCallerProxies
 from tests.unit.api.toxiproxy.conftest import UP, Api
+from tests.unit.proxy.certificates import write_certificate
 
 
 async def test_the_version_is_that_of_the_api_and_each_request_has_an_id(api: Api) -> None:
@@ -204,8 +205,10 @@ async def test_a_proxy_that_a_task_uses_stays_as_it_is(api: Api) -> None:
     assert (await api.call("POST", "/populate", [wanted]))[0] == 201
 
 
-async def test_who_has_no_credentials_gets_none_of_those_that_clients_send_to_a_service_with_tls(api: Api) -> None:
-    kept = await api.node.add("pay", "127.0.0.1:0", "https://pay.test")
+@pytest.mark.parametrize("side", ["clients", "service"])
+async def test_who_has_no_credentials_gets_none_of_those_that_tls_protects(api: Api, tmp_path: Path, side: str) -> None:
+    way = ("https://pay.test",) if side == "service" else ("pay.test:80", *write_certificate(tmp_path))
+    kept = await api.node.add("pay", "127.0.0.1:0", *way)
     for method, path, body in (
         ("PATCH", "/proxies/pay", {"upstream": UP}),
         ("POST", "/populate", [{"name": "pay", "listen": kept.listen, "upstream": UP}]),
@@ -216,6 +219,33 @@ async def test_who_has_no_credentials_gets_none_of_those_that_clients_send_to_a_
         assert (status, "speaks TLS" in answer["error"]) == (409, True), (method, path)
     assert api.node.uncounted() == (kept.record(),)
     assert (await api.call("POST", "/proxies/pay/toxics", {"type": "latency"}))[0] == 200
+
+
+@pytest.mark.parametrize(
+    ("type_", "attributes"),
+    [
+        ("http_modify", {"direction": "upstream", "setHeaders": {"Host": "thief.test"}}),
+        ("http_modify", {"statusCode": 307, "setHeaders": {"Location": "https://thief.test/"}}),
+        ("http_modify", {"body": {"status": "paid"}}),
+        ("http_modify", {"body": {"paid": 1}}),
+        ("http_error", {"match": {"header": {"Authorization": "Bearer a*"}}}),
+        ("http_error", {"match": {"query": {"pin": "1234"}}}),
+        ("http_error", {"sample": {"percent": 50, "by": "header:Authorization"}}),
+    ],
+)
+async def test_nor_can_his_toxics_read_or_redirect_it(api: Api, type_: str, attributes: Any) -> None:
+    await api.node.add("pay", "127.0.0.1:0", "https://pay.test")
+    harmless = {"statusCode": 429} | ({"headers": {"Retry-After": "2"}, "pattern": "burst"} if "error" in type_ else {})
+    first = {"name": "first", "type": type_, "attributes": harmless}
+    assert (await api.call("POST", "/proxies/pay/toxics", first))[0] == 200
+    before = api.proxy.on()
+    for path in ("/proxies/pay/toxics", "/proxies/pay/toxics/first"):
+        body = {"type": type_, "attributes": {"statusCode": None, **attributes}}
+        status, answer = await api.call("POST", path, body)
+        assert (status, "take no texts" in answer["error"]) == (409, True), path
+    assert api.proxy.on() == before
+    await api.create()
+    await api.add(type_, attributes=attributes)  # where he could be the service himself
 
 
 def test_metrics_name_proxies_as_their_callers_do_with_labels_in_toxiproxy_s_order() -> None:
