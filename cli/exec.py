@@ -50,7 +50,8 @@ def command(words: tuple[str, ...], files: tuple[Path, ...], peers: str) -> None
 
     # never of a cluster that this user is only logged in to: the program trusts what is answered here
     proxies = ask(peers, lambda client: client.proxies(), other=False)
-    found = [proxy for proxy in proxies if proxy.own_certificate or _stands_alone(proxy)]
+    # every user of this machine may call toxiproxy's API, and could lead any host to an address where he listens
+    found = [one for one in proxies if not one.of_toxiproxy and (one.own_certificate or _stands_alone(one))]
     if not found:
         raise NotFound(
             "the peer has no proxy that programs can find in place of a service",

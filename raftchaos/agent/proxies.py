@@ -50,7 +50,7 @@ class KeptProxy:
     ca: str = ""
     client_certificate: str = ""
     called: str = ""
-    """Its name for the caller of the toxiproxy API who made it; empty if none did."""
+    """Its name for the caller of the toxiproxy API who made or moved it; empty if none did."""
     own_certificate: str = ""
     """This and the next: see `ProxyRecord`."""
     cluster: str = ""
@@ -210,7 +210,8 @@ class NodeProxies:
         return kept
 
     async def change(self, name: str, listen: str, upstream: str) -> KeptProxy:
-        """Let a proxy listen on another address, or relay to another; its connections and the faults on it end.
+        """Let a proxy listen on another address, or relay to another, for a caller of the toxiproxy API: it is his from
+        then on. Its connections and the faults on it end.
 
         Raises `NotFound`, `UsageError`, and `MachineUnusable` if it cannot listen on the address: then nothing
         changes.
@@ -221,7 +222,9 @@ class NodeProxies:
             asked, place = (before.asked, before.listen) if listen == before.listen else (listen, listen)
             await self._withdraw(before)
             self._drop(name)  # first: the new address may be the old one, written differently
-            self._kept[name] = replace(before, asked=asked, listen=place, upstream=upstream)
+            self._kept[name] = replace(
+                before, asked=asked, listen=place, upstream=upstream, called=before.called or name
+            )
             try:
                 await self._open_kept(self._kept[name], {})
             except RaftchaosError:

@@ -152,7 +152,7 @@ def proxy_view(node: str, proxy: ProxyRecord, said: Json) -> ProxyView:
     """A proxy of the node, with its counters."""
     stats = {_camel(key): value for key, value in proxy.stats.items()}
     more = proxy.certificate, proxy.own_certificate, proxy.cluster, proxy.part_of, proxy.problems
-    return ProxyView(node, proxy.name, proxy.listen, proxy.upstream, stats, *more, **said)
+    return ProxyView(node, proxy.name, proxy.listen, proxy.upstream, stats, *more, bool(proxy.called), **said)
 
 
 @functools.cache

@@ -269,6 +269,7 @@ class Collection:
         """Let a proxy listen or relay elsewhere; it keeps its toxics."""
         places = _place(wanted.listen), _target(wanted.upstream)
         await self._claiming(wanted, lambda: self._proxies.change(node_name(wanted.name), *places))
+        self._made.add(wanted.name)
         await self._enable(wanted.name, True)
 
     async def _replace(self, wanted: Wanted) -> None:

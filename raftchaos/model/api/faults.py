@@ -163,6 +163,8 @@ class ProxyView(Answer, frozen=True):
     """The proxy whose `cluster` has its port. Its `upstream` is empty until a server has got that."""
     problems: tuple[str, ...] = ()
     """Why clients may bypass the proxies of its cluster."""
+    of_toxiproxy: bool = False
+    """Its addresses were set over toxiproxy's API, which has no authentication."""
 
 
 class Proxies(Answer, frozen=True):

@@ -6,7 +6,9 @@ from collections.abc import Callable
 
 import pytest
 
+from raftchaos.api.views import proxy_view
 from raftchaos.cli import exec as program
+from raftchaos.core.service_records import ProxyRecord
 from raftchaos.model.api.faults import ProxyView
 from raftchaos.subprocesses import elsewhere
 from tests.unit.cli.conftest import Done
@@ -57,4 +59,16 @@ def test_all_ports_of_a_host_are_at_one_address(
         done = raftchaos("exec", "--", "true")
         assert done.code == code
         assert code == 0 or "found proxies for api.pay.test at 127.1.0.1 and at 127.1.0.2" in done.err
+    assert become[1] == {"api.pay.test": "127.1.0.1"}
+
+
+def test_no_host_is_found_where_a_stranger_says(
+    raftchaos: Callable[..., Done], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    become: list[object] = []
+    monkeypatch.setattr(elsewhere, "become", lambda *given: become.extend(given))
+    his = ProxyRecord("his", "127.9.9.9:1024", "db.shop.test:1024", {}, called="his")
+    found = [proxy("127.1.0.1:443", "https://api.pay.test", "PEM"), proxy_view("a", his, {})]
+    monkeypatch.setattr(program, "ask", lambda *_, **__: found)
+    assert raftchaos("exec", "--", "true").code == 0
     assert become[1] == {"api.pay.test": "127.1.0.1"}

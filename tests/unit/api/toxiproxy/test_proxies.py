@@ -205,6 +205,15 @@ async def test_a_proxy_that_a_task_uses_stays_as_it_is(api: Api) -> None:
     assert (await api.call("POST", "/populate", [wanted]))[0] == 201
 
 
+async def test_a_proxy_is_known_as_that_of_a_caller_once_he_has_moved_it(api: Api) -> None:
+    await api.node.add("db", "127.0.0.1:0", "db.test:5432")
+    assert (await api.call("PATCH", "/proxies/db", {"enabled": False}))[0] == 200
+    assert [one.called for one in api.node.uncounted()] == [""]
+    assert (await api.call("PATCH", "/proxies/db", {"upstream": UP, "enabled": True}))[0] == 200
+    assert [one.called for one in api.node.uncounted()] == ["db"]
+    assert (await api.call("POST", "/proxies", {"name": "db", "upstream": UP}))[0] == 409
+
+
 @pytest.mark.parametrize("side", ["clients", "service"])
 async def test_who_has_no_credentials_gets_none_of_those_that_tls_protects(api: Api, tmp_path: Path, side: str) -> None:
     way = ("https://pay.test",) if side == "service" else ("pay.test:80", *write_certificate(tmp_path))
