@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -233,7 +232,7 @@ class _Method:
 
 
 class _Configuration:
-    """The variables of an experiment. One from the environment stays a variable, unless it is a number."""
+    """The variables of an experiment. One from the environment stays a variable, unless its default is a number."""
 
     def __init__(self, part: Part) -> None:
         self._part = part
@@ -274,9 +273,10 @@ def _type(said: object) -> str:
 
 
 def _value(said: object) -> Any:
+    """What the file says. The environment is not read: the file may be a stranger's, and the result is printed."""
     if not isinstance(said, Mapping) or not _type(said):
         return said
-    return os.environ.get(str(said.get("key")), said.get("default"))
+    return said.get("default")
 
 
 def _placeholder(name: str, whole: bool) -> str:

@@ -20,6 +20,8 @@ from raftchaos.model.problems import WHOLE, Path, Problem, invalid, path_text, s
 
 _VALUES: Final = 50_000
 """Of one file, aliases written out: a few lines of them can stand for billions."""
+_CHARACTERS: Final = 16 * limits.DOCUMENT
+"""Of all these values together."""
 
 _LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
@@ -258,6 +260,7 @@ class _Budget:
 
     file: str
     values: int = 0
+    characters: int = 0
 
     def check_depth(self, text: str) -> None:
         depth = 0
@@ -271,8 +274,11 @@ class _Budget:
         self.values += 1
         if self.values > _VALUES or depth > limits.DOCUMENT_DEPTH:
             self._refuse(f"more than {_VALUES:,} values, or {limits.DOCUMENT_DEPTH} levels, with its aliases", 1)
+        self.characters += len(value) if isinstance(value, str | bytes) else 0
+        if self.characters > _CHARACTERS:
+            self._refuse(f"more than {_CHARACTERS:,} characters, with its aliases", 1)
         if isinstance(value, Mapping):
-            return {_name(key): self.plain(inner, depth + 1) for key, inner in value.items()}
+            return {self.plain(_name(key)): self.plain(inner, depth + 1) for key, inner in value.items()}
         if isinstance(value, list | tuple | set):
             return [self.plain(inner, depth + 1) for inner in value]
         if isinstance(value, datetime.date):

@@ -372,7 +372,7 @@ def test_what_the_environment_names_stays_a_variable(monkeypatch: pytest.MonkeyP
             monkeypatch.setenv("SPACE", space)
         spec = spec_of(_experiment(end, configuration=configuration))
         assert spec["steps"][0]["targetPods"] == {"namespace": "{{ space }}", "selector": {"app": "{{ app }}"}}
-        assert spec["variables"]["space"] == {"fromEnvironment": "SPACE", "default": space or "set-space"}
+        assert spec["variables"]["space"] == {"fromEnvironment": "SPACE", "default": "set-space"}
         assert spec["variables"]["app"] == {"fromEnvironment": "APP", "default": "web"}
 
 
