@@ -9,9 +9,6 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Any, Final
 from urllib.parse import urlencode
 
-from yarl import URL
-
-from raftchaos.address import parse_address
 from raftchaos.errors import NotFound, Refused, UsageError
 from raftchaos.faults.base import NodeContext
 from raftchaos.faults.kubernetes.change import found_pod
@@ -31,6 +28,9 @@ from raftchaos.kubernetes import (
 )
 from raftchaos.model.mandate import Mandate
 from raftchaos.model.names import NEVER, PROTECTED
+from raftchaos.model.part import Part
+from raftchaos.model.probes import PROBES, declared
+from raftchaos.model.probes.base import hosts_in
 from raftchaos.model.resolved import ResolvedOrchestration, ResolvedStep
 
 Address = IPv4Address | IPv6Address
@@ -78,11 +78,18 @@ def check_asked(server: Kubernetes, wanted: ResolvedOrchestration) -> None:
     if wanted.mandate is None or not (wanted.mandate.user or wanted.mandate.within):
         return
     probes = (*wanted.steady_state, *(hook.asks for hook in wanted.hooks))
-    said = [probe.parameters for probe in probes if probe.type not in _SEEN]
-    said += [{"url": load.sends.url, "address": load.sends.address} for load in wanted.load]
-    hosts = {URL(one["url"]).host or "" for one in said if one.get("url")}
-    hosts |= {parse_address(one["address"])[0] for one in said if one.get("address")}
-    spaces = {str(one.get("namespace", "")) for one in said if not (one.get("url") or one.get("address"))}
+    asks: list[tuple[type[Part] | None, Mapping[str, Any]]] = [
+        (declared(probe.type).parameters if probe.type in PROBES else None, probe.parameters)
+        for probe in probes
+        if probe.type not in _SEEN
+    ]
+    asks += [(type(load.sends), load.sends.complete()) for load in wanted.load]
+    hosts, spaces = set[str](), set[str]()
+    for kind, said in asks:
+        if found := set(hosts_in(kind, said)):
+            hosts |= found
+        else:
+            spaces.add(str(said.get("namespace", "")))
     _check_user(server, wanted.mandate, spaces | set(_spaces_at(server, hosts)))
 
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from typing import Annotated, Any, NamedTuple
+from collections.abc import Callable, Iterator, Mapping
+from typing import Annotated, Any, NamedTuple, get_args, get_origin
 from urllib.parse import urlsplit
 
 from msgspec import Meta
@@ -13,7 +13,7 @@ from raftchaos import limits
 from raftchaos.address import parse_address
 from raftchaos.errors import UsageError
 from raftchaos.model.hiding import SECRET_OR_NAME, SECRET_URL
-from raftchaos.model.part import Checked, Expected, Part, Rule
+from raftchaos.model.part import Checked, Expected, Part, Rule, fields_of
 from raftchaos.model.values import HeaderValue, Token
 from raftchaos.patterns import problem_of
 
@@ -51,14 +51,49 @@ def _is_path(text: str) -> bool:
     return text.startswith("/") and text.isprintable() and ".." not in text.split("/")
 
 
+class Leads(NamedTuple):
+    """The mark of a type whose values say where a peer connects: rights are asked for each such place."""
+
+    host: Callable[[str], str]
+    """The host in a value."""
+
+
+def hosts_in(kind: Any, said: Any) -> Iterator[str]:
+    """Every host that a value of this type leads to, however deep in it; parts are given as documents have them."""
+    if said is None:
+        return
+    inner = get_args(kind)
+    if leads := next((mark for mark in inner if isinstance(mark, Leads)), None):
+        yield leads.host(said)
+    elif isinstance(kind, type) and issubclass(kind, Part) and isinstance(said, Mapping):
+        yield from (host for field in fields_of(kind) for host in hosts_in(field.type, said.get(field.word)))
+    elif get_origin(kind) in (list, dict):
+        values = said.values() if isinstance(said, Mapping) else said if isinstance(said, list) else ()
+        yield from (host for one in values for host in hosts_in(inner[-1], one))
+    else:
+        yield from (host for one in inner for host in hosts_in(one, said))
+
+
+def _host_of_url(url: str) -> str:
+    from yarl import URL  # late: only peers ask, and they connect by what this library reads
+
+    return URL(url).raw_host or ""
+
+
 Text = Annotated[str, Meta(min_length=1, max_length=limits.PROBE_TEXT)]
 
 Url = Annotated[
-    str, Meta(max_length=limits.PROBE_TEXT), Rule(is_url, "a URL, as http://shop.example:8080/health"), SECRET_URL
+    str,
+    Meta(max_length=limits.PROBE_TEXT),
+    Rule(is_url, "a URL, as http://shop.example:8080/health"),
+    SECRET_URL,
+    Leads(_host_of_url),
 ]
 """A URL of HTTP."""
 
-Address = Annotated[str, Rule(_is_address, "HOST:PORT, as redis.example:6379 or [::1]:6379")]
+Address = Annotated[
+    str, Rule(_is_address, "HOST:PORT, as redis.example:6379 or [::1]:6379"), Leads(lambda text: parse_address(text)[0])
+]
 """Where a service listens."""
 
 Regex = Annotated[Text, Checked(_regex)]

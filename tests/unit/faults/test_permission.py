@@ -277,8 +277,9 @@ HTTP = {"url": "http://10.1.0.7:8080/orders"}
         {"hooks": (ResolvedHook((HookAt.START,), ResolvedProbe("h", "http", HTTP, {})),)},
         {"steady_state": (ResolvedProbe("service", "tcp", {"address": "10.2.0.9:6379"}, {}),)},
         {"steady_state": (ResolvedProbe("pods", "kubernetes", {"namespace": "bank"}, {}),)},
+        {"steady_state": (ResolvedProbe("by", "http", {"url": "http://192.0.2.1/", "proxyUrl": HTTP["url"]}, {}),)},
     ],
-    ids=["load", "hook", "service", "pods"],
+    ids=["load", "hook", "service", "pods", "proxy"],
 )
 def test_so_must_they_for_what_loads_hooks_and_probes_reach(server: Server, asks: dict[str, Any]) -> None:
     wanted = orchestration(**asks)
