@@ -11,6 +11,7 @@ import re
 from collections.abc import Sequence
 from typing import ClassVar, Final, NamedTuple
 
+from raftchaos import limits
 from raftchaos.core.measures.operations import REST
 from raftchaos.proxy import pgwire
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command, Ending
@@ -197,6 +198,7 @@ class PostgreSql(Spoken):
         if (
             self._said is None
             or self._skipped
+            or len(self._errors) >= limits.PROXY_PIPELINE  # a server that skips statements answers none of them
             or not text
             or (error := self.refused(Asked(text.decode(errors="replace")))) is None
         ):

@@ -9,7 +9,8 @@ from raftchaos.model.parameters.statements import StatementFaultParameters
 from raftchaos.patterns import Glob
 from raftchaos.proxy.refusing import RefusingFault
 
-_COMMENT: Final = re.compile(r"/\*.*?\*/|--[^\n]*", re.DOTALL)
+_COMMENT: Final = re.compile(r"/\*.*?(?:\*/|\Z)|--[^\n]*", re.DOTALL)
+"""One that does not end is the rest of the text: else the search would begin anew at each /*, and take long."""
 _WRITES: Final = re.compile(
     r"(?:with\b.*?\b)?"
     r"(insert|update|delete|merge|replace|truncate|copy|load|(?:create|alter|drop)(?: \w+)?|grant|revoke)\b"

@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from raftchaos import limits
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from tests.unit.proxy.engine_driver import Driver, fault
 
@@ -149,6 +150,24 @@ def test_only_what_a_matcher_names_is_refused() -> None:
         before = len(driver.sent[UPSTREAM])
         driver.client(message(b"Q", text.encode() + b"\0"))
         assert (b"raftchaos_fault" in driver.sent[UPSTREAM][before:]) == refused, text
+
+
+def test_a_server_that_answers_nothing_does_not_fill_the_memory_with_its_errors() -> None:
+    driver = Driver()
+    driver.client(START)
+    driver.service(READY)
+    driver.set_faults(fault("postgresql_error"))
+    driver.client(message(b"Q", b"insert\0") * (limits.PROXY_PIPELINE + 5))
+    assert driver.sent[UPSTREAM].count(b"raftchaos_fault") == limits.PROXY_PIPELINE
+
+
+def test_a_comment_that_is_longer_than_what_is_read_is_no_statement() -> None:
+    driver = Driver()
+    driver.client(START)
+    driver.service(READY)
+    driver.set_faults(fault("postgresql_error"))
+    driver.client(message(b"Q", b"select 1 /* for update " + b"/* " * 2000 + b"*/\0"))
+    assert b"raftchaos_fault" not in driver.sent[UPSTREAM]
 
 
 def test_what_is_encrypted_passes_as_it_is() -> None:
