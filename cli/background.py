@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from raftchaos.address import DEFAULT_API, is_loopback, parse_address
+from raftchaos.address import DEFAULT_API, is_loopback, parse_address, parse_ports
 from raftchaos.errors import Conflict, MachineUnusable, Refused, Unreachable
 from raftchaos.subprocesses import starting
 
@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 
 _TAKEN: Final = frozenset({"name", "label", "listen", "raft-listen", "proxies"})
 """Settings that give nobody more rights, as long as their addresses are loopback."""
+_OF_PROXY: Final = frozenset({"name", "listen", "upstream", "certificate", "key", "ca", "cluster"})
+"""The same for the settings of a proxy."""
 _SAID: Final = 2_000  # characters of the log in an error
 _POLL: Final = 0.05
 
@@ -132,12 +134,15 @@ def why_by_hand(settings: PeerSettings, said: Mapping[str, Any]) -> str:
     wider = next((key for key in said if key not in _TAKEN), None)
     if wider is not None:
         return f"has the setting `{wider}`"
-    shown = next((proxy[0] for proxy in settings.proxies if proxy[-1]), None)
-    if shown is not None:
-        return f"lets others on this machine use the client certificate of its proxy {shown}"
-    for address in (settings.listen, settings.raft_listen, *(proxy[1] for proxy in settings.proxies)):
-        if not is_loopback(parse_address(address, any_port=True)[0]):
-            return f"listens at {address}, which other machines may reach"
+    places = {address: parse_address(address, any_port=True)[0] for address in (settings.listen, settings.raft_listen)}
+    for proxy in said.get("proxies") or ():
+        if wider := next((key for key, value in proxy.items() if value and key not in _OF_PROXY), None):
+            return f"lets others on this machine use `{wider}` of its proxy {proxy['name']}"
+        places[proxy["listen"]] = parse_address(proxy["listen"], any_port=True)[0]
+        if proxy.get("cluster"):
+            places[proxy["cluster"]] = parse_ports(proxy["cluster"])[0]
+    if wide := next((address for address, host in places.items() if not is_loopback(host)), None):
+        return f"listens at {wide}, which other machines may reach"
     if (settings.data_dir / "raft").exists() and not is_locked(settings.data_dir / "lock"):  # else it runs already
         others = look(settings.data_dir).has.members.keys() - {settings.name}
         return f"belongs to a cluster with {', '.join(sorted(others))}" if others else ""

@@ -122,7 +122,7 @@ def test_none_starts_with_more_than_this_machine_may_have_unasked(laptop: Laptop
     laptop.refused("which other machines may reach", code=5)
     mine = {"upstream": "https://pay.example", "clientCertificate": "/my.pem"}
     laptop.write(proxies=[{"name": "pay", "listen": "127.0.0.1:0", **mine}])
-    laptop.refused("use the client certificate of its proxy pay", code=5)
+    laptop.refused("use `clientCertificate` of its proxy pay", code=5)
 
 
 def test_none_takes_the_place_of_one_that_was_killed(laptop: Laptop) -> None:
