@@ -130,6 +130,7 @@ console:
 	cd raftchaos/console/source && npm ci --no-audit --no-fund --loglevel=error && npm run --silent build
 
 console-png: $(READY)
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint requirements.lock pillow
 	$(BIN)/python -m tests.system.console.pictures
 
 lock: $(READY)

@@ -26,7 +26,7 @@ _LINE = 4096  # bytes; a longer line is no reading, and a file of one line must 
 
 @click.group("analytics", cls=Noun)
 def command() -> None:
-    """Show what peers have recorded and what follows from it.
+    """Analyze the traffic and metrics that peers have recorded.
 
     \b
     Example:

@@ -39,9 +39,9 @@ class Change:
 @click.option("--dry-run", is_flag=True, help="Only show what would change.")
 @client_options
 def command(folder: Path, prune: bool, dry_run: bool, peers: str, output: str) -> None:
-    """Make the cluster keep the experiments in the files of DIR, and show what changes.
+    """Store the experiments of DIR in the cluster, and show what changes.
 
-    Each document becomes a scenario, see `raftchaos scenario`; one with a `schedule` runs by it. The same folder again
+    Each document becomes a scenario, see `raftchaos scenario`; one with a `schedule` is scheduled. Applying it again
     changes nothing, so a CI job can apply it after each commit.
 
     \b
@@ -110,5 +110,5 @@ async def _apply(
             await client.save_schedule(document.written, scenarios=scenarios_of(document, documents))
         elif change.name in scheduled:
             await client.delete_schedule(change.name)
-        if document is None:  # last: whoever is interrupted here finds it the next time
+        if document is None:  # last: an interrupted command finds it the next time
             await client.delete_scenario(change.name)

@@ -24,12 +24,12 @@ def command() -> None:
 
 @command.command("show")
 @click.option("--limit", type=click.IntRange(1, limits.PAGE), default=limits.PAGE_DEFAULT, show_default=True,
-              help="How many at most.")  # fmt: skip
+              help="Maximum number of tasks.")  # fmt: skip
 @click.option("--after", metavar="INDEX", type=click.IntRange(0), help="Lines after this Raft index, instead of the "
               "newest.")  # fmt: skip
 @client_options
 def show_trail(limit: int, after: int | None, peers: str, output: str) -> None:
-    """Show what people did, from where, and with what outcome, oldest first.
+    """Show what callers did, from where, and with what outcome, oldest first.
 
     \b
     Example:

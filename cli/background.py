@@ -1,4 +1,4 @@
-"""The peer that `raftchaos run` starts in the background where none runs and none was named, for whoever has one
+"""The peer that `raftchaos run` starts in the background where none runs and none was named, for users with one
 machine and no cluster.
 
 It stays when the command ends, since the service is connected to its proxies. Nobody has looked at its settings, which
@@ -120,7 +120,7 @@ def _alone() -> Iterator[None]:
 
 
 def _answers(listen: str) -> bool:
-    """Whether anybody listens there: whoever it is, the port is taken."""
+    """Whether anybody listens there: in any case the port is taken."""
     with contextlib.suppress(OSError), socket.create_connection(parse_address(listen), 1):
         return True
     return False

@@ -1,4 +1,4 @@
-"""Connects to a peer: one of the addresses that `--peer` names, as whoever has logged in."""
+"""Connects to a peer: one of the addresses that `--peer` names, as the user who has logged in."""
 
 from __future__ import annotations
 

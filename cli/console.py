@@ -1,4 +1,4 @@
-"""`raftchaos console`: the console on this machine, for whoever runs the command."""
+"""`raftchaos console`: the console on this machine, for the user who runs the command."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 @click.command("console")
-@click.option("--listen", metavar="HOST:PORT", default="127.0.0.1:0", help="Where on this machine; default: a free "
+@click.option("--listen", metavar="HOST:PORT", default="127.0.0.1:0", help="Local address; default: a free "
               "port.")  # fmt: skip
 @click.option("--no-browser", is_flag=True, help="Only print the link.")
 @peer_option
@@ -31,7 +31,7 @@ def command(listen: str, no_browser: bool, peers: str) -> None:
     """Serve the console on this machine until Ctrl-C, and open it in a browser.
 
     The browser needs no token: it may do what this user may do. Its requests go to any peer that answers, so
-    the console outlives the loss of a peer. Its link is good once, for five minutes, and for this user only.
+    the console outlives the loss of a peer. The link works once, for this user only, and expires after five minutes.
 
     \b
     Examples:

@@ -48,7 +48,7 @@ def read_contexts() -> dict[str, Login]:
         if not file.exists():
             return {}
     except (MachineUnusable, PermissionError):
-        return {}  # whoever has no home, or that of somebody else, has kept nothing there
+        return {}  # a user without a home of their own has stored nothing there
     check_private(file)
     try:
         data: dict[str, Any] = json.loads(file.read_text())

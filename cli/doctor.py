@@ -31,9 +31,9 @@ _ASKING: Final = ("commands that ask it",)
               "run here; default: a peer without options.")  # fmt: skip
 @client_options
 def command(config: Path | None, peers: str, output: str) -> int:
-    """Show what a peer needs of this machine, what does not work without it, and how to fix it. Changes nothing.
+    """Show what a peer needs on this machine, what does not work without it, and how to fix it. Changes nothing.
 
-    Asks as the user who calls it: a peer of root can do more. Exit code 0: a peer can run here, and those that --peer
+    Checks as the current user; root can do more. Exit code 0: a peer can run here, and those that --peer
     names answer, even if some faults do not work; 5: something failed.
 
     \b
@@ -59,11 +59,11 @@ def command(config: Path | None, peers: str, output: str) -> int:
     rows = table("check", "", "found", "does not work", "how to fix it", firm=["check", ""])
     for one in checks:
         if one.state != "ok":
-            rows.add_row(one.name, word(one.state), plain(one.found), ", ".join(one.affects), plain(one.mend))
-    well = ", ".join(one.name for one in checks if one.state == "ok")
+            rows.add_row(one.name, word(one.state), plain(one.found), ", ".join(one.affects), plain(one.fix))
+    working = ", ".join(one.name for one in checks if one.state == "ok")
     failed = any(one.state == "failed" for one in checks)
     data = {"usable": not failed, "checks": [one._asdict() for one in checks]}
-    show(output, data, f"ok: {plain(well)}", rows)
+    show(output, data, f"ok: {plain(working)}", rows)
     return MachineUnusable.spec.exit_code if failed else 0
 
 
@@ -82,8 +82,8 @@ async def _peer(address: str, named: bool, start: str) -> Check:
         async with Client([address], credentials=credentials, timeout=_PATIENCE) as client:
             status = await client.status()
     except Unreachable as error:
-        mend = f"start it: {start}; if it runs as another user, log in: raftchaos login {address}"
-        return Check(what, "failed" if named else "limited", str(error), _ASKING, mend)
+        fix = f"start it: {start}; if it runs as another user, log in: raftchaos login {address}"
+        return Check(what, "failed" if named else "limited", str(error), _ASKING, fix)
     except RaftchaosError as error:
         return Check(what, "limited", str(error), _ASKING, error.hint)
     found = f"{status.name} ({status.role}, {status.version})"

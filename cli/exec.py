@@ -28,14 +28,14 @@ _SHARED: Final = ("localhost", "127.0.0.1", "::1")
     metavar="FILE",
     multiple=True,
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="CAs that the program brings along, such as those in the folder of a package. May be repeated.",
+    help="CA bundle that the program uses instead of the system's, such as a package's. May be repeated.",
 )
 @peer_option
 def command(words: tuple[str, ...], files: tuple[Path, ...], peers: str) -> None:
     """Run a program whose HTTPS calls go through the proxies of the peer on this machine.
 
-    This concerns the services of all proxies with `--certificate auto`. The program finds them at their proxies, and
-    trusts the certificates of these. Its other connections, and other programs, do not change.
+    This applies to the services of all proxies with `--certificate auto`. Their names resolve to the proxies, whose
+    certificates the program trusts. Its other connections, and other programs, do not change.
 
     A proxy without a certificate is found, too, if it has a loopback address for itself and the port of its service. It
     relays TLS unread, so that the program sees the service's own certificate; faults of connections work.

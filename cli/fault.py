@@ -113,7 +113,7 @@ def inject(
     type_: str, nodes: tuple[str, ...], settings: tuple[str, ...], disarmed: tuple[str, ...], environment: str | None,
     duration: float | None, wait: bool, dry_run: bool, peers: str, output: str,
 ) -> int:  # fmt: skip
-    """Inject a fault: submits a task of one step, with everything that tasks have.
+    """Inject a fault, as a task with one step.
 
     \b
     Examples:
@@ -152,7 +152,7 @@ def inject(
 @click.argument("id_", metavar="[ID]", required=False, shell_complete=TASKS)
 @click.option("--all", "everything", is_flag=True, help="Revert every fault of this data directory's peer.")
 @click.option("--data-dir", metavar="DIR", type=click.Path(path_type=Path), help="Data directory of the peer; "
-              "default: that of the only peer here.")  # fmt: skip
+              "optional if this machine has only one.")  # fmt: skip
 @client_options
 def revert(id_: str | None, everything: bool, data_dir: Path | None, peers: str, output: str) -> None:
     """Revert the faults of the task or run ID: the task is cancelled on all its nodes.

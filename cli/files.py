@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shlex
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
@@ -22,11 +23,12 @@ if TYPE_CHECKING:
 ENDINGS = (".yaml", ".yml", ".json")
 _OURS = b"raftchaos.io/"
 """In each of our documents, as their `apiVersion`; not in the settings of a peer."""
+_FIRST = "write first experiments with `raftchaos init`"
 
 FILES = click.argument("files", metavar="FILE…", nargs=-1, required=True, type=click.Path(path_type=Path))
 
-SETTINGS = click.option("--set", "settings", multiple=True, metavar="NAME=VALUE", help="Give a variable of the "
-                        "experiment another value: text where the file has a text, else JSON; repeatable.")  # fmt: skip
+SETTINGS = click.option("--set", "settings", multiple=True, metavar="NAME=VALUE", help="Override a variable of "
+                        "the experiment: as text if its default is text, otherwise as JSON; repeatable.")  # fmt: skip
 
 
 def read_documents(
@@ -75,7 +77,7 @@ def _refuse_settings(texts: Iterable[tuple[str, bytes]]) -> None:
             continue
         if settings:
             beside = file.parent / "experiments"
-            hint = f"the experiments are in {beside}" if beside.is_dir() else "`raftchaos init` writes first ones"
+            hint = f"run its experiments: `raftchaos run {shlex.quote(str(beside))}`" if beside.is_dir() else _FIRST
             raise UsageError(f"{file} has the settings of a peer, and no experiment", hint=hint)
 
 
@@ -122,18 +124,34 @@ def _in_folder(folder: Path) -> list[tuple[str, bytes]]:
     seen = (file for file in files if not any(part.startswith(".") for part in file.relative_to(folder).parts))
     found = [(name, text) for name, text in map(_read, seen) if _OURS in text]
     if not found:
-        raise UsageError(f"found no experiment in {folder}", hint="`raftchaos init` writes first ones")
+        raise UsageError(f"found no experiment in {folder}", hint=_FIRST)
     return found
 
 
 def _read(path: Path) -> tuple[str, bytes]:
     if str(path) != "-":
-        return str(path), read_bytes(path)
+        try:
+            return str(path), read_bytes(path)
+        except UsageError as error:
+            error.hint = error.hint if os.path.lexists(path) else _meant(path)
+            raise
     with read_file(path) as stream:
         data = stream.read(limits.DOCUMENT + 1)
     if len(data) > limits.DOCUMENT:
         raise UsageError(f"standard input has more than {limits.DOCUMENT:,} bytes", hint="split it")
     return "(standard input)", data
+
+
+def _meant(missing: Path) -> str:
+    """The hint for a file that does not exist: a similar one beside it, or where `init` writes them."""
+    import difflib
+
+    there: dict[str, Path] = {}
+    for folder in (Path("chaos/experiments"), missing.parent):
+        with contextlib.suppress(OSError, ValueError):  # ValueError: a null character in the name
+            there |= {file.stem: file for file in folder.iterdir() if file.suffix in ENDINGS and file != missing}
+    near = difflib.get_close_matches(missing.stem, there, n=1)
+    return f"did you mean {there[near[0]]}?" if near else f"correct the path, or {_FIRST}"
 
 
 @contextlib.contextmanager

@@ -29,7 +29,7 @@ def command() -> None:
 @click.option("--reason", default="", help="The reason, which is shown to anyone who submits an experiment.")
 @client_options
 def add(begin: datetime | None, end: datetime, reason: str, peers: str, output: str) -> None:
-    """Let no experiment start from one time to another.
+    """Prevent experiments from starting during a period.
 
     \b
     Example:
@@ -57,7 +57,7 @@ def list_(peers: str, output: str) -> None:
 @click.argument("id_", metavar="ID")
 @client_options
 def remove(id_: str, peers: str, output: str) -> None:
-    """End the freeze ID before its time.
+    """End the freeze ID early.
 
     \b
     Example:

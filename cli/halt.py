@@ -11,12 +11,12 @@ from raftchaos.errors import Unreachable
 
 
 @click.command("halt")
-@click.option("--reason", default="", help="The reason, which everybody sees.")
+@click.option("--reason", default="", help="The reason; shown to all users.")
 @client_options
 def command(reason: str, peers: str, output: str) -> None:
     """Revert every fault at once and start nothing more, until `raftchaos resume`.
 
-    Works without a quorum too: the asked peer reverts its own faults and tells all peers that it reaches. If the
+    Works without a quorum too: the asked peer reverts its own faults and notifies all peers that it reaches. If the
     network is split, name several peers with --peer.
 
     \b

@@ -37,7 +37,7 @@ class Waiting(NamedTuple):
 
 
 def check_reports(files: Sequence[Path], experiments: int) -> None:
-    """Raises UsageError if the reports of so many experiments cannot be written to these files."""
+    """Raises UsageError if the reports of this many experiments cannot be written to these files."""
     for file in files:
         check(file)
         if experiments > 1 and file.suffix != _SEVERAL:
@@ -113,7 +113,7 @@ async def _run(
 async def submit(
     client: Client, chosen: Sequence[Document], documents: Sequence[Document], *, end_all: bool
 ) -> list[TaskView]:
-    """Submits all. If one is refused, those before it go on, unless they are to `end_all`."""
+    """Submits all. If one is refused, those before it continue, unless they are to `end_all`."""
     from raftchaos.cli.waiting import end
 
     views: list[TaskView] = []

@@ -43,11 +43,11 @@ _HARD: Final = """\
               "dependencies.")  # fmt: skip
 @click.option("--depends-on", metavar="[NAME=]HOST:PORT", multiple=True, help="What the service depends on; "
               "repeatable.")  # fmt: skip
-@click.option("--below-ms", metavar="N", type=Milliseconds(1, 59_000), help="Longest acceptable answer time, in "
+@click.option("--below-ms", metavar="N", type=Milliseconds(1, 59_000), help="Maximum response time, in "
               "milliseconds.")  # fmt: skip
-@click.option("--status", metavar="STATUS", help="Status of a good answer, such as 200; default: 2xx.")
-@click.option("--force", is_flag=True, help="Replace the files of an earlier `init`. Its other settings and the "
-              "addresses of its proxies stay.")  # fmt: skip
+@click.option("--status", metavar="STATUS", help="Expected HTTP status, such as 200; default: 2xx.")
+@click.option("--force", is_flag=True, help="Replace the files of an earlier `init`. Other settings and the "
+              "addresses of proxies are kept.")  # fmt: skip
 @output_option
 def command(
     folder: Path,
@@ -58,10 +58,10 @@ def command(
     force: bool,
     output: str,
 ) -> None:
-    """Write first experiments for your own service to DIR (default: chaos), with the settings of a peer for them.
+    """Write the first experiments for your service, and the settings of their peer, to DIR (default: chaos).
 
-    Asks three questions: the address of your service, what it depends on (offered from the open connections of this
-    machine), and when an answer is good. With --service, --depends-on and --below-ms it asks nothing.
+    Asks three questions: the address of your service, its dependencies (suggested from the open connections of this
+    machine), and what counts as healthy. With --service, --depends-on and --below-ms it asks nothing.
 
     \b
     Examples:
@@ -70,7 +70,7 @@ def command(
     """
     from raftchaos.cli import init_questions as questions
     from raftchaos.first_steps.clusters import clusters_among
-    from raftchaos.first_steps.experiments import Well, experiments, read_dependency, read_status
+    from raftchaos.first_steps.experiments import Healthy, experiments, read_dependency, read_status
     from raftchaos.first_steps.peer import place_peer
     from raftchaos.first_steps.service import look, read_service
 
@@ -82,18 +82,18 @@ def command(
         )
     config = folder / "peer.yaml"
     _check_room([config], force)  # before anybody answers questions
-    well = None if below_ms is None else Well(read_status(status or "2xx"), round(below_ms))
+    healthy = None if below_ms is None else Healthy(read_status(status or "2xx"), round(below_ms))
     named = [read_dependency(text) for text in depends_on]
     if service:
         found, seen = asyncio.run(look(read_service(service)))
     else:
         found, seen = questions.ask_service()
     named = named or questions.ask_dependencies(found)
-    well = well or questions.ask_well(found, seen, status)
+    healthy = healthy or questions.ask_healthy(found, seen, status)
 
     clusters = asyncio.run(clusters_among(address for _, address in named))
     peer = place_peer(found, named, config, set(clusters))
-    documents = experiments(found, well, peer.name, peer.proxies)
+    documents = experiments(found, healthy, peer.name, peer.proxies)
     files = {folder / "experiments" / f"{name}.yaml": document for name, document in documents.items()}
     texts = {file: _text(file, document) for file, document in files.items()}
     problems = _checked(texts, peer.proxies)
@@ -137,7 +137,8 @@ def _check_room(files: Iterable[Path], force: bool) -> None:
     there = [str(file) for file in files if file.exists()]
     if there and not force:
         raise Conflict(
-            f"found {', '.join(there)}, which `init` would replace", hint="name another folder, or say --force"
+            f"found {', '.join(there)}, which `init` would replace",
+            hint="name another folder, or replace them: `raftchaos init --force`",
         )
 
 
@@ -154,9 +155,7 @@ def _tell(output: str, config: Path, files: Sequence[Path], peer: FirstPeer) -> 
     by_hand = why_by_hand(settings, peer.settings)
     first = f"Start the proxies{', in a terminal of its own' if by_hand else '; this breaks nothing yet'}"
     if is_locked(settings.data_dir / "lock"):
-        first = (
-            f"Restart the peer, which runs with the settings of before: kill {pid_of(settings.listen) or 'PID'}, then"
-        )
+        first = f"Restart the peer, which runs with the old settings: kill {pid_of(settings.listen) or 'PID'}, then"
     start = f"raftchaos peer --config {shlex.quote(str(config))}" if by_hand else f"{run} --dry-run"
     commands = [start, f"{run} --wait"]
     lines = [

@@ -13,7 +13,7 @@ from raftchaos.address import format_address
 from raftchaos.cli.options import Milliseconds
 from raftchaos.errors import UsageError
 from raftchaos.first_steps.dependencies import Dependency, dependencies, processes, sockets
-from raftchaos.first_steps.experiments import Well, read_dependency, read_status
+from raftchaos.first_steps.experiments import Healthy, read_dependency, read_status
 from raftchaos.first_steps.service import look, read_service
 
 if TYPE_CHECKING:
@@ -63,7 +63,7 @@ def _chosen(text: str, offered: Sequence[Dependency]) -> list[tuple[str, str]]:
     return [read_dependency(numbers.get(word, word)) for word in words]
 
 
-def ask_well(service: Service, seen: Seen, status: str | None) -> Well:
+def ask_healthy(service: Service, seen: Seen, status: str | None) -> Healthy:
     """When an answer is good. `status` is the one that was given as an option."""
     _say("3. When is an answer good?")
     if service.url and status is None:
@@ -72,7 +72,7 @@ def ask_well(service: Service, seen: Seen, status: str | None) -> Well:
     else:
         wanted = read_status(status or "2xx")
     longest = click.prompt("   longest acceptable answer time, in ms", "1000", type=Milliseconds(1, 59_000), err=True)
-    return Well(wanted, round(longest))
+    return Healthy(wanted, round(longest))
 
 
 def _asked(question: str, read: Callable[[str], T], default: str | None = None) -> T:

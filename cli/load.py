@@ -46,8 +46,8 @@ def percent(text: str) -> float:
 @click.option("--no-verify", is_flag=True, help="Trust any certificate.")
 @click.option("--max-errors", type=percent, default="0%", show_default=True, metavar="PERCENT", help="How many "
               "requests may fail, such as 1%.")  # fmt: skip
-@click.option("--p95", type=Milliseconds(0, min_open=True), metavar="MS", help="In how many milliseconds 95 % "
-              "of them must be answered.")  # fmt: skip
+@click.option("--p95", type=Milliseconds(0, min_open=True), metavar="MS", help="Maximum 95th percentile of "
+              "the response time, in ms.")  # fmt: skip
 @output_option
 def command(
     target: str, rate: float, duration: float, ca_file: str | None, no_verify: bool, max_errors: float,
@@ -58,7 +58,7 @@ def command(
     Latency is measured from the moment a request was due, so a service that stalls cannot hide it. Answers of 400 and
     above are failures, as are those that take more than five seconds. Ctrl-C ends it early.
 
-    The exit code is 1 if more requests failed than may, or if they took longer.
+    The exit code is 1 if --max-errors or --p95 is exceeded.
 
     \b
     Examples:

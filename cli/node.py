@@ -68,7 +68,7 @@ def show_(name: str, peers: str, output: str) -> None:
 @click.option("--wait", is_flag=True, help="Return when its last run has ended, so that its peer can be stopped.")
 @client_options
 def drain(name: str, undo: bool, wait: bool, peers: str, output: str) -> None:
-    """Stop giving the node NAME new runs; those that it has continue to their end.
+    """Stop giving the node NAME new runs; its current runs continue.
 
     \b
     Example:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 def nodes_table(nodes: Sequence[NodeView]) -> Table:
     """A table of nodes, one row each."""
     rows = table(
-        "node", "status", "part", "API", "labels", "proxies", "live runs", right=["live runs"], firm=["node", "API"]
+        "node", "status", "role", "API", "labels", "proxies", "live runs", right=["live runs"], firm=["node", "API"]
     )
     for node in nodes:
         part = "leader" if node.leader else node.role or "-"

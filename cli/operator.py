@@ -11,7 +11,7 @@ from raftchaos.cli.options import Noun, peer_option
 
 @click.group("operator", cls=Noun)
 def command() -> None:
-    """Run experiments that are resources of Kubernetes."""
+    """Run experiments that are defined as Kubernetes resources."""
 
 
 @command.command("crds")
@@ -45,7 +45,7 @@ def crds_command() -> None:
     "account",
     type=click.Path(path_type=Path, file_okay=False),
     metavar="DIR",
-    help="Folder with the files token and ca.crt that say who asks it; default: that of this pod.",
+    help="Folder with the service account's token and ca.crt; default: that of this pod.",
 )
 @click.option("--log-format", type=click.Choice(["console", "json"]), default="console", help="Log format.")
 @peer_option
@@ -63,8 +63,8 @@ def run_command(
 ) -> None:
     """Run experiments that are applied to Kubernetes, until Ctrl-C or SIGTERM.
 
-    It may be stopped at any moment: experiments continue without it, and it follows them again afterwards. Of several
-    operators in a namespace one acts. RAFTCHAOS_TOKEN has the token for the cluster of peers.
+    It may be stopped at any moment: experiments continue without it, and it follows them again afterwards. Only one
+    operator per namespace is active. RAFTCHAOS_TOKEN has the token for the cluster of peers.
 
     \b
     Examples:

@@ -92,7 +92,7 @@ def output_option(function: F) -> F:
         type=click.Choice(["table", "json", "yaml"]),
         default="table",
         show_default=True,
-        help="How to show the answer.",
+        help="Output format.",
     )(function)
 
 

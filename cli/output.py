@@ -64,7 +64,7 @@ ASKED = "raftchaos.asked"
 
 
 class OutputClosed(Exception):
-    """Whoever read our output has gone; there is nobody to tell anything."""
+    """The reader of our output has gone."""
 
 
 class OutputFailed(RaftchaosError):

@@ -23,7 +23,7 @@ from raftchaos.config import (
 @click.option("--raft-listen", metavar="HOST:PORT", help=f"Address for other peers; default {DEFAULT_RAFT_LISTEN}.")
 @click.option("--toxiproxy-listen", metavar="HOST:PORT", help="Address for toxiproxy's API; default: off. Loopback "
               "only, because its clients cannot authenticate.")  # fmt: skip
-@click.option("--advertise", metavar="HOST", help="Host under which others reach it; default: that of --listen.")
+@click.option("--advertise", metavar="HOST", help="Host at which others reach it; default: the host of --listen.")
 @click.option("--data-dir", metavar="DIR", type=click.Path(), help="Data directory; default: a folder with the peer's "
               "name under ~/.local/state/raftchaos.")  # fmt: skip
 @click.option("--proxy-workers", metavar="N|auto", help="Spread the proxies over up to N processes, or as many as "
@@ -33,16 +33,16 @@ from raftchaos.config import (
 @click.option("--secrets", metavar="DIR", type=click.Path(), help="Folder with secrets that probes may send as "
               "headers: DIR/HOST/NAME is used for requests to HOST only; default: none.")  # fmt: skip
 @click.option("--probe-link-local", is_flag=True, default=None, help="Let probes and loads reach link-local "
-              "addresses, and with them the metadata of a cloud.")  # fmt: skip
+              "addresses, including cloud metadata services.")  # fmt: skip
 @click.option("--label", metavar="KEY=VALUE", multiple=True, help="A label that experiments can select; repeatable.")
-@click.option("--environment", metavar="NAME", help="Take only experiments whose spec says `environment: NAME`, "
+@click.option("--environment", metavar="NAME", help="Accept only experiments whose spec says `environment: NAME`, "
               "such as prod; default: any.")  # fmt: skip
 @click.option("--join", metavar="HOST:PORT", help="API address of any live peer of the cluster to join.")
 @click.option("--observer", is_flag=True, default=None, help="Join as an observer, without a vote; the default when "
               "there are seven voters.")  # fmt: skip
 @click.option("--token-file", metavar="FILE", type=click.Path(), help="File with the join token; default: "
               "RAFTCHAOS_JOIN_TOKEN.")  # fmt: skip
-@click.option("--tls-cert", metavar="FILE", type=click.Path(), help="Certificate of a CA of your own, with --tls-key "
+@click.option("--tls-cert", metavar="FILE", type=click.Path(), help="Certificate from your own CA, with --tls-key "
               "and --tls-ca; the cluster then creates none.")  # fmt: skip
 @click.option(
     "--tls-key", metavar="FILE", type=click.Path(), help="Its key; only the peer's user may be able to read it."
@@ -63,11 +63,11 @@ def command(config: Path | None, **flags: object) -> int:
     """Run a peer until Ctrl-C or SIGTERM.
 
     The first peer creates a cluster; others join it. A peer that was a member before finds its cluster from its data
-    directory, and ignores --join and --observer. An observer takes runs and answers users like any other peer;
+    directory, and ignores --join and --observer. An observer runs steps and serves the API like any other peer;
     `raftchaos node promote` makes it a voter.
 
-    Connections are encrypted and peers have certificates, which a joining peer gets with a token. On the machine of a
-    peer its user needs no token.
+    Connections are encrypted and peers have certificates, which a joining peer gets with a token. The user who runs a
+    peer needs no token on its machine.
 
     \b
     Example, three peers on one machine:

@@ -53,7 +53,7 @@ def list_(peers: str, output: str) -> None:
 @click.option("--key", default="", metavar="FILE", help="Its key (PEM, on the peer's machine, readable by it alone).")
 @click.option("--ca", default="", metavar="FILE", help="CAs of an https:// service, instead of the system's.")
 @click.option(
-    "--client-certificate", default="", metavar="FILE", help="Shown to an https:// service; with its key, PEM."
+    "--client-certificate", default="", metavar="FILE", help="Client certificate and key (PEM) for an https:// service."
 )
 @click.option(
     "--cluster",
@@ -66,7 +66,7 @@ def add(name: str, listen: str, upstream: str, cluster: str, peers: str, output:
     """Add the proxy NAME, which relays TCP from LISTEN (HOST:PORT) to UPSTREAM (HOST:PORT, or https://HOST).
 
     The peer stores the proxy in its data directory, so it survives a restart. With a certificate the proxy terminates
-    TLS, so that HTTP and gRPC faults work. It connects to UPSTREAM without TLS, but for an https:// service, whose
+    TLS, so that HTTP and gRPC faults work. It connects to UPSTREAM without TLS, except to an https:// service, whose
     certificate it verifies; clients then speak plain HTTP to the proxy. Renewed files are used for new connections.
 
     With --cluster clients learn the addresses of proxies in place of those of the servers: NAME-1, NAME-2 and so on. A

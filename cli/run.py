@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -10,13 +11,10 @@ import click
 
 from raftchaos.cli.background import peers_or_own
 from raftchaos.cli.connection import ask
-from raftchaos.cli.dry_run import preview_parts
 from raftchaos.cli.files import FILES, SETTINGS, experiments_of, read_documents, scenarios_of
 from raftchaos.cli.in_turn import Waiting, check_reports, run_in_turn, submit, verdicts_table
 from raftchaos.cli.options import client_options, span
 from raftchaos.cli.output import plain, say, show
-from raftchaos.cli.schedule import schedule_parts
-from raftchaos.cli.task_view import task_exit_code, task_parts
 from raftchaos.errors import InvalidDocument, RaftchaosError, UsageError
 
 if TYPE_CHECKING:
@@ -33,7 +31,7 @@ SEVERITY = (0, 4, 1, 6)  # of exit codes: with several tasks the worst counts
 @SETTINGS
 @click.option("--wait", is_flag=True, help="Follow the tasks until they end; the exit code is their outcome.")
 @click.option("--timeout", type=span, metavar="TIME", help="With --wait: cancel a task that takes longer.")
-@click.option("--keep-running", is_flag=True, help="With --wait: do not cancel the tasks when the wait ends first.")
+@click.option("--keep-running", is_flag=True, help="With --wait: leave the tasks running after Ctrl-C or --timeout.")
 @click.option(
     "--report",
     "reports",
@@ -43,7 +41,7 @@ SEVERITY = (0, 4, 1, 6)  # of exit codes: with several tasks the worst counts
     help="Wait, and write a report; its format follows from the name: .html, .md, .xml (JUnit), .json. May be given "
     "several times.",
 )
-@click.option("--together", is_flag=True, help="Begin several experiments at once instead of one after another.")
+@click.option("--together", is_flag=True, help="Start several experiments at once instead of one after another.")
 @click.option("--dry-run", is_flag=True, help="Only show which nodes and runs would be touched.")
 @client_options
 def command(
@@ -58,7 +56,7 @@ def command(
     peers: str,
     output: str,
 ) -> int:
-    """Check the FILEs and submit every experiment in them. One with a `schedule` runs at its times.
+    """Check the FILEs and submit every experiment in them. Those with a `schedule` run at the scheduled times.
 
     A FILE may be a folder: all experiments in it. Several run one after another, which needs no --wait, and end in one
     table; the exit code is that of the worst verdict.
@@ -83,11 +81,15 @@ def command(
     why_not = f"{scheduled[0].name} has a schedule, which needs one that stays" if scheduled else ""
     peers = peers_or_own(peers, files, why_not=why_not)
     if dry_run:
+        from raftchaos.cli.dry_run import preview_parts
+
         previews, idle = ask(peers, lambda client: _preview(client, chosen, documents))
         parts = [part for one in previews for part in preview_parts(one)]
         show(output, {"previews": previews}, *parts, *(f"[yellow]{plain(line)}[/]" for line in idle))
         return 0 if all(one.accepted for one in previews) else 5
     if scheduled:
+        from raftchaos.cli.schedule import schedule_parts
+
         chosen = [document for document in chosen if document not in scheduled]
         if not chosen and (wait or reports):
             name = scheduled[0].name
@@ -105,6 +107,8 @@ def command(
         views = ask(peers, lambda client: _begin(client, chosen, documents))
         show(output, {"tasks": views}, *(f"submitted {view.id}" for view in views))
         return 0
+    from raftchaos.cli.task_view import mistake, task_exit_code, task_parts
+
     ended: list[TaskView] = []
     waiting = Waiting(timeout, keep_running, together, reports)
     try:
@@ -114,6 +118,9 @@ def command(
             show(output, None, verdicts_table(ended))
         raise
     show(output, {"tasks": ended}, *(task_parts(ended[0]) if len(ended) == 1 else [verdicts_table(ended)]))
+    again = shlex.join(["raftchaos", "run", *map(str, files), *(f"--set={one}" for one in settings), "--wait"])
+    for fix in dict.fromkeys(filter(None, map(mistake, ended))):
+        say(f"hint: {fix}, then run it again: `{again}`")
     return max((task_exit_code(view) for view in ended), key=SEVERITY.index)
 
 

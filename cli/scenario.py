@@ -28,7 +28,7 @@ NAME = click.argument("name", shell_complete=SCENARIOS)
 def command() -> None:
     """Push, list, show and delete scenarios.
 
-    The cluster keeps the last ten versions of an experiment, or of a ChaosScenario, which steps of any experiment may
+    The cluster stores the last ten versions of an experiment, or of a ChaosScenario, which steps of any experiment may
     then name. Some scenarios come with raftchaos.
     """
 
@@ -37,7 +37,7 @@ def command() -> None:
 @FILES
 @client_options
 def push(files: tuple[Path, ...], peers: str, output: str) -> None:
-    """Keep the documents of the FILEs, each under its name. One that has changed becomes a new version.
+    """Store the documents of the FILEs, each under its name. One that has changed becomes a new version.
 
     Variables from the environment keep the values that they have now.
 
@@ -84,7 +84,7 @@ def list_(peers: str, output: str) -> int:
 
 @command.command("show")
 @NAME
-@click.option("--version", type=int, metavar="N", help="Another version than the newest.")
+@click.option("--version", type=int, metavar="N", help="The version; default: the newest.")
 @client_options
 def show_(name: str, version: int | None, peers: str, output: str) -> None:
     """Print the scenario NAME, to run it or to start from it.

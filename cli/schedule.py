@@ -62,7 +62,7 @@ def list_(peers: str, output: str) -> None:
 @NAME
 @client_options
 def show_(name: str, peers: str, output: str) -> None:
-    """Show the schedule NAME: its next times, in the time zone of this machine, and what became of the last ones.
+    """Show the schedule NAME: its next times, in the time zone of this machine, and the outcome of the last ones.
 
     \b
     Example:
@@ -104,7 +104,7 @@ def resume(name: str, peers: str, output: str) -> None:
 @NAME
 @client_options
 def trigger(name: str, peers: str, output: str) -> None:
-    """Run the experiment of the schedule NAME now, in addition to its times.
+    """Run the experiment of the schedule NAME now, in addition to its scheduled runs.
 
     \b
     Example:

@@ -79,7 +79,7 @@ def summary(status: Status) -> list[Any]:
 
 
 def notes(status: Status) -> list[Any]:
-    """What somebody should know now: halts, what is not well, and the faults that are active at this peer."""
+    """What somebody should know now: halts, problems, and the faults that are active at this peer."""
     parts: list[Any] = []
     parts += [f"[red]halt[/] {plain(halt.id)} by {plain(halt.origin)}: {plain(halt.reason)}" for halt in status.halts]
     parts += ["`raftchaos resume` lifts the halt"] if status.halts else []

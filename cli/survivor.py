@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 @click.command("force-new-cluster")
 @click.option("--data-dir", metavar="DIR", type=click.Path(path_type=Path), help="Data directory of the survivor; "
-              "default: that of the only one here.")  # fmt: skip
+              "optional if this machine has only one.")  # fmt: skip
 @click.option("--name", metavar="NAME", help="Name of the survivor, for the default of --data-dir.")
 @click.option("--yes-i-understand", "sure", is_flag=True, help="Do not ask.")
 @output_option

@@ -36,7 +36,7 @@ def command() -> None:
     type=click.IntRange(1, limits.PAGE),
     default=limits.PAGE_DEFAULT,
     show_default=True,
-    help="How many at most.",
+    help="Maximum number of tasks.",
 )
 @click.option("--after", metavar="TASK", default="", help="Continue after this task of the previous page.")
 @client_options
@@ -55,7 +55,7 @@ def list_(limit: int, after: str, peers: str, output: str) -> None:
 
 @command.command("show")
 @TASK
-@click.option("--verbose", is_flag=True, help="With all that the faults have counted.")
+@click.option("--verbose", is_flag=True, help="Also show the counters of each fault.")
 @client_options
 def show_(task: str, verbose: bool, peers: str, output: str) -> None:
     """Show the task TASK with its steps, its runs and what they did.
@@ -70,7 +70,7 @@ def show_(task: str, verbose: bool, peers: str, output: str) -> None:
 
 @command.command("watch")
 @TASK
-@click.option("--timeout", type=span, metavar="TIME", help="How long to wait at most.")
+@click.option("--timeout", type=span, metavar="TIME", help="Maximum time to wait.")
 @client_options
 def watch(task: str, timeout: float | None, peers: str, output: str) -> int:
     """Follow the task TASK until it ends; the exit code is its outcome.
@@ -128,7 +128,7 @@ def cancel(task: str, reason: str, peers: str, output: str) -> None:
     type=click.Choice(["same", "new"]),
     default="same",
     show_default=True,
-    help="new: draw other targets and moments where the experiment leaves them to chance.",
+    help="new: choose random targets and times again.",
 )
 @client_options
 def rerun(task: str, seed: str, peers: str, output: str) -> None:
@@ -145,7 +145,7 @@ def rerun(task: str, seed: str, peers: str, output: str) -> None:
 @TASK
 @client_options
 def pause(task: str, peers: str, output: str) -> None:
-    """Revert the faults of the task TASK and keep it for later.
+    """Pause the task TASK and revert its faults.
 
     \b
     Example:

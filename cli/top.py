@@ -42,7 +42,7 @@ _PAUSE: Final = 1.0  # seconds between two looks, however much happens
 def command(peers: str) -> None:
     """Show the cluster and its running experiments until q or Ctrl-C.
 
-    Where the output is no terminal, or one that only takes lines, it is written once.
+    If the output is not an interactive terminal, it is printed once.
 
     \b
     Example:

@@ -18,8 +18,8 @@ from raftchaos.cli.output import plain, show
 def command(files: tuple[Path, ...], settings: tuple[str, ...], output: str) -> None:
     """Check FILES without a cluster: every problem at once, each with its line.
 
-    Steps may use the scenarios of any of the files. `-` reads standard input. The files may be those of strangers: none
-    reads the environment, so `fromEnvironment` has its default, or what --set gives.
+    Steps may use the scenarios of any of the files. `-` reads standard input. It is safe for untrusted files: they
+    cannot read the environment, so `fromEnvironment` takes its default or the value of --set.
 
     \b
     Example:

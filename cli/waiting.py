@@ -1,4 +1,4 @@
-"""Waits for tasks. Whoever watches one may leave; what a command has begun and waits for ends with it."""
+"""Waits for tasks. A watcher may leave; what a command has begun and waits for ends with it."""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ DEFAULT_API: Final = "127.0.0.1:7480"
 HTTPS: Final = "https://"
 """Before the address of a service that speaks TLS."""
 INSECURE: Final = "http://"
-"""Before an address: whoever listens there is believed, without TLS."""
+"""Before an address: any listener there is trusted, without TLS."""
 _HOST: Final = re.compile(r"[A-Za-z0-9_](?:[A-Za-z0-9_.-]{0,251}[A-Za-z0-9_.])?")
 """A name or an IPv4 address; with underscores, since docker compose names services so."""
 

@@ -80,7 +80,7 @@ class PeerSettings:
     plugins: Path | None = None
     """Folder of the executables that experiments may use as faults and probes; None allows none."""
     secrets: Path | None = None
-    """Folder with one for each host, which has the secrets that requests of probes to this host may bear."""
+    """Folder with one for each host, which has the secrets that requests of probes to this host may carry."""
     probe_link_local: bool = False
     """Probes may reach link-local addresses, and with them the metadata of a cloud."""
     log_format: str = "console"

@@ -60,7 +60,7 @@ class RaftchaosError(Exception):
 class InvalidDocument(RaftchaosError):
     """A document that cannot be accepted. `details["problems"]` lists every problem found, as dicts."""
 
-    spec = ErrorSpec("invalid-document", 422, 2, True, "correct the file; `raftchaos validate FILE` checks it again")
+    spec = ErrorSpec("invalid-document", 422, 2, True, "correct the file, then check it: `raftchaos validate FILE`")
 
 
 class UsageError(RaftchaosError):
@@ -160,8 +160,7 @@ class Unreachable(RaftchaosError):
         503,
         3,
         False,
-        "start one with `raftchaos peer` (raftchaos run without --peer does it itself), or name another: --peer "
-        "HOST:PORT or RAFTCHAOS_PEER",
+        "name a running peer with --peer HOST:PORT or RAFTCHAOS_PEER, or start one: `raftchaos peer`",
     )
 
 

@@ -68,7 +68,7 @@ def write_all(descriptor: int, data: bytes) -> None:
 
 
 def read_regular(path: Path, most: int) -> bytes:
-    """At most so many bytes from the beginning of a file that somebody else has named, and may have made: it never
+    """At most this many bytes from the beginning of a file that somebody else has named, and may have made: it never
     waits, as for a FIFO that nobody writes. Raises OSError, also for what is no regular file.
     """
     descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)

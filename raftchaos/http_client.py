@@ -1,6 +1,6 @@
 """How all but `client`, which uses h11, ask over HTTP: a request is sent once.
 
-aiohttp sends GET, PUT, DELETE and others a second time when a connection ends without an answer. Whoever counts
+aiohttp sends GET, PUT, DELETE and others a second time when a connection ends without an answer. Code that counts
 attempts, or wants to know whether his own did something, must not be deceived so; who wants a repeat makes it himself.
 """
 

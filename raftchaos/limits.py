@@ -141,7 +141,7 @@ FRAME: Final = 4 * 1024 * 1024  # one frame of the Raft port
 HANDSHAKE: Final = 5.0  # a connection that has not said who it is by then is closed
 HANDSHAKES_OPEN: Final = 64  # connections that have not said who they are yet
 WRITE_TIMEOUT: Final = 1.8  # a write without a quorum is answered within two seconds
-VOTERS: Final = 7  # three may be lost; more only make every write wait for more peers. Whoever comes later observes
+VOTERS: Final = 7  # three may be lost; more only make every write wait for more peers. Later peers observe
 OBSERVER_MESSAGES: Final = 2_000  # that a leader sends a second to all observers together, at about 50 µs each
 LOG_ENTRIES_BEFORE_SNAPSHOT: Final = 20_000
 LOG_BYTES_BEFORE_SNAPSHOT: Final = 16 * 1024 * 1024
@@ -200,7 +200,7 @@ TASK_ID: Final = 80  # the name of an orchestration, a hyphen, and what makes it
 # ---- runs on their node
 INJECT_TIMEOUT: Final = 2.0  # all faults of a run together; the end of the lease cuts it shorter
 CAN_WAIT: Final = 2.5  # targets say within this whether they can do a task; a client waits longer, by WRITE_TIMEOUT
-WELL_WAIT: Final = 3.0  # degraded nodes that a task names have this long to be well; with WRITE_TIMEOUT, clients wait
+WELL_WAIT: Final = 3.0  # degraded nodes that a task names have this long to recover; with WRITE_TIMEOUT, clients wait
 CAN_LOOK: Final = 0.25  # how often it is looked meanwhile whether there is a way to a target, and whether it is down
 OBSERVE_TIMEOUT: Final = 2.0  # to read back what of one type is active
 LOST_LOOK: Final = 0.5  # how often it is looked whether an active fault has ended by itself

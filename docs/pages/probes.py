@@ -25,14 +25,14 @@ This page is generated (`make pages`); do not edit it.
 {example}```
 
 A verdict covers the time that was observed. An experiment has three parts, and in each the service *survived*,
-*broke*, or the data cannot tell:
+*broke*, or the data is not conclusive:
 
 - **Before** the first fault every probe needs at least five good answers in a row, for seven seconds. Otherwise no
   fault is injected, and the task is *inconclusive*.
 - **A step** breaks the service if it had no good answer for longer than `hiccupSeconds`, or was bad for a larger share
   of the time than `expect.errorShareBelow` allows; one burst of up to `hiccupSeconds` is not counted. The task then
   ends, and all faults are reverted. `failureThreshold` only says after how many bad answers in a row a step may end
-  early. The service survived the step if it was seen to answer well for at least a third of it, so a step must not be
+  early. The service survived the step if it was seen to be healthy for at least a third of it, so a step must not be
   shorter than `intervalSeconds`.
 - **Afterwards** the service has `recoverWithinSeconds` (default 60) to recover.
 

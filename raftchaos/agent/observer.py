@@ -122,7 +122,7 @@ class Observer:
             self._add(*self._asked[key], Reading(at_ms, (_COUNTS[outcome],), clip(told, TOLD), found, took_ms))
 
     def readings(self) -> tuple[Sent, ...]:
-        """All that are kept. Whoever asks before there is a new one gets the same tuple."""
+        """All that are kept. It is the same tuple until there is a new one."""
         self._copy = self._copy or tuple(self._readings)
         return self._copy
 

@@ -192,7 +192,7 @@ def _while_on(view: View, local: LocalRun, wanted: Run | None) -> Iterator[Actio
 
 
 def _while_away(view: View, local: LocalRun, wanted: Run | None) -> Iterator[Action]:
-    """What the run did cannot be reverted, and is never repeated: whoever ends it early, it is done. Only a peer that
+    """What the run did cannot be reverted, and is never repeated: it is done even if ended early. Only a peer that
     stops sees no more of its targets."""
     wished = wanted is not None and wanted.status in (RunStatus.GRANTED, RunStatus.ACTIVE) and _mine(view, wanted)
     if view.stopping:

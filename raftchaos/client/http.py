@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Final
 
 import h11
-from aiohappyeyeballs import start_connection
 
 from raftchaos.address import parse_address
 from raftchaos.errors import TooLarge
@@ -61,6 +60,8 @@ class Connection:
             async with asyncio.timeout(timeout):
                 if place.unix is not None:
                     return cls(place, *await asyncio.open_unix_connection(place.unix))
+                from aiohappyeyeballs import start_connection  # most commands use the Unix socket
+
                 host, port = parse_address(place.address)
                 found = await asyncio.get_running_loop().getaddrinfo(host.encode(), port, type=socket.SOCK_STREAM)
                 sock = await start_connection(found, happy_eyeballs_delay=_NEXT_ADDRESS)

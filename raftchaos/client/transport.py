@@ -26,7 +26,6 @@ from raftchaos.errors import (
     Unreachable,
     error_of_problem,
 )
-from raftchaos.identity.tls import explain
 from raftchaos.model.api.parts import Answer
 from raftchaos.model.event_stream import Decoder, Message
 
@@ -232,6 +231,8 @@ def _told(address: str) -> Iterator[None]:
 
 
 def _words(error: BaseException) -> str:
+    from raftchaos.identity.tls import explain
+
     if isinstance(error, TimeoutError):
         return "no answer in time"
     if isinstance(error, NoAnswer):
@@ -277,4 +278,5 @@ def _verdict(failures: Mapping[str, RaftchaosError], *, unsure: bool) -> Raftcha
         for error in failures.values():
             if isinstance(error, kind):
                 return error
-    return Unreachable(f"no peer answered: {told}", details={"peers": list(failures)})
+    hint = next((error.hint for error in failures.values() if isinstance(error, NotSent)), None)
+    return Unreachable(f"no peer answered: {told}", hint=hint, details={"peers": list(failures)})

@@ -14,7 +14,6 @@ from raftchaos.address import is_loopback, parse_address
 from raftchaos.client.http import Place
 from raftchaos.errors import RaftchaosError, Refused, Unreachable, UsageError
 from raftchaos.identity.local import peers_here, socket_of, was_killed
-from raftchaos.identity.tls import client_context
 
 _LISTENS: Final = 0.5  # seconds; this machine answers at once
 
@@ -41,7 +40,7 @@ class Credentials:
     socket: Path | None = None
     """This Unix socket and no other way, for a user whose peer it is."""
     insecure: bool = False
-    """Plain HTTP, and whoever listens there is believed: for peers with `--insecure`."""
+    """Plain HTTP, and any listener there is trusted: for peers with `--insecure`."""
 
     def __repr__(self) -> str:
         return f"Credentials({'a token' if self.token else self.certificate or self.socket or 'a context'})"
@@ -81,13 +80,14 @@ class Ways:
         if socket is None and caller is None:
             if was_killed(address):
                 raise NotSent(f"{address}: your peer was killed; start it again: `raftchaos peer`, with its --config")
-            here = ", ".join(peers_here()[:3])  # often the port of its Raft was typed
-            here = here and f", but at {here}"
-            if is_loopback(parse_address(address)[0]) and not await _listens(address):
-                raise NotSent(f"{address}: none runs there{here}")
+            local = is_loopback(parse_address(address)[0])
+            here = peers_here() if local else []  # often the port of its Raft was typed
+            meant = f"your peer is at {here[0]}: repeat the command with --peer {here[0]}" if here else None
+            if local and not await _listens(address):
+                raise NotSent(f"{address}: none runs there", hint=meant)
             raise NotSent(
-                f"{address}: found no peer of this user there{here}, and no login for it "
-                f"(`raftchaos login`); if it runs with --insecure, say http://{address}"
+                f"{address} is not a peer of this user, and there is no login for it",
+                hint=meant or f"write http://{address} if it runs with --insecure, or use `raftchaos login {address}`",
             )
         return Place(address, unix=socket), {}
 
@@ -95,6 +95,8 @@ class Ways:
         if credentials.context is not None:
             return credentials.context
         if self._tls is None:
+            from raftchaos.identity.tls import client_context
+
             authorities = credentials.authorities.encode()
             if not authorities:
                 authorities = await authorities_of(address, credentials.fingerprint)

@@ -1,6 +1,6 @@
 """Who votes, and who only listens. The newest configuration in the log counts, committed or not; one change at a time.
 
-An *observer* is sent the log and does not vote. Voters keep a connection to every member, so that whoever leads next
+An *observer* is sent the log and does not vote. Voters keep a connection to every member, so that the next leader
 reaches all of them at once; observers keep one to the voters only.
 
 A peer that is to become a member first gets the log from the leader (a *learner*), so that a majority never waits for

@@ -210,7 +210,7 @@ class Replica:
         self._driver.wake()
 
     def apply(self, index: int, term: int, content: bytes) -> None:
-        """Hand a committed command to the state machine and its result to whoever waits here."""
+        """Hand a committed command to the state machine and its result to its local caller."""
         command = decode_command(content)
         if command is None:
             return

@@ -77,7 +77,7 @@ class ConsoleServer:
             await self._port.close()
 
     async def _learn(self) -> None:
-        with suppress(RaftchaosError):  # whoever asks for something is told
+        with suppress(RaftchaosError):  # each request reports it
             await self._client.learn_peers()
 
     async def _go_on_learning(self) -> None:

@@ -33,7 +33,7 @@ class Sessions:
         return code
 
     def open(self, link: str) -> str | None:
-        """The secret for whoever shows the code of a link; None if it is unknown, was used, or is too old."""
+        """The secret for the holder of the code of a link; None if it is unknown, was used, or is too old."""
         known = _same(link, self._links)
         if known is None or self._links.pop(known) < self._now():
             return None

@@ -71,4 +71,4 @@ class Access(Record, frozen=True):
     identities: dict[str, NodeIdentity] = field(default_factory=dict)
     revoked: dict[str, int] = field(default_factory=dict)
     """Ids of data directories of removed nodes, with the index in the log of their removal: their certificates count
-    no more, whatever dates these bear."""
+    no more, whatever their dates are."""

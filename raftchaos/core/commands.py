@@ -307,7 +307,7 @@ class FireSchedule(LeaderCommand, frozen=True):
     """A schedule is due since `at_ms`, and next at `next_ms`: accepts its orchestration as a task, or notes why not.
 
     With `reason` nothing starts. With neither a clock that was ahead had planned it, and it is due at `next_ms`
-    instead. Whoever comes second with the same `at_ms` is refused.
+    instead. A second command with the same `at_ms` is refused.
     """
 
     name: str

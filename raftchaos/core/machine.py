@@ -46,7 +46,7 @@ class ReplicatedState:
         self.incompatible = ""
         """Why this peer cannot continue; empty while it can. Set when the log holds a command of a newer release:
         applying what comes after it would make this peer differ from the others, so nothing is applied any more, the
-        index stays, and whoever runs the peer ends it with this text."""
+        index stays, and the peer exits with this text."""
         self.defects: deque[str] = deque(maxlen=DEFECTS_KEPT)
         """What went wrong inside, newest last: each is a defect of raftchaos, to be logged and counted."""
         self.checkpoint: tuple[int, str] = (0, "")

@@ -131,4 +131,4 @@ class Health:
     ready: bool
     """It has caught up with what it saw when it started, sees a leader, and the registry has this start of it."""
     reasons: tuple[str, ...] = ()
-    """Why it is not live, not ready or not well, in plain words."""
+    """Why it is not live, not ready or not healthy, in plain words."""

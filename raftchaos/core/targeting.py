@@ -19,7 +19,7 @@ class Targets:
     names: tuple[str, ...]
     """The chosen nodes in name order."""
     unknown: tuple[str, ...] = ()
-    """Names of the rule that no node bears, in name order."""
+    """Names of the rule that no node has, in name order."""
     unavailable: tuple[tuple[str, str], ...] = ()
     """Names of the rule whose node takes no new runs, each with the reason, in name order."""
 

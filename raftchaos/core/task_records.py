@@ -147,7 +147,7 @@ def record(
     seconds: Iterable[Second],
     longest: int = LONGEST,
 ) -> TaskRecord:
-    """Sums up what a node has seen of a task. Whoever may read anything may read it, so it has no secrets."""
+    """Sums up what a node has seen of a task. Every viewer may read it, so it has no secrets."""
     asked = replace(asked, task=replace(asked.task, orchestration=experiment_for_people(asked.task.orchestration)))
     spans, own = Spans.of(asked.task, ended_ms, longest), [one for one in readings if one.task == asked.task.id]
     on_ms = min((run.active_ms for run in asked.runs if run.active_ms), default=ended_ms)

@@ -91,7 +91,7 @@ class Demonstration:
         self._view: TaskView | None = None
         self._changed = asyncio.Event()
         self.family = ""
-        """Mark of all its processes, for whoever has to end them when nothing can be awaited any more."""
+        """Mark of all its processes, to end them when nothing can be awaited any more."""
 
     async def run(self) -> Outcome:
         """Plays the whole story and ends everything that it started, whatever happens.

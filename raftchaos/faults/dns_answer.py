@@ -105,7 +105,7 @@ class DnsAnswer(HelperFault[DnsAnswerParameters]):
         for pair, step in list(self._rules.items()):
             left = lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
             due = pair in self._turned and rules.to_renew(self._turned[pair], lease_end)
-            if left > 0 and due and self.bears(*pair):
+            if left > 0 and due and self.has_helper(*pair):
                 renewal = partial(nftables.renew, step["table"], [step["name"]], left)
                 try:
                     gone = await blocking(places.inside, undo.place_of(step), renewal)

@@ -249,7 +249,7 @@ class FaultExecutor:
 
     async def record(self, run: str, uses: tuple[Use, ...], holder: str) -> None:
         """Write the undo record of these uses, synced. They last as long as the process `holder`, not the node's lease.
-        Whoever injects them ends them by `revert`."""
+        The caller ends them by `revert`."""
         async with self._journal.turn():
             self._uses[run] = uses  # first: a disk that fails may have kept the record all the same
             await self._journal.record_open(run, kind_of(uses), undo_plan_of(uses), holder)

@@ -35,7 +35,7 @@ class Followed(NamedTuple):
         return any(each is None or not each.still_runs() for each in self.processes)
 
     def left(self) -> bool:
-        """Whether a pod is on this node no longer; whoever leads finds the next one."""
+        """Whether the pod has left this node. The leader picks its replacement."""
         return any(not pods.is_here(pod) for pod in self.pods)
 
 

@@ -1,6 +1,6 @@
 """What a fault touches: found on the machine from its targets, not from the words by which they were chosen.
 
-A pod has many names: its processes, its container, its network, its address, its disk. Whoever asks whether something
+A pod has many names: its processes, its container, its network, its address, its disk. Code that asks whether something
 may be touched asks it of what is found here. A target of which nothing more can be found is the whole node, which needs
 the most rights; so a type of fault that says little gets no more than one that says all.
 """

@@ -103,7 +103,7 @@ def dependencies(
     """What a service may depend on, the likeliest first.
 
     `service` is its port on this machine, or 0, `processes` are its processes. `names` has the names of processes, and
-    `ours` are those of raftchaos: whoever is connected to a proxy depends on what is behind it.
+    `ours` are those of raftchaos: a client of a proxy depends on what is behind it.
 
     First comes what the service itself is connected to, then databases and the like that others use or that listen here
     (a pool may be empty just now), then connections of processes that this user may not see.

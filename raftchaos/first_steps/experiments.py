@@ -40,7 +40,7 @@ class Proxy(NamedTuple):
         return {key: value for key, value in self._asdict().items() if value}
 
 
-class Well(NamedTuple):
+class Healthy(NamedTuple):
     """When an answer is good."""
 
     status: int | str
@@ -144,9 +144,9 @@ def _names(name: str, cluster: str) -> list[str]:
     return [name, *(f"{name}-{number}" for number in range(1, len(parse_ports(cluster)[1]) + 1 if cluster else 0))]
 
 
-def experiments(service: Service, well: Well, node: str, made: Iterable[Proxy]) -> dict[str, Json]:
+def experiments(service: Service, healthy: Healthy, node: str, made: Iterable[Proxy]) -> dict[str, Json]:
     """The experiments by their names."""
-    probe = _probe(service, well)
+    probe = _probe(service, healthy)
     return {
         f"{proxy.name}-{kind.name}": {
             "apiVersion": "raftchaos.io/v1",
@@ -171,14 +171,14 @@ def experiments(service: Service, well: Well, node: str, made: Iterable[Proxy]) 
     }
 
 
-def _probe(service: Service, well: Well) -> Json:
-    expect: Json = {"belowMs": well.below_ms}
+def _probe(service: Service, healthy: Healthy) -> Json:
+    expect: Json = {"belowMs": healthy.below_ms}
     if service.url:
-        expect = {"status": well.status, **expect}
+        expect = {"status": healthy.status, **expect}
     return {
         "name": "service",
         "type": "http" if service.url else "tcp",
         "parameters": {"url": service.url} if service.url else {"address": str(service)},
         "expect": expect,
-        "timeoutSeconds": math.ceil(well.below_ms / 1000) + 1,
+        "timeoutSeconds": math.ceil(healthy.below_ms / 1000) + 1,
     }

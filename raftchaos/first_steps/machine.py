@@ -39,7 +39,7 @@ class Check(NamedTuple):
     found: str
     affects: tuple[str, ...] = ()
     """What does not work."""
-    mend: str = ""
+    fix: str = ""
     """How to change that."""
 
 
@@ -72,7 +72,7 @@ def _python() -> Check:
 def check_disk(data_dir: Path) -> Check:
     """Whether a peer can keep its data there, or make the folder. Changes nothing."""
     place = next(place for place in (data_dir, *data_dir.parents) if os.path.exists(place))
-    mend = "choose another folder with --data-dir, or make room"
+    fix = "choose another folder with --data-dir, or make room"
     try:
         if place == data_dir:
             check_writers(place)
@@ -80,11 +80,11 @@ def check_disk(data_dir: Path) -> Check:
         if not os.access(place, os.W_OK | os.X_OK):
             problems.append(f"this user may not write to {place}")
     except MachineUnusable as error:
-        problems, mend = [error.message], error.hint
+        problems, fix = [error.message], error.hint
     except OSError as error:
         problems = [f"cannot look at {place}: {error.strerror}"]
     if problems:
-        return Check("data directory", "failed", "; ".join(problems), ("peers",), mend)
+        return Check("data directory", "failed", "; ".join(problems), ("peers",), fix)
     return Check("data directory", "ok", str(data_dir))
 
 
@@ -97,8 +97,8 @@ def _ports(settings: PeerSettings) -> Check:
     ports = {address: parse_address(address, any_port=True)[1] for address in wanted}
     taken = [f"{owners[port]} has {address}" for address, port in ports.items() if port in owners]
     if taken:
-        mend = "stop it, or choose other ports with --listen, --raft-listen and in the config file"
-        return Check("ports", "failed", "; ".join(taken), ("peers",), mend)
+        fix = "stop it, or choose other ports with --listen, --raft-listen and in the config file"
+        return Check("ports", "failed", "; ".join(taken), ("peers",), fix)
     return Check("ports", "ok", f"{', '.join(wanted)}: free")
 
 

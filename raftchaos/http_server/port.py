@@ -30,7 +30,7 @@ BACKLOG: Final = 512
 HANDSHAKES: Final = 256  # TLS handshakes at the same time
 PATHS: Final = 256  # whose route is cached
 _PART: Final = 8  # of the file descriptors: a full port leaves enough for other ports, Raft and files
-_NEWCOMERS: Final = 16  # one in so many places is for connections that have not had time to say who calls
+_NEWCOMERS: Final = 16  # one in this many places is for connections that have not had time to say who calls
 
 _WORDS: Final = b"this port speaks TLS: ask https://, not http://\n"
 NO_TLS: Final = (

@@ -19,7 +19,7 @@ T = TypeVar("T")
 _PART: Final = 0.2
 """Of the time of main's thread, for all callers together who may only read."""
 _AT_ONCE: Final = 0.5  # seconds of that time that they may use before they wait
-_MOST: Final = 2.5  # seconds that count: streams of events go on meanwhile, and nobody waits for ever
+_MOST: Final = 2.5  # seconds that count: streams of events continue meanwhile, and nobody waits for ever
 
 
 class Look(Generic[T]):

@@ -1,4 +1,4 @@
-"""What the tools answer: less than the API, since whoever reads it has little room. Times are seconds."""
+"""What the tools answer: less than the API, since an assistant's context is small. Times are seconds."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class Node:
     """It takes only experiments for this environment; empty: any."""
     proxies: list[str]
     reasons: list[str]
-    """Why it is not well."""
+    """Why it is not healthy."""
 
     @classmethod
     def of(cls, view: NodeView) -> Node:

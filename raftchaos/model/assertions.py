@@ -41,8 +41,7 @@ class Assertion(Part):
     ] = None
     retry_amplification_below: Annotated[
         Annotated[float, Meta(ge=1, le=1000)] | None,
-        "Of a proxy: while faults are active, less than so many times as many requests reach it as before them, 1 "
-        "to 1000.",
+        "Of a proxy: while faults are active, the request rate grows by less than this factor, 1 to 1000.",
     ] = None
     breaker_opens_within_seconds: Annotated[
         Duration | None,
@@ -50,7 +49,7 @@ class Assertion(Part):
     ] = None
     unexpected_anomalies_at_most: Annotated[
         Annotated[int, Meta(ge=0, le=1000)] | None,
-        "The peers find at most so many anomalies that the faults on their own node do not explain, 0 to 1000. The "
+        "The peers find at most this many anomalies that the faults on their own node do not explain, 0 to 1000. The "
         "task waits for their analysis, up to 80 s after the last fault.",
     ] = None
 

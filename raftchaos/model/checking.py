@@ -257,7 +257,7 @@ def _check_searches(document: Document, resolved: ResolvedOrchestration, problem
         found, expected = f"{resolved.mode}, and a step that searches", "parallel: all targets get the same strength"
         problems.add(document.origin, (*path, "coordinationMode"), found, expected)
     if not any(Phase.CHAOS in probe.during for probe in resolved.steady_state):
-        found = "a step that searches, and no probe that tells when the service breaks"
+        found = "a step that searches, and no probe that detects when the service breaks"
         problems.add(document.origin, (*path, "steadyState"), found, "at least one probe during chaos")
     if resolved.iterations > 1:
         found = f"{resolved.iterations}, and a step that searches"
@@ -274,7 +274,7 @@ def _check_rollout(document: Document, resolved: ResolvedOrchestration, problems
         (not resolved.in_pods, "pods", "nodes as targets"),
         (resolved.iterations == 1, f"maxIterations {resolved.iterations}", "1: each stage is an iteration"),
         (not searches, "a step that searches", "one or the other"),
-        (asked, "no probe that tells when the service breaks", "at least one probe of steadyState during chaos"),
+        (asked, "no probe that detects when the service breaks", "at least one probe of steadyState during chaos"),
     )
     for holds, found, expected in rules:
         if not holds:

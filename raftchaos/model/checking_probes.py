@@ -93,7 +93,7 @@ def check_thresholds(use: Use, probe: ResolvedProbe, steps: Sequence[ResolvedSte
     needed = probe.hiccup_seconds + (_UNEVEN if traffic else 2 * probe.interval_seconds)
     shortest = min((step.duration_seconds for step in steps if step.stage is not None), default=needed)
     if Phase.CHAOS in probe.during and shortest < needed:
-        found = f"{probe.hiccup_seconds}, and stages of {shortest:g} s: too short to tell what the service survives"
+        found = f"{probe.hiccup_seconds}, and stages of {shortest:g} s: too short to show what the service survives"
         expected = f"fewer seconds, or stages of at least {needed:g} s"
         use.problems.add(use.origin, (*use.path, "hiccupSeconds"), found, expected)
     interval = probe.interval_seconds

@@ -16,7 +16,7 @@ This page is generated from the catalogue (`make pages`); do not edit it.
 `raftchaos fault types` shows the same, and whether a machine has what a fault needs.
 
 A *continuous* fault lasts as long as its step. It has a lease and is reverted whatever happens to its peer. A *oneShot*
-fault happens once and has nothing to revert; it is never retried, even when nobody can tell whether it happened. It
+fault happens once and has nothing to revert; it is never retried, even when it is unknown whether it happened. It
 lasts until what it ended, or what replaces that, serves again, at most as long as its step.
 
 """

@@ -32,7 +32,7 @@ def verdict_words(task: TaskRow) -> str:
     service = task.service
     asserted, probes = (len(service.assertions), service.probes) if service else (0, ())
     parts = [explained(task.reason.removeprefix(f"{InterruptReason.STEADY_STATE}: "))]  # the verdict says as much
-    if task.status is TaskStatus.CANCELLED and task.reason != task.status:  # these are the words of whoever did it
+    if task.status is TaskStatus.CANCELLED and task.reason != task.status:  # these are the caller's own words
         parts = [f"{task.status}: {task.reason}"]
     if task.verdict is Verdict.PASSED and asserted:
         parts.insert(0, "all assertions hold" if asserted > 1 else "its assertion holds")

@@ -1,6 +1,6 @@
 """Expressions of documents: Jinja2's syntax without statements, calls and loops, and with a bounded result.
 
-Loading this module loads Jinja2, which takes 0.1 s: whoever needs it imports it late.
+Loading this module loads Jinja2, which takes 0.1 s: import it late.
 """
 
 from __future__ import annotations

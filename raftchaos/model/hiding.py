@@ -29,7 +29,7 @@ class Secret(NamedTuple):
 
 
 def _bare_url(url: str) -> str:
-    """Without login and query; no longer than a URL may be, since whoever reads it checks that."""
+    """Without login and query; no longer than a URL may be, since its reader checks that."""
     return _QUERY.sub(HIDDEN, _LOGIN.sub(f"{HIDDEN}@", url))[: limits.PROBE_TEXT]
 
 

@@ -23,7 +23,7 @@ class Hook(Part):
     ]
     type: Annotated[Literal["http", "command"], "What is done, see [probes.md](probes.md)."]
     parameters: Annotated[dict[str, Any], "As those of a probe of this type."] = {}
-    expect: Annotated[dict[str, Any], "What tells that it worked, as of a probe."] = {}
+    expect: Annotated[dict[str, Any], "What counts as success, as in a probe."] = {}
     timeout_seconds: Annotated[
         float, Meta(gt=0, le=60), "How long one attempt may take, in seconds, above 0, at most 60; default 10."
     ] = 10.0

@@ -1,6 +1,6 @@
 """Text and foreign data into documents, and documents into what a cluster is asked to do.
 
-Nothing here reads a file: whoever does asks `check_size` first, so that a huge file is refused unread. Every function
+Nothing here reads a file: callers ask `check_size` first, so that a huge file is refused unread. Every function
 that raises `InvalidDocument` tells all problems at once, each with its file, path and line.
 """
 

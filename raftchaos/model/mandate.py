@@ -1,4 +1,4 @@
-"""Whom an experiment is for, if whoever submits it only passes it on, as the operator of Kubernetes does."""
+"""Whom an experiment is for, if its submitter only passes it on, as the operator of Kubernetes does."""
 
 from __future__ import annotations
 

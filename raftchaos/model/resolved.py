@@ -61,7 +61,7 @@ class ResolvedRollout(Record, frozen=True, omit_defaults=True):
     stages: Annotated[tuple[TargetRule, ...], Meta(min_length=1, max_length=limits.STAGES)]
     """How many of them each has: `count` or `percent`."""
     hold_seconds: _Delay
-    """How long the service must be well after a stage."""
+    """How long the service must be healthy after a stage."""
     group_by: str = ""
     """The label by which they join; empty: in the order of `by_hash`."""
 
@@ -123,7 +123,7 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True):
     type: str
     parameters: Mapping[str, Any]
     one_shot: bool = False
-    """It cannot be reverted; told by whoever resolved it, so that the decisions need no catalogue."""
+    """It cannot be reverted; recorded when it is resolved, so that the decisions need no catalogue."""
 
     def __post_init__(self) -> None:
         if not is_plain(self.parameters, limits.DOCUMENT_DEPTH):
@@ -179,7 +179,7 @@ class ResolvedStep(Record, frozen=True):
     pod_rules: tuple[PodRule, ...] = ()
     """Which pods it is done to; none: it is done to nodes."""
     pods: Annotated[tuple[Pod, ...], Meta(max_length=limits.PODS)] = ()
-    """Those that the rules chose. Whoever submits the orchestration has looked them up."""
+    """Those that the rules chose. The submitter of the orchestration has looked them up."""
     when: Condition | None = None
     """None: always."""
     retarget: bool = False

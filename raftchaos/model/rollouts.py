@@ -32,7 +32,7 @@ class Rollout(Part):
     ]
     hold_seconds: Annotated[
         Delay,
-        "How long the steady state must go on to hold after the last fault of a stage before the next one begins, "
+        "How long the steady state must continue to hold after the last fault of a stage before the next one begins, "
         "in seconds; default 60.",
     ] = _HOLD_DEFAULT
     group_by: Annotated[

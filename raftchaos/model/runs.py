@@ -9,7 +9,7 @@ from raftchaos.errors import UsageError
 from raftchaos.records.record import Count, Finite, Integer, Record
 
 ANY_NODE = "*"
-"""The node of an offered run (peerToPeer): whoever is granted it first is its taker."""
+"""The node of an offered run (peerToPeer): the first node that is granted it is its taker."""
 ON_PROXY = "proxy:"
 """How the name of a target begins that is a proxy; the name of the proxy follows."""
 

@@ -25,7 +25,7 @@ class TargetNodes(Part):
         Annotated[dict[Label, Label], Meta(max_length=limits.LABELS)] | None,
         "Labels that a node must have, all of them.",
     ] = None
-    count: Annotated[NodeCount | None, "So many of these nodes; in the mode peerToPeer, how many take each step."] = (
+    count: Annotated[NodeCount | None, "This many of these nodes; in the mode peerToPeer, how many take each step."] = (
         None
     )
     percent: Annotated[WholePercent | None, "Percentage of these nodes, 1 to 100, rounded up, at least one node."] = (
@@ -94,7 +94,7 @@ class PodChoice(Part):
         return super().unfit()
 
     def rule(self, namespace: str) -> PodRule:
-        """As whoever looks for the pods reads it; `namespace` is that of the document."""
+        """As the lookup of pods reads it; `namespace` is that of the document."""
         where = self.namespace or namespace
         return PodRule(
             where,
@@ -125,7 +125,7 @@ class TargetPods(PodChoice):
         return super().unfit()
 
     def rule(self, namespace: str) -> PodRule:
-        """As whoever looks for the pods reads it."""
+        """As the lookup of pods reads it."""
         return replace(super().rule(namespace), names=tuple(self.names or ()))
 
 
@@ -139,7 +139,7 @@ class TargetService(PodChoice):
     ] = {}
 
     def rule(self, namespace: str) -> PodRule:
-        """As whoever looks for the pods reads it."""
+        """As the lookup of pods reads it."""
         return replace(super().rule(namespace), service=self.name)
 
 

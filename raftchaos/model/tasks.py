@@ -35,8 +35,8 @@ class Task(Record, frozen=True):
     reason: str = ""
     started_ms: Count = 0
     resting_ms: Count = 0
-    """Since when no fault may begin until the service is healthy: a step has left it ill, or the task was resumed. 0
-    once the next fault is planned."""
+    """Since when no fault may begin until the service is healthy: a step left it unhealthy, or the task was resumed.
+    0 once the next fault is planned."""
     recovering_ms: Count = 0
     """When its last fault was off, if it has waited since then for the service to recover."""
     judged: Judged = Judged()

@@ -39,7 +39,7 @@ _SPAN_MS: Final = 60_000  # a cron line has no two moments within a minute
 def following(when: When, after_ms: int, name: str) -> int:
     """The first moment after this one, in milliseconds since 1970; 0 if there is none.
 
-    Random moments follow from `name` and `after_ms`: whoever asks again gets the same. Raises ValueError for a cron
+    Random moments follow from `name` and `after_ms`: a second call gives the same. Raises ValueError for a cron
     line or a window that cannot be read.
     """
     if when.at_ms:

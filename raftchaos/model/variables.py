@@ -1,7 +1,7 @@
 """variables: values that an experiment names once, and `{{ name.path }}` stands for.
 
-Whoever runs a file may set them, and only there the environment is read. The peer that is asked puts the values into
-the document before anything else looks at it, so the log has values only.
+The user who runs a file may set them, and only there the environment is read. The peer that is asked puts the values
+into the document before anything else looks at it, so the log has values only.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from raftchaos.model.problems import Origin, Path, Problems
 from raftchaos.records.record import is_plain, pack
 
 ENVIRONMENT: Final = "fromEnvironment"
-"""`{fromEnvironment: REGION, default: eu-1}` is a variable that whoever runs the file has in his environment."""
+"""`{fromEnvironment: REGION, default: eu-1}` is a variable from the user's environment."""
 VARIABLE_RULE: Final = "letters, digits and _, no digit first, and no word of expressions"
 
 SHOWN: Final = 60  # characters of an expression that a message shows
@@ -34,7 +34,7 @@ class WrongExpression(Exception):
 
 
 class Given(NamedTuple):
-    """What whoever runs a file gives to its variables."""
+    """The values that a user gives to the variables of a file."""
 
     settings: Mapping[str, Any] = {}
     """By name; they win over what the file says. What was typed as text becomes what the file has there: 1.30 is the
@@ -55,7 +55,7 @@ def no_value(value: Any) -> str:
         return ""
     if not _reads(value):
         return "{fromEnvironment: NAME, default: VALUE}"
-    if "default" in value:  # whoever reads an environment has put one of the two there
+    if "default" in value:  # the reader of the environment has put one of the two there
         return "a plain value: only `raftchaos run` reads an environment"
     return "a default, --set NAME=VALUE, or this variable in the environment of `raftchaos run`"
 

@@ -1,7 +1,7 @@
 """`python -m raftchaos.peer.reading`: forks the processes that read documents.
 
-Started by `raftchaos.http_server.reading`. Whoever may read the state may write such documents, so these processes have
-no rights: they compute, and answer."""
+Started by `raftchaos.http_server.reading`. Anyone who may read the state may write such documents, so these processes
+have no rights: they compute, and answer."""
 
 from __future__ import annotations
 

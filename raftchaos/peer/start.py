@@ -13,6 +13,8 @@ from raftchaos.agent.data_directory import DataDirectory
 from raftchaos.config import PeerSettings
 from raftchaos.errors import MachineUnusable, RaftchaosError
 from raftchaos.faults.reaper_process import recover, relieve, start_reaper
+from raftchaos.files import is_locked
+from raftchaos.identity.local import pid_of
 from raftchaos.subprocesses import starting
 
 JOIN_TOKEN: Final = "RAFTCHAOS_JOIN_TOKEN"
@@ -27,7 +29,9 @@ def run_peer(settings: PeerSettings) -> int:
     try:
         try:
             directory = DataDirectory(settings.data_dir)
-        except MachineUnusable:
+        except MachineUnusable as error:
+            if is_locked(settings.data_dir / "lock") and (running := pid_of(settings.listen)):
+                error.hint = f"that peer answers at {settings.listen}; to replace it, end it first: `kill {running}`"
             with contextlib.suppress(OSError):
                 relieve(settings.data_dir)
             raise

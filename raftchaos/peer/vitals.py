@@ -1,4 +1,4 @@
-"""Whether this peer is well: for its leader and its API."""
+"""Whether this peer is healthy: for its leader and its API."""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ T = TypeVar("T")
 
 
 class Record(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
-    """Base of all records. Their fields bear camelCase names outside. Dicts within them are never changed by anybody;
+    """Base of all records. Their fields have camelCase names outside. Dicts within them are never changed by anybody;
     `msgspec.structs.replace` gives a changed copy."""
 
 

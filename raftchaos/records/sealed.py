@@ -16,7 +16,7 @@ from typing import Final
 _HEAD: Final = struct.Struct("<II")
 _CHECK: Final = struct.Struct("<I")
 _BODY: Final = _HEAD.size + _CHECK.size
-_ZEROS: Final = 16  # so many at the end of the file are no part of a record that is damaged otherwise
+_ZEROS: Final = 16  # this many at the end of the file are no part of a record that is damaged otherwise
 _SECTOR: Final = 512  # bytes that a disk writes wholly or not at all
 
 

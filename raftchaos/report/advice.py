@@ -45,7 +45,7 @@ def advice(report: TaskReport) -> list[Advice]:
         limit = Advice("Find the limit of the service: let a step search for the strength at which it breaks.")
         return [regularly] if _searched(report) else [regularly, limit]
     if task.verdict is Verdict.OBSERVED:
-        steady = "Say what must stay true of the service, and the next report tells whether it did."
+        steady = "Say what must stay true of the service, and the next report shows whether it did."
         return [Advice(steady, "raftchaos template steady-state")]
     if task.status in (TaskStatus.CANCELLED, TaskStatus.HALTED):
         return [Advice("It was ended before it could prove anything. Run it again.")]
@@ -71,7 +71,7 @@ def advice(report: TaskReport) -> list[Advice]:
     if reason == InterruptReason.UNKNOWN:
         return [
             Advice(
-                "Make sure that each probe can be asked from its node, and that the faults last long enough to tell "
+                "Make sure that each probe can be asked from its node, and that the faults last long enough to show "
                 "what they do. Then run the experiment again."
             )
         ]

@@ -6,7 +6,7 @@ spec:
   variables:                        # --set NAME=VALUE
     url: "http://shop.example/"           # your service
     folder: /var/lib/shop                 # on the disk that is filled
-  description: Does the service survive a full disk, and go on once there is room again?
+  description: Does the service survive a full disk, and continue once there is room again?
   targetNodes: {count: 1}
   steadyState:
     - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}

@@ -1,4 +1,4 @@
-# Names are not found. Connections that are open go on; what is cached too, for a while.
+# Names are not found. Connections that are open continue; what is cached too, for a while.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: dns-failure}

@@ -136,7 +136,7 @@ def _mount(copies: Mapping[Path, bytes]) -> None:
             for number, (place, content) in enumerate(copies.items()):
                 copy = Path(folder, str(number))
                 copy.write_bytes(content)
-                copy.chmod(0o644)  # a command of root may go on as another user
+                copy.chmod(0o644)  # a command of root may continue as another user
                 call("mount", os.fsencode(copy), os.fsencode(place), None, _BIND, None)
     except OSError as error:
         raise MachineUnusable(

@@ -1,4 +1,4 @@
-"""Work that continues when whoever waits for it is cancelled."""
+"""Work that continues when its caller is cancelled."""
 
 from __future__ import annotations
 

@@ -79,7 +79,7 @@ class Keeper:
 
 if __name__ == "__main__":
     if os.fork():
-        os._exit(0)  # whoever started us does not have to wait for the end
+        os._exit(0)  # our parent does not have to wait for the end
     keeper = Keeper(Path(sys.argv[2]))
     try:
         asyncio.run(keeper.run(socket.socket(fileno=int(sys.argv[1]))))

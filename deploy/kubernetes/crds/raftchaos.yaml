@@ -82,7 +82,7 @@ spec:
                     additionalProperties:
                       type: string
                   count:
-                    description: So many of these nodes; in the mode peerToPeer, how many take each step.
+                    description: This many of these nodes; in the mode peerToPeer, how many take each step.
                     type: integer
                     minimum: 1
                     maximum: 500
@@ -612,7 +612,7 @@ spec:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     expect:
-                      description: What tells that it worked, as of a probe.
+                      description: What counts as success, as in a probe.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     timeoutSeconds:
@@ -660,8 +660,8 @@ spec:
                       minimum: 0
                       exclusiveMinimum: true
                     retryAmplificationBelow:
-                      description: 'Of a proxy: while faults are active, less than so many times as many requests reach it
-                        as before them, 1 to 1000.'
+                      description: 'Of a proxy: while faults are active, the request rate grows by less than this factor,
+                        1 to 1000.'
                       type: number
                       minimum: 1
                       maximum: 1000
@@ -673,7 +673,7 @@ spec:
                       minimum: 0
                       exclusiveMinimum: true
                     unexpectedAnomaliesAtMost:
-                      description: The peers find at most so many anomalies that the faults on their own node do not explain,
+                      description: The peers find at most this many anomalies that the faults on their own node do not explain,
                         0 to 1000. The task waits for their analysis, up to 80 s after the last fault.
                       type: integer
                       minimum: 0
@@ -767,8 +767,8 @@ spec:
                       description: A number of nodes, or a percentage of the targets such as 10%.
                       x-kubernetes-preserve-unknown-fields: true
                   holdSeconds:
-                    description: How long the steady state must go on to hold after the last fault of a stage before the next
-                      one begins, in seconds; default 60.
+                    description: How long the steady state must continue to hold after the last fault of a stage before the
+                      next one begins, in seconds; default 60.
                     type: number
                     default: 60.0
                     minimum: 0

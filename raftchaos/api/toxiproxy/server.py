@@ -94,7 +94,7 @@ class ToxiproxyServer:
                 request.get_extra_info("sockname", ("",))[0]
             ):  # elsewhere it has names that it does not know
                 check_site(request, self._hosts)
-            self._port.remember(request, "")  # there are no credentials: whoever sends a request counts as a caller
+            self._port.remember(request, "")  # there are no credentials: any sender counts as a caller
             return await handler(request)
         except RaftchaosError as error:
             return _refusal(error)

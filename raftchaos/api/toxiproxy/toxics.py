@@ -178,4 +178,4 @@ DISABLED: Final = (
     WantedFault("connection_refused", {"unseen": True}),
     WantedFault("blackhole", {"closeAfterMs": 0.001, "direction": "both"}),
 )
-"""A proxy that is disabled: whoever connects is refused, and open connections are closed at once."""
+"""A proxy that is disabled: new connections are refused, and open connections are closed at once."""

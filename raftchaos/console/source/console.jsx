@@ -207,7 +207,9 @@ function Past({ status, away, alone, ms }) {
           {sentence(head)}
           {ms > 0 && `; what you see is from ${timeOf(ms)}`}.
         </strong>{" "}
-        {away && <Told text="This page continues by itself. Where a peer runs, `raftchaos halt` stops everything." />}
+        {away && (
+          <Told text="This page reconnects automatically. To revert all faults, run `raftchaos halt` on the machine of a peer." />
+        )}
         {alone && `Nothing can start, and every fault ends by itself within seconds: ${here} at ${status.name}.`}
       </p>
       {alone && <p class="soft">{sentence(status.staleReason)}.</p>}

@@ -24,7 +24,7 @@ export function Faults() {
   const groups = Map.groupBy(found, (one) => GROUPS.find(([, holds]) => holds(one))[0]);
   return (
     <>
-      <Title about="What can be broken. Every fault is reverted by itself.">Faults</Title>
+      <Title about="What can be broken. Every fault is reverted automatically.">Faults</Title>
       <input
         type="search"
         class="search"

@@ -57,7 +57,7 @@ export function Nodes() {
             label="Nodes"
             keyOf={(node) => node.name}
             rows={data.nodes.toSorted((one, other) => byName(one.name, other.name))}
-            none="There is none."
+            none="No nodes."
             columns={[
               [
                 "Node",
@@ -77,7 +77,7 @@ export function Nodes() {
                 ),
               ],
               ["Health", score],
-              ["Part", (node) => node.role || "no member"],
+              ["Role", (node) => node.role || "not a member"],
               ["Labels", (node) => (Object.keys(node.labels).length ? labels(node) : "–")],
               ["Environment", (node) => node.environment || "–"],
               ["Proxies", (node) => few(node.proxies) || "–"],

@@ -51,13 +51,13 @@ function Safe({ status, away, scores }) {
     ...status.unsafe,
     ...sick.map(([name, score]) => `the health of ${name} is ${Math.round(score)} of 100`),
   ];
-  if (away) unsafe.splice(0, Infinity, "nobody knows whether it is safe to start an experiment");
+  if (away) unsafe.splice(0, Infinity, "the state of the cluster is unknown");
   const spare = quorum.reachable.length - Math.floor(quorum.voters.length / 2) - 1;
   return (
     <section class={`answer ${unsafe.length ? "doubt" : "good"}`}>
       <div class="said">
         <h1 tabIndex={-1}>{unsafe.length ? sentence(unsafe[0]) : "It is safe to start an experiment"}</h1>
-        <p>{unsafe.length ? "Better not start an experiment now." : "Nothing is under way, and no fault is active."}</p>
+        <p>{unsafe.length ? "Do not start an experiment now." : "Nothing is under way, and no fault is active."}</p>
         <ul>
           {unsafe.slice(1).map((reason) => (
             <li key={reason}>{sentence(reason)}</li>
@@ -187,7 +187,7 @@ function Upcoming({ schedules }) {
   if (!next.length)
     return (
       <p class="none">
-        Nothing. An experiment with a <code>schedule</code> runs by itself.
+        Nothing. An experiment with a <code>schedule</code> runs automatically.
       </p>
     );
   return (

@@ -31,7 +31,7 @@ export function Proxies() {
             label={`Proxies on ${data.node}`}
             keyOf={(proxy) => `${proxy.node} ${proxy.name}`} // a question about one is not about its namesake
             rows={data.proxies}
-            none="There is none on this node."
+            none="This node has no proxies."
             columns={[
               ["Proxy", (proxy) => proxy.name],
               ["Clients use", (proxy) => <code>{proxy.listen}</code>],

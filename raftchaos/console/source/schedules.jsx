@@ -44,14 +44,14 @@ export function Schedules() {
   );
   return (
     <>
-      <Title about="Experiments that run by themselves.">Schedules</Title>
+      <Title about="Experiments that run automatically.">Schedules</Title>
       <Card>
         {data ? (
           <Table
             label="Schedules"
             keyOf={(one) => one.name}
             rows={data.schedules}
-            none='There is none. An experiment becomes one with schedule: "0 2 * * *" in its spec.'
+            none='No schedules. To add one, write schedule: "0 2 * * *" in the spec of an experiment.'
             columns={[
               ["Schedule", (one) => one.name],
               [
@@ -85,13 +85,13 @@ function Freezes() {
   const may = useMay("operator");
   const drop = (one) => <Action does={() => ask(path`/freezes/${one.id}`, { method: "DELETE" })}>End it</Action>;
   return (
-    <Card title="Times without experiments">
+    <Card title="Freezes: times without experiments">
       {data ? (
         <Table
           label="Freezes"
           keyOf={(one) => one.id}
           rows={data.freezes}
-          none="There is none."
+          none="No freezes."
           columns={[
             ["From", (one) => dateOf(one.fromMs)],
             ["Until", (one) => dateOf(one.toMs)],
@@ -129,7 +129,7 @@ function AddFreeze() {
     });
   return (
     <details>
-      <summary>Keep a time free</summary>
+      <summary>Add a freeze</summary>
       <form class="inline" onSubmit={(event) => event.preventDefault()}>
         {field("from", "From", "datetime-local")}
         {field("to", "Until", "datetime-local")}

@@ -94,7 +94,7 @@ const UNDER_WAY = {
   pending: "It waits until it may begin: first its service has to be healthy.",
   paused: "Its faults are reverted until someone continues it.",
   reverting: "Its faults are being reverted.",
-  recovering: "All faults are reverted. The service is watched for a while, to see whether it recovers.",
+  recovering: "All faults are reverted. Waiting for the service to recover.",
 };
 
 /** Which step has active faults, or is next. */

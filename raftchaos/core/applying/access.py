@@ -69,7 +69,7 @@ def create_join_token(draft: Draft, command: commands.CreateJoinToken) -> Answer
 
 def revoke_token(draft: Draft, command: commands.RevokeToken) -> Answer:
     """Revoke a token, named by its id or an API token's name, with all others of that name, and end what they have
-    begun. (What an expired one has begun goes on: a clock may be ahead for a while.)"""
+    begun. (What an expired one has begun continues: a clock may be ahead for a while.)"""
     access, wanted = draft.access, command.id
     named = [token for token in access.tokens.values() if wanted in (token.id, token.name)]
     if named:

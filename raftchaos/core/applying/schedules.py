@@ -47,7 +47,7 @@ def save(draft: Draft, command: commands.SaveSchedule) -> Answer:
 
 
 def suspend(draft: Draft, command: commands.SuspendSchedule) -> Answer:
-    """Let a schedule rest, or continue for whoever says so."""
+    """Suspend a schedule, or resume it on behalf of the caller."""
     schedule = draft.schedules.get(command.name)
     if schedule is None:
         return _unknown(command.name)
@@ -109,7 +109,7 @@ def _planned(draft: Draft, schedule: Schedule, next_ms: int, by: Caller | None =
 
 
 def _unwanted(draft: Draft, schedule: Schedule) -> str:
-    """Why it may start nothing any more: the token of whoever wants it is no longer good."""
+    """Why it may start nothing any more: the token of its owner is no longer valid."""
     if not schedule.by_token or is_good(draft, schedule.token):
         return ""
     again = f"`raftchaos schedule resume {schedule.name}` by an operator continues it"

@@ -64,7 +64,7 @@ def submit_task(draft: Draft, command: commands.SubmitTask, by: Schedule | None 
 
 
 def approve_task(draft: Draft, command: commands.ApproveTask) -> Answer:
-    """Let a task begin. Four eyes see more than two: whoever submitted it cannot, nor for whom that was done."""
+    """Let a task begin. Neither its submitter nor the user on whose behalf it was submitted may."""
     task = draft.tasks.get(command.id)
     if task is None:
         return answers.no_task(command.id)
@@ -289,7 +289,7 @@ def finish_task(draft: Draft, command: commands.FinishTask) -> Answer:
 
 def wind_down(draft: Draft, task: Task, cause: str, final: TaskStatus, reason: str, run_reason: str) -> None:
     """Skip what is planned, revert what is live, and remember what the task becomes once that is done. What it was to
-    become already stays: whoever cancels an aborted task only ends the watch over its service."""
+    become already stays: cancelling an aborted task only ends the watch over its service."""
     if task.final is not None:
         final, reason = task.final, task.reason
     draft.move_task(task, cause, TaskStatus.REVERTING, final=final, reason=reason)

@@ -56,7 +56,7 @@ class Ping(Message, frozen=True):
     """The Raft index that the node has applied."""
     newest_pong: Count
     unwell: Texts = ()
-    """Why it is not well, in plain words; empty if it is."""
+    """Why it is not healthy, in plain words; empty if it is."""
     reverting: Texts = ()
     """Ids of the runs whose faults could not be reverted so far; it is still tried."""
 

@@ -189,7 +189,7 @@ def finish(round_: Round, progress: Progress) -> list[Command]:
 def _plan(round_: Round, progress: Progress, due: list[tuple[int, str, str]]) -> list[Command]:
     """Plan the next attempts of slots, each a step, a slot and a node. A run that its node certainly cannot take is
     still planned, and skipped at once, so that the report has every node. Nothing is planned for a service that is not
-    known to be well, before replaced pods are found, or if it is unknown yet whether the step is to take place."""
+    known to be healthy, before replaced pods are found, or if it is unknown yet whether the step is to take place."""
     term, task = round_.state.term, progress.task
     if (task.resting_ms or not task.touched) and round_.judge.judgement(task).waits:
         return []

@@ -110,7 +110,7 @@ def permitted(found: Iterable[Process]) -> list[Process]:
 
 def pid_in(path: str) -> int:
     """The number that a PID file holds. Raises `NotFound` if there is no such file or process, `Refused` if it holds
-    none, or names a process that whoever can change the file could not signal himself."""
+    none, or names a process that a user who can change the file could not signal."""
     try:
         words = read_regular(Path(path), 64).split()
     except FileNotFoundError:

@@ -56,7 +56,7 @@ class Deadline:
                 self._end = max(self._end, float(line))
 
 
-def bear(load: Load, counts: CountsFile, deadline: Deadline) -> int:
+def run_load(load: Load, counts: CountsFile, deadline: Deadline) -> int:
     """Do the work until the deadline; returns the exit code."""
     try:
         load.start()
@@ -110,7 +110,7 @@ def main() -> int:
         except OSError as error:
             counts.write(Counts(False, f"it cannot join the container: {error}"))
             return 1
-        return bear(load, counts, deadline)
+        return run_load(load, counts, deadline)
 
 
 if __name__ == "__main__":

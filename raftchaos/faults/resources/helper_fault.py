@@ -26,7 +26,7 @@ from raftchaos.model.parameters import Parameters
 from raftchaos.model.resolved import Pod
 from raftchaos.subprocesses import starting
 
-_HELPER_STOP: Final = 0.6  # a process that bears a load has ended this long after it was asked, else it is killed
+_HELPER_STOP: Final = 0.6  # a process that runs a load has ended this long after it was asked, else it is killed
 
 P = TypeVar("P", bound=Parameters)
 _LOOK: Final = 0.02
@@ -173,7 +173,7 @@ class HelperFault(CatalogueFault[P], Generic[P]):
         assert load.effect is not None
         return load.effect
 
-    def bears(self, key: str, target: str) -> bool:
+    def has_helper(self, key: str, target: str) -> bool:
         """Whether the helper of one use runs."""
         load = self._loads.get((key, target))
         return load is not None and load.effect is None and load.process is not None and load.process.poll() is None

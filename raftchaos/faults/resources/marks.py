@@ -18,14 +18,14 @@ from raftchaos.faults.processes.looking import SharedLook
 from raftchaos.faults.processes.proc import Handle, process
 
 MARK: Final = "RAFTCHAOS_LOAD"
-"""Environment variable that names the load which a process bears."""
+"""Environment variable that names the load which a process runs."""
 _LOOK: Final = 0.01
 
 
 def token_of(owner: str, key: str, target: str) -> str:
     """The name of one use of a fault in environments, files and control groups.
 
-    `owner` is the peer: two clusters may share a key, since whoever submits a task may choose its id.
+    `owner` is the peer: two clusters may share a key, since the submitter of a task may choose its id.
     """
     return hashlib.sha256(f"{owner} {key}@{target}".encode()).hexdigest()[:24]
 

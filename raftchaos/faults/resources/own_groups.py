@@ -38,7 +38,7 @@ def foreign() -> bool:
 
 
 def joined() -> list[str]:
-    """The folder of the group in each hierarchy: whoever writes itself into all of them is within all limits."""
+    """The folder of the group in each hierarchy: a process that joins all of them is within all limits."""
     names = Path(f"/proc/{_BESIDE.get() or 'self'}/cgroup").read_text()
     chains = [above(line.split(":", 2)[1].partition(",")[0]) for line in names.splitlines()]
     return [str(chain[0]) for chain in chains if chain]

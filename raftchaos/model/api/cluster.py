@@ -79,7 +79,7 @@ class Status(Answer, frozen=True):
     observers: tuple[str, ...]
     ready: bool
     reasons: tuple[str, ...]
-    """Why it is not ready or not well."""
+    """Why it is not ready or not healthy."""
     confirmed_ms: int
     """When a majority last confirmed that this peer is up to date: without a quorum all that it knows is from then. 0
     if never since its start."""

@@ -10,7 +10,7 @@ from raftchaos.model.parameters import FaultType, OneShotParameters
 
 
 class PodKillParameters(OneShotParameters):
-    """Deletes the pods; whoever has made them makes others."""
+    """Deletes the pods; their controller creates new ones."""
 
     in_pods = True
     only_in_pods = True

@@ -16,7 +16,7 @@ SIGNALS: Final = (
     "SIGUSR2", "SIGPIPE", "SIGALRM", "SIGTERM", "SIGSTKFLT", "SIGCHLD", "SIGCONT", "SIGURG", "SIGXCPU", "SIGXFSZ",
     "SIGVTALRM", "SIGPROF", "SIGWINCH", "SIGIO", "SIGPWR", "SIGSYS",
 )  # fmt: skip
-"""Every signal of signal(7) but those that stop a process: what was stopped has to go on again."""
+"""Every signal of signal(7) but those that stop a process: what was stopped has to be continued."""
 _STOPPING: Final = ("SIGSTOP", "SIGTSTP", "SIGTTIN", "SIGTTOU")
 
 

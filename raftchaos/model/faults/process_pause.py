@@ -1,4 +1,4 @@
-"""process_pause: processes of the node stand still, and go on afterwards."""
+"""process_pause: processes of the node are frozen, and continue afterwards."""
 
 from __future__ import annotations
 

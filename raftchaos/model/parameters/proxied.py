@@ -48,8 +48,8 @@ class ConnectionMatch(Part):
 class BodyRange(Part):
     """Sizes of a body."""
 
-    min: Annotated[Traffic, "At least so many bytes; default 0."] = 0
-    max: Annotated[Traffic | None, "At most so many bytes; absent: any."] = None
+    min: Annotated[Traffic, "At least this many bytes; default 0."] = 0
+    max: Annotated[Traffic | None, "At most this many bytes; absent: any."] = None
 
 
 class RequestMatch(ConnectionMatch):
@@ -86,7 +86,7 @@ class Sample(Part):
     percent: Annotated[Percent, "How many of them, in percent, 0 to 100."]
     by: Annotated[
         Client,
-        "What tells users apart: clientAddress (the default), connection, header:NAME or cookie:NAME. A request "
+        "What identifies a user: clientAddress (the default), connection, header:NAME or cookie:NAME. A request "
         "without that header or cookie is not in the sample.",
     ] = "clientAddress"
 

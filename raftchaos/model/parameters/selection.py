@@ -46,7 +46,7 @@ Word = Annotated[str, Meta(min_length=1, max_length=_FAULT_PATTERN), Rule(_is_wo
 Bytes = Annotated[int, Meta(ge=1, le=limits.FAULT_SPACE)]
 """A number of bytes, up to a pebibyte."""
 Room = Annotated[int, Meta(ge=2**20, le=limits.FAULT_SPACE)]
-"""Bytes that are used up: whoever writes 512 means megabytes, and nothing would notice less than one."""
+"""Bytes that are used up: a user who writes 512 means megabytes, and nothing would notice less than one."""
 
 
 class ProcessSelection(Parameters):

@@ -27,7 +27,7 @@ class FileExpected(AnswersExpected):
     ] = None
     exists: Annotated[bool, "Whether it exists; default true."] = True
     changed_within_seconds: Annotated[
-        Annotated[float, Meta(gt=0, le=limits.DEADLINE)] | None, "It was changed in the last so many seconds."
+        Annotated[float, Meta(gt=0, le=limits.DEADLINE)] | None, "It was changed within this many seconds."
     ] = None
 
     def unfit(self) -> str:

@@ -55,7 +55,7 @@ class HttpExpected(AnswersExpected):
     status: Annotated[Statuses | None, "Status of the answer, such as 200 or 2xx, or a list; default: any of 2xx."] = (
         None
     )
-    below_ms: Annotated[Latency | None, "The whole answer arrives in less than so many milliseconds."] = None
+    below_ms: Annotated[Latency | None, "The whole answer arrives in less than this many milliseconds."] = None
     headers: Annotated[
         Annotated[dict[Token, Globs], Meta(max_length=limits.MATCH_VALUES)] | None,
         "Headers of the answer, each with its value or a list of allowed values; * stands for any characters.",

@@ -29,10 +29,10 @@ class KubernetesParameters(Part):
 class KubernetesExpected(AnswersExpected):
     """What is expected of them together."""
 
-    ready_at_least: Annotated[_Count, "So many of them are ready; default 1."] = 1
+    ready_at_least: Annotated[_Count, "Minimum number that are ready; default 1."] = 1
     not_ready_at_most: Annotated[
         _Count | None,
-        "At most so many of them are not ready, but for those of finished jobs; absent: as many as there are.",
+        "Maximum number that are not ready, except those of finished jobs; absent: as many as there are.",
     ] = None
     restarts_at_most: Annotated[
         _Count | None,

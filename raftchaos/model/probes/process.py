@@ -29,8 +29,8 @@ class ProcessParameters(Part):
 class ProcessExpected(AnswersExpected):
     """How many of them must run; one that is frozen does not."""
 
-    at_least: Annotated[_Count, "At least so many; default 1."] = 1
-    at_most: Annotated[_Count | None, "At most so many; absent: any number."] = None
+    at_least: Annotated[_Count, "At least this many; default 1."] = 1
+    at_most: Annotated[_Count | None, "At most this many; absent: any number."] = None
 
     def unfit(self) -> str:
         if not self.at_least and self.at_most is None:

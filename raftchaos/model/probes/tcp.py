@@ -18,7 +18,7 @@ class TcpParameters(Part):
 class TcpExpected(AnswersExpected):
     """How fast it must connect; that it connects at all is always expected."""
 
-    below_ms: Annotated[Latency | None, "It connects in less than so many milliseconds."] = None
+    below_ms: Annotated[Latency | None, "It connects in less than this many milliseconds."] = None
 
 
 PROBE = ProbeType(

@@ -51,7 +51,7 @@ class TrafficExpected(Part):
     ] = None
     latency: Annotated[LatencyPromise | None, "How fast they are answered: {belowMs, forShare}."] = None
     requests_per_second_above: Annotated[
-        Annotated[float, Meta(gt=0, le=1e9)] | None, "More than so many requests a second succeed."
+        Annotated[float, Meta(gt=0, le=1e9)] | None, "More than this many requests a second succeed."
     ] = None
 
     def unfit(self) -> str:

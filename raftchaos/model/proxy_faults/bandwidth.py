@@ -1,4 +1,4 @@
-"""bandwidth: a proxy relays no more than so many bytes a second."""
+"""bandwidth: a proxy relays a limited number of bytes a second."""
 
 from __future__ import annotations
 

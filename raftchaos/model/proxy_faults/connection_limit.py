@@ -1,4 +1,4 @@
-"""connection_limit: a proxy takes no more than so many connections at a time."""
+"""connection_limit: a proxy takes a limited number of connections at a time."""
 
 from __future__ import annotations
 

@@ -14,7 +14,7 @@ from raftchaos.model.values import Body, Damage, HeaderValue, Token, Traffic
 _FEW: Final = Meta(min_length=1, max_length=32)
 
 FRAMING = frozenset({"content-length", "transfer-encoding", "connection", "upgrade", "expect", "trailer"})
-"""Headers that say where a message ends: whoever changes them lets one message be taken for two."""
+"""Headers that say where a message ends: changing them lets one message be taken for two."""
 
 _Name = Annotated[
     Token,

@@ -1,4 +1,4 @@
-"""limit_data: a proxy closes connections after so many bytes."""
+"""limit_data: a proxy closes connections after a number of bytes."""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ class MySqlErrorParameters(StatementFaultParameters):
 
     error: Annotated[
         MySqlErrorName,
-        "read_only (1290, the default): a replica refuses to write; deadlock (1213): the transaction is undone; "
+        "read_only (1290, the default): a replica refuses to write; deadlock (1213): the transaction is rolled back; "
         "lock_wait_timeout (1205), interrupted (1317), disk_full (1021). Only statements that write fail, unless "
         "`match` names others.",
     ] = "read_only"

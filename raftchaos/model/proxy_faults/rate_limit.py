@@ -16,7 +16,7 @@ def _counts_together(text: str) -> bool:
 
 
 class RateLimitParameters(RequestFaultParameters):
-    """Lets only so many HTTP requests pass (a token bucket); the others are answered 429, with Retry-After."""
+    """Limits the rate of HTTP requests (a token bucket); the others are answered 429, with Retry-After."""
 
     requests_per_second: Annotated[float, Meta(ge=1e-6, le=1e6), "Requests a second that pass in the long run."]
     burst: Annotated[int, Meta(ge=1, le=1_000_000), "Requests that may arrive at once after a pause; default 1."] = 1

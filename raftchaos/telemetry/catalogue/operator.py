@@ -54,7 +54,7 @@ METRICS: Final = (
         "raftchaos_operator_crd_events_total",
         "counter",
         "events",
-        "Changes of experiments that the API server has told",
+        "Changes of experiments that the API server has reported",
         {"event": EVENTS},
     ),
     Metric(

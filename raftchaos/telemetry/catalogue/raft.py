@@ -16,8 +16,8 @@ METRICS: Final = (
         "raftchaos_raft_quorum_margin",
         "gauge",
         "peers",
-        "How many more of the voters that this peer reaches may be lost before it reaches no majority; below 0 so many "
-        "are missing",
+        "How many more of the voters that this peer reaches may be lost before it reaches no majority; a negative "
+        "value is the number missing",
     ),
     Metric("raftchaos_raft_voters", "gauge", "peers", "Voting members of the cluster"),
     Metric("raftchaos_raft_voters_reachable", "gauge", "peers", "Voters that this peer reaches, itself included"),

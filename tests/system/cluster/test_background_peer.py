@@ -65,6 +65,9 @@ def test_a_peer_starts_once_stays_and_ends_as_it_is_told(laptop: Laptop) -> None
     assert f"redis is at {laptop.settings['proxies'][0]['listen']}" in said
     (peer,) = re.findall(r"find it with (--peer \S+)", said)
     laptop.type(f"raftchaos status {peer}")
+    assert laptop.type("raftchaos peer --config chaos/peer.yaml 2>&1", code=5).rstrip().endswith(f"`{ending}`")
+    wrong = laptop.type(f"raftchaos status --peer {laptop.settings['raft-listen']} 2>&1", code=3)
+    assert "repeat the command with --peer 127.0.0.1:" in wrong
     assert "started" not in laptop.type(f"{RUN} --wait 2>&1", code=4)
     assert call(laptop.api, "GET", "/api/v1/faults/active")["faults"] == []
     laptop.write(proxies=[{**laptop.settings["proxies"][0], "upstream": "127.0.0.1:2"}])  # a project of the same name
@@ -96,6 +99,7 @@ def test_a_service_that_does_not_use_its_proxy_is_told_before_the_first_fault(la
                 assert told in laptop.type(f"{RUN} --dry-run 2>&1")
                 said = laptop.type(f"{RUN} --wait 2>&1; true")
                 assert (told in said.partition("slow: shop")[0]) is missing, said
+                assert (f"then run it again: `{RUN} --wait" in said) is missing, said
                 for when in ("before", "during"):
                     assert re.search(rf"page +{when} the faults +\d+ ms +\d+ ms", said), said
         laptop.type(f"kill {pid_of(laptop.settings['listen'])}")

@@ -140,7 +140,7 @@ async def test_all_is_halted_with_one_key_and_resumed_after_a_question(
         assert await browser.value(FOCUSED) == words
     await browser.press("Enter")
     await browser.sees("Everything is halted.")
-    await browser.sees("Better not start an experiment now")
+    await browser.sees("Do not start an experiment now")
     assert peer.status()["halted"]
     for answer in ("Stay halted", "Resume"):
         assert peer.status()["halted"], "it has asked first"
@@ -351,7 +351,7 @@ async def test_the_page_claims_no_more_than_is_known(cluster: Cluster, browser: 
     await browser.sees("others may not know of it yet")
     assert not await browser.value("document.body.innerText.includes('Everything is halted.')")
     first.kill()
-    await browser.sees("Nobody knows whether it is safe to start")
+    await browser.sees("The state of the cluster is unknown")
 
     await browser.open("about:blank")
     await browser.open(address)  # it was used, by this browser

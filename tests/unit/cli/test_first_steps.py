@@ -60,7 +60,10 @@ def test_what_is_written_can_be_used_and_is_not_replaced(raftchaos: Callable[...
     assert read_config(Path("chaos/peer.yaml"))["proxies"] == told["proxies"]
     assert raftchaos("validate", *told["files"][1:]).code == 0
     wrong = raftchaos("run", "chaos/peer.yaml")
-    assert (wrong.code, "settings of a peer" in wrong.err, "in chaos/experiments" in wrong.err) == (2, True, True)
+    assert (wrong.code, "settings of a peer" in wrong.err) == (2, True)
+    assert wrong.err.endswith("`raftchaos run chaos/experiments`\n")
+    assert "did you mean chaos/experiments/port-2-slow.yaml?" in raftchaos("run", "port2-slow.yml").err
+    assert raftchaos("run", "nowhere/x.yaml").err.endswith("`raftchaos init`\n")
     before = {file: Path(file).read_text() for file in told["files"]}
     again = raftchaos("init", *GIVEN[:-1], "700")
     assert (again.code, "--force" in again.err) == (5, True)

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from raftchaos.errors import UsageError
-from raftchaos.first_steps.experiments import Proxy, Well, experiments, proxies, read_dependency, read_status
+from raftchaos.first_steps.experiments import Healthy, Proxy, experiments, proxies, read_dependency, read_status
 from raftchaos.first_steps.service import Service, container_behind, reached_from, read_service
 from raftchaos.model.loading import load_documents, resolve
 from raftchaos.model.names import is_name
@@ -97,7 +97,7 @@ def test_a_proxy_that_the_service_uses_stays_where_it_is() -> None:
 
 @pytest.mark.parametrize("service", [read_service("http://shop/cart?a=b#c"), Service("::1", 50051, "")])
 def test_the_experiments_are_valid(service: Service) -> None:
-    made = experiments(service, Well(200, 1500), "node-1", [Proxy("redis", "127.0.0.1:16379", "127.0.0.1:6379")])
+    made = experiments(service, Healthy(200, 1500), "node-1", [Proxy("redis", "127.0.0.1:16379", "127.0.0.1:6379")])
     assert list(made) == ["redis-slow", "redis-hangs", "redis-down", "redis-flapping"]
     for name, document in made.items():
         (resolved,) = resolve(load_documents(json.dumps(document), name))

@@ -51,7 +51,7 @@ def test_a_port_that_another_program_has_is_told_with_its_name(tmp_path: Path, m
 
 def test_a_data_directory_that_cannot_be_used(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     tmp_path.chmod(0o777)
-    assert "chmod 700" in check_disk(tmp_path).mend
+    assert "chmod 700" in check_disk(tmp_path).fix
     tmp_path.chmod(0o700)
     assert check_disk(tmp_path / "not" / "there").state == "ok"
     monkeypatch.setattr(limits, "DISK_FREE", 2**80)
