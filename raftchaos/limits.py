@@ -263,6 +263,8 @@ HOOKS: Final = 10  # of one document
 LOADS: Final = 10  # of one document
 LOAD_RATE: Final = 1_000.0  # requests a second of one load: a core sends about twice as many
 LOAD_TIMEOUT: Final = 60.0  # of one request
+LEDGER_WRITES: Final = 500_000  # that one node notes for a ledger: 8 MB, and half a second to compare them
+LEDGER_ANSWER: Final = 64 * 1024 * 1024  # bytes of an answer that has records
 LOAD_OPEN: Final = 2_000  # requests of one load that wait for an answer; more are not sent, and have failed
 
 # ---- questions to other peers

@@ -8,6 +8,7 @@ from raftchaos.model.assertions import Assertion
 from raftchaos.model.described import table
 from raftchaos.model.documents import Metadata, OrchestrationSpec, ScenarioSpec
 from raftchaos.model.hooks import Hook
+from raftchaos.model.ledger import Ledger
 from raftchaos.model.load_document import Load
 from raftchaos.model.part import Part, fields_of
 from raftchaos.model.rollouts import Rollout
@@ -188,6 +189,41 @@ spec:
     - {name: shoppers are served, type: traffic, parameters: {load: shoppers}, expect: {errorShareBelow: 0.01}}
   steps:
     - {name: slow, scenario: latency, durationSeconds: 60, parameters: {latencyMs: 300}}
+""",
+    ),
+    _Section(
+        "load: ledger",
+        "A failover can lose or double writes without any error. A load with a ledger writes numbered records, and "
+        "reads them after the faults. The experiment fails if a confirmed write is lost, doubled, or stands behind one "
+        "that was sent after it was confirmed. The verdict has their numbers, when they were sent (seconds after the "
+        "first fault began), and how many failed writes were written after all.\n\n"
+        "| url | a write is | confirmed by |\n|---|---|---|\n"
+        "| `http://`, `https://` | your request, with the name of a record in place of `{record}` in URL, headers and "
+        "body | a status of 2xx |\n"
+        "| `redis://:PASSWORD@HOST:PORT/0`, `rediss://`, `redis+sentinel://HOST:PORT/NAME` | `RPUSH` to a list "
+        "`raftchaos-…`, which expires after a day; `MOVED` is followed | its answer |\n"
+        "| `postgresql://USER:PASSWORD@HOST:PORT/DATABASE`, for TLS with `?sslmode=require` | `INSERT` into the table "
+        "`raftchaos_ledger`, which is created; a later load deletes what is a day old | its commit |\n\n"
+        "`caFile` and `verify` say which certificates are trusted. No fault begins before a write is confirmed. The "
+        "verdict is *inconclusive* if the store cannot be read within `recoverWithinSeconds` (at least 60), after "
+        "500 000 writes of one node, and if a sending node is lost: it alone knows what was confirmed. Over HTTP a "
+        "record counts as doubled if it is named at least twice as often as the one that is named least.",
+        Ledger,
+        """\
+apiVersion: raftchaos.io/v1
+kind: ChaosOrchestration
+metadata: {name: orders-are-kept}
+spec:
+  load:
+    - name: orders
+      url: http://shop:8080/orders
+      method: POST
+      headers: {Content-Type: application/json, Idempotency-Key: "{record}"}
+      body: {reference: "{record}"}
+      requestsPerSecond: 20
+      ledger: {read: "http://shop:8080/orders?reference={record}", retries: 2}
+  steps:
+    - {name: answers are lost, scenario: reset_peer, durationSeconds: 10, parameters: {proxy: database}}
 """,
     ),
     _Section(

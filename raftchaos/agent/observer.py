@@ -21,12 +21,14 @@ from raftchaos.agent.this_peer import ThisPeer
 from raftchaos.core.answers import clip
 from raftchaos.core.asking import Asking, askers
 from raftchaos.core.foretold import AnalystReport
-from raftchaos.core.judging.readings import CLIENTS, TOLD, Heard, Reading, Readings, Sent
+from raftchaos.core.judging.ledger import patience
+from raftchaos.core.judging.readings import ASSERTED, CLIENTS, TOLD, Heard, Reading, Readings, Sent
 from raftchaos.core.judging.requests import TrafficProbe, reading_of
 from raftchaos.core.measures.cells import Arrived
 from raftchaos.core.measures.health_spans import HealthReading
+from raftchaos.core.measures.ledger import Kept, Tally
 from raftchaos.model.probes import health, traffic
-from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.model.resolved import Claim, ResolvedLoad, ResolvedProbe
 from raftchaos.model.statuses import TaskStatus
 from raftchaos.model.tasks import Task
 from raftchaos.records.record import from_plain
@@ -54,11 +56,13 @@ class Observer:
         load: Callable[[Mapping[str, ResolvedLoad]], None],
         reading: Callable[[], HealthReading],
         analysis: Callable[[], AnalystReport],
+        keep: Callable[[Mapping[str, Kept]], None] = lambda ledgers: None,
     ) -> None:
         """`ask` has these probes asked from now on, and no others; each answer goes to
         `answered` with the key of its probe. `load` does the same with loads and `loaded`. `reading` is the newest one
-        of the node's health, `analysis` what the analyst said last."""
-        self._peer = peer
+        of the node's health, `analysis` what the analyst said last. `keep` has the ledgers of these loads kept, for
+        `tallied`; it is called before `load`."""
+        self._peer, self._keep = peer, keep
         self._ask, self._load, self._reading = ask, load, reading
         self._readings: deque[Sent] = deque(maxlen=_KEPT)
         self._copy: tuple[Sent, ...] = ()
@@ -114,6 +118,14 @@ class Observer:
             if task == owner and question.parameters.load == name:
                 self._add(task, probe, reading_of(now_ms, cell, question))
 
+    def tallied(self, key: str, tally: Tally) -> None:
+        """News of the ledger of a load."""
+        owner, _, place = key.rpartition("/")
+        if (found := self._peer.state.tasks.get(owner)) is not None:
+            claims = [(one.claim, one.of) for one in found.orchestration.assertions]
+            asserted = claims.index((Claim.LEDGER, found.orchestration.load[int(place)].name))
+            self._add(owner, ASSERTED + asserted, Reading(self._now_ms(), ((0, 0),), tally=tally))
+
     def answered(self, key: str, outcome: Outcome, told: str, took_ms: float, found: float | None = None) -> None:
         """A probe has been asked; `told` says what was found, if it was not as expected, and `found` is the number that
         the answer has."""
@@ -148,6 +160,7 @@ class Observer:
         self._seen = state.tasks, state.nodes
         asked: dict[str, ResolvedProbe] = {}
         loads: dict[str, ResolvedLoad] = {}
+        ledgers: dict[str, Kept] = {}
         traffic_before, self._traffic, self._health, self._asked = self._traffic, {}, {}, {}
         self._tasks = {
             key: task for key, task in state.tasks.items() if task.status is not TaskStatus.AWAITING_APPROVAL
@@ -165,15 +178,18 @@ class Observer:
                 else:
                     asked[f"{key}/{place}"] = probe
                     self._asked[f"{key}/{place}"] = key, place
-            paused = task.status is TaskStatus.PAUSED
-            for place, load in enumerate(() if paused else task.orchestration.load):
+            for place, load in enumerate(task.orchestration.load):
                 senders = askers(load.sent_by, task, state.nodes)
-                if self._peer.name in senders:
+                if self._peer.name in senders and load.sends.ledger is not None:
+                    due = task.status is TaskStatus.RECOVERING
+                    ledgers[f"{key}/{place}"] = Kept(load.sends, len(senders), due, patience(task.orchestration))
+                if self._peer.name in senders and task.status is not TaskStatus.PAUSED:
                     rate = load.sends.requests_per_second / len(senders)
                     loads[f"{key}/{place}"] = replace(load, sends=replace(load.sends, requests_per_second=rate))
         for sent in self._asserting.look(self._tasks.values(), self._recent):
             self._put(sent)
         self._ask(asked)
+        self._keep(ledgers)
         self._load(loads)
         if not self._tasks:
             self._readings.clear()

@@ -56,7 +56,7 @@ class Assertion(Part):
     def unfit(self) -> str:
         claims = self._claims()
         if len(claims) != 1:
-            return f"exactly one of {', '.join(Claim)}"
+            return f"exactly one of {', '.join(SUBJECTS)}"
         subject = SUBJECTS[claims[0]]
         if [name for name in ("probe", "proxy") if getattr(self, name) is not None] != [subject] * bool(subject):
             told = f"the name of a {subject} beside it" if subject else "neither probe nor proxy beside it"
@@ -65,7 +65,7 @@ class Assertion(Part):
 
     def _claims(self) -> list[Claim]:
         said = self.complete()
-        return [claim for claim in Claim if claim in said]
+        return [claim for claim in SUBJECTS if claim in said]
 
     def resolved(self) -> ResolvedAssertion:
         """As the log carries it."""

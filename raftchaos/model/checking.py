@@ -190,7 +190,7 @@ def _orchestration(
         check_thresholds(use, probe, resolved.steps, resolved.recover_within_seconds)
         check_load(use, probe, [load.name for load in resolved.load])
     names = [probe.name for probe in document.model.spec.steady_state]
-    for index, assertion in enumerate(resolved.assertions):
+    for index, assertion in enumerate(resolved.assertions[: len(document.model.spec.assertions)]):
         use = Use(document.origin, (*document.prefix, "spec", "assertions", index), problems)
         check_assertion(use, assertion, resolved, names)
     return None if len(problems.found) > before else resolved
@@ -323,7 +323,10 @@ def _resolved(
         steady_state=(*map(resolved_probe, spec.steady_state, probes), *spec.safety.probes()),
         recover_within_seconds=spec.recover_within_seconds,
         load=tuple(load.resolved() for load in spec.load),
-        assertions=tuple(one.resolved() for one in spec.assertions),
+        assertions=(
+            *(one.resolved() for one in spec.assertions),
+            *(one for load in spec.load for one in load.asserted()),
+        ),
         iterations=spec.max_iterations,
         steps_in_parallel=spec.steps_in_parallel,
         reported=spec.enable_reporting,

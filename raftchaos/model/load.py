@@ -7,8 +7,9 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos import limits
+from raftchaos.model.ledger import Ledger, LoadUrl, protocol_of
 from raftchaos.model.part import Part
-from raftchaos.model.probes.base import Address, FilePath, Url
+from raftchaos.model.probes.base import Address, FilePath
 from raftchaos.model.values import SentBody, SentHeaders, Token
 
 
@@ -16,9 +17,9 @@ class LoadParameters(Part):
     """Requests that arrive at a constant rate, whether the service answers or not."""
 
     url: Annotated[
-        Url | None,
+        LoadUrl | None,
         "Where they go, as http://shop.example:8080/checkout; redirects are not followed, and an answer of 400 or "
-        "above is a failure.",
+        "above is a failure. With a ledger also a Redis or a PostgreSQL.",
     ] = None
     address: Annotated[Address | None, "HOST:PORT in place of a URL: connections are made and closed."] = None
     requests_per_second: Annotated[
@@ -41,12 +42,24 @@ class LoadParameters(Part):
         "A request without its whole answer by then has failed, in seconds after it was due, above 0, at most 60; "
         "default 5.",
     ] = 5.0
+    ledger: Annotated[
+        Ledger | None,
+        "Each request writes a numbered record, and after the faults all that were confirmed must be there: `{}`, or "
+        "{read, ordered, allow, retries, settleSeconds}.",
+    ] = None
 
     def unfit(self) -> str:
         if (self.url is None) == (self.address is None):
             return "either url or address"
-        if self.url is None and (self.method != "GET" or self.headers or self.body is not None):
+        said = self.method != "GET" or self.headers or self.body is not None
+        if self.url is None and said:
             return "url beside method, headers or body: nothing is sent to an address"
+        if self.url is not None and protocol_of(self.url) != "http" and (said or self.ledger is None):
+            return "`ledger: {}` beside the url of a store, and no method, headers or body"
         if self.ca_file is not None and not self.verify:
             return "caFile or verify: false, not both"
-        return ""
+        if self.ledger is None:
+            return ""
+        if self.url is None:
+            return "url beside ledger: nothing is written to an address"
+        return self.ledger.unfit_for(self.url, " ".join([self.url, self.body or "", *(self.headers or {}).values()]))

@@ -7,7 +7,7 @@ from typing import Annotated
 from msgspec import field
 
 from raftchaos.model.load import LoadParameters
-from raftchaos.model.resolved import ResolvedLoad
+from raftchaos.model.resolved import Claim, ResolvedAssertion, ResolvedLoad
 from raftchaos.model.steady_state import From, rule_of
 from raftchaos.model.values import StepName
 
@@ -22,6 +22,10 @@ class Load(LoadParameters):
         "Which nodes send it: one (the default; another takes over if it is lost), targets, {names} or {selector}; "
         "they share the rate.",
     ] = field(default="one", name="from")
+
+    def asserted(self) -> tuple[ResolvedAssertion, ...]:
+        """What its ledger claims, if it has one."""
+        return () if self.ledger is None else (ResolvedAssertion(Claim.LEDGER, 0.0, self.name),)
 
     def resolved(self) -> ResolvedLoad:
         """As the log carries it."""

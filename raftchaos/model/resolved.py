@@ -282,6 +282,8 @@ class Claim(StrEnum):
     AMPLIFICATION = "retryAmplificationBelow"
     BREAKER = "breakerOpensWithinSeconds"
     ANOMALIES = "unexpectedAnomaliesAtMost"
+    LEDGER = "ledger"
+    """No assertion of a document says it: each load with a ledger does."""
 
 
 class ResolvedAssertion(Record, frozen=True):
@@ -290,11 +292,13 @@ class ResolvedAssertion(Record, frozen=True):
     claim: Claim
     bound: Annotated[float, Meta(ge=0, le=limits.DEADLINE)]
     of: Annotated[str, Meta(max_length=limits.PROXY_NAME)] = ""
-    """The probe or proxy that it is about; empty for anomalies."""
+    """The probe, proxy or load that it is about; empty for anomalies."""
 
     @property
     def name(self) -> str:
         """In the words of the document."""
+        if self.claim is Claim.LEDGER:
+            return f"{self.of}: {self.claim}"
         return f"{self.of}: {self.claim} {self.bound:g}" if self.of else f"{self.claim} {self.bound:g}"
 
 
@@ -317,7 +321,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     """What must be true of the service: the probes of the document, and that of `abortOnHealthBelow`."""
     recover_within_seconds: Annotated[float, Meta(gt=0, le=limits.STEP_DURATION)] = RECOVER_WITHIN
     """How long after the last fault the service may need until the steady state holds again."""
-    assertions: Annotated[tuple[ResolvedAssertion, ...], Meta(max_length=limits.PROBES)] = ()
+    assertions: Annotated[tuple[ResolvedAssertion, ...], Meta(max_length=limits.PROBES + limits.LOADS)] = ()
 
     load: Annotated[tuple[ResolvedLoad, ...], Meta(max_length=limits.LOADS)] = ()
     iterations: Annotated[int, Meta(ge=1, le=limits.ITERATIONS)] = 1

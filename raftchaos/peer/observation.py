@@ -57,9 +57,11 @@ class Observation:
             peer,
             ask=partial(self.questions.want, "steady states"),
             load=self.load.send,
+            keep=self.load.keep,
             reading=lambda: self.health.reading,
             analysis=lambda: self.analyst.report,
         )
+        self.load.on_tally = self._observer.tallied
         self.task_files = TaskFiles(data / "reports", peer, self._observer.readings)
         self.recorder.ended, self.recorder.on_cell = self._ended, self._on_cell
         self.recorder.on_cell_of_load = self._on_cell_of_load

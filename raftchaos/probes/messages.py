@@ -8,6 +8,7 @@ from typing import Annotated, Literal
 from msgspec import Meta
 
 from raftchaos.core.judging.readings import TOLD
+from raftchaos.core.measures.ledger import Kept, Tally
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.records.record import Finite, Record
 
@@ -46,9 +47,13 @@ class Wanted(Record, frozen=True):
     loads: Mapping[str, ResolvedLoad]
     until: Finite
     """When the lease of this node ends, in boot seconds; nothing is sent after that."""
+    ledgers: Mapping[str, Kept] = {}
+    """By the keys of their loads, also of those that pause."""
 
 
 class Loaded(Record, frozen=True):
     """To main, every second: what became of the requests, as one cell for each load."""
 
     cells: tuple[tuple[str, bytes], ...] = ()
+    tallies: tuple[tuple[str, Tally], ...] = ()
+    """News of ledgers."""

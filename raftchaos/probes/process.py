@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from raftchaos import limits
 from raftchaos.clock import Clock
+from raftchaos.core.measures.ledger import Kept, Tally
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.probes.asking import Allowed
 from raftchaos.probes.messages import Answered, Asked, Loaded, ProbeResult, Wanted
@@ -106,25 +107,37 @@ class LoadProcess(_Process):
         super().__init__("load", clock, ["--load"], allowed)
         self._on_cell = on_cell
         self._loads: Mapping[str, ResolvedLoad] = {}
+        self._ledgers: Mapping[str, Kept] = {}
         self._until = 0.0
+        self.on_tally: Callable[[str, Tally], None] = lambda key, tally: None
+        """Gets the key of a load and news of its ledger."""
+
+    def keep(self, ledgers: Mapping[str, Kept]) -> None:
+        """Keep the ledgers of these loads from now on, and forget all others."""
+        if ledgers != self._ledgers:
+            self._ledgers = dict(ledgers)
+            self._tell(self._wanted_now())
+
+    def _wanted_now(self) -> Wanted:
+        return Wanted(self._loads, self._until, self._ledgers)
 
     def send(self, loads: Mapping[str, ResolvedLoad]) -> None:
         """Send these from now on, by keys that their cells bear, and no others."""
         if loads != self._loads:
             self._loads = dict(loads)
-            self._tell(Wanted(self._loads, self._until))
+            self._tell(self._wanted_now())
 
     def on_renewed(self, end: float, epoch: int) -> None:
         """Tell the process."""
         self._until = end
-        if self._loads:
-            self._tell(Wanted(self._loads, end))
+        if self._loads or self._ledgers:
+            self._tell(self._wanted_now())
 
     def on_lapsed(self, epoch: int) -> None:
         """The process has noticed by itself."""
 
     def _work(self) -> Record | None:
-        return Wanted(self._loads, self._until) if self._loads else None
+        return self._wanted_now() if self._loads or self._ledgers else None
 
     def _listener(self) -> Callable[[bytes], None]:
         return listener(Loaded, self._take, limits.PROBES_MESSAGE)
@@ -132,3 +145,5 @@ class LoadProcess(_Process):
     def _take(self, message: Loaded) -> None:
         for key, cell in message.cells:
             self._on_cell(key, cell)
+        for key, tally in message.tallies:
+            self.on_tally(key, tally)

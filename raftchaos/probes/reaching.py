@@ -62,6 +62,7 @@ class Way:
         self._means = means
         self._lookup = _Lookup(means.apart("the lookup of its name"))
         self._reading = means.apart("the reading of its certificates")
+        self._looking = asyncio.Lock()
         self._secrets = False  # they are waited for
         self._tls: ssl.SSLContext | None = None
         self._kept: aiohttp.ClientSession | None = None
@@ -97,6 +98,13 @@ class Way:
                     if not await loop.sock_recv(made, 1):
                         raise ConnectionError("it accepts connections and closes them at once")
             return loop.time() - connected
+
+    async def stream(self, host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        """A connection; several may be made at a time. Raises OSError."""
+        async with self._looking:
+            addresses = await self.look_up(host, port)
+        made = await start_connection(addresses, happy_eyeballs_delay=0.25, socket_factory=self._socket)
+        return await asyncio.open_connection(sock=made)
 
     async def connect(self, host: str, port: int, patience: asyncio.Timeout | None = None) -> float:
         """Connect, and close the connection. Raises Unreached and CannotAsk. Returns what `open` does."""

@@ -10,7 +10,7 @@ import asyncio
 import secrets
 import ssl
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
 
 import aiohttp
@@ -59,9 +59,11 @@ class Sending:
         *,
         means: Means,
         may: Callable[[], bool] = lambda: True,
+        write: Callable[[], Awaitable[tuple[int, str]]] | None = None,
     ) -> None:
-        """`report` gets each request once, when it has ended. Nothing is sent while `may` says no."""
-        self._load, self._report, self._may = load, report, may
+        """`report` gets each request once, when it has ended. Nothing is sent while `may` says no. `write` does a
+        request of a ledger instead, within the timeout, and returns its status and its failure."""
+        self._load, self._report, self._may, self._write = load, report, may, write
         self._way = Way(means)
         self._mark = f"raftchaos-{secrets.token_hex(4)}"
         self._addresses: tuple[float, asyncio.Future[list[AddrInfoType]]] | None = None
@@ -114,8 +116,10 @@ class Sending:
         loop, load = asyncio.get_running_loop(), self._load
         status, failure, watched = 0, "", 0.0
         try:
-            async with asyncio.timeout_at(due + load.timeout_seconds) as patience:
-                if load.url is None:
+            async with asyncio.timeout_at(None if self._write else due + load.timeout_seconds) as patience:
+                if self._write is not None:
+                    status, failure = await self._write()
+                elif load.url is None:
                     watched = await self._connect(patience)
                 else:
                     status = await self._request(session, load.url, f"{self._mark}-{number}")

@@ -17,6 +17,7 @@ _UNMET: Final = {
     Claim.RECOVERS: "See what the service waits for after a fault: timeouts, backoff, and connections that are dead.",
     Claim.AMPLIFICATION: "Limit retries: few, with growing pauses, and at one place of the call chain only.",
     Claim.BREAKER: "Let clients stop for a while when most of their requests fail: put a circuit breaker before them.",
+    Claim.LEDGER: "Confirm a write only when a replica has it, and give writes that are sent again a key of their own.",
     Claim.ANOMALIES: "See what else the fault has reached.",
 }
 """What to do if an assertion does not hold."""
@@ -52,7 +53,10 @@ def advice(report: TaskReport) -> list[Advice]:
     reason = task.reason.partition(":")[0]
     if reason == ASSERTION:
         unmet = [one.name for one in words.assertions(report) if one.held is False]
-        return [*(Advice(told) for claim, told in _UNMET.items() if any(claim in name for name in unmet)), again]
+        return [
+            *(Advice(told) for claim, told in _UNMET.items() if any(claim in name.split(": ")[-1] for name in unmet)),
+            again,
+        ]
     if reason == UNDECIDED:
         return [
             Advice("See what was asserted, and what was missing to decide it."),

@@ -11,7 +11,7 @@ import struct
 import subprocess
 import tempfile
 from abc import ABC, abstractmethod
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
@@ -67,9 +67,9 @@ def redis(folder: Path) -> Iterator[int]:
 
 
 @contextlib.contextmanager
-def postgres(port: int | None = None) -> Iterator[int]:
+def postgres(port: int | None = None, *, logins: str = "", tls: Sequence[Path] = ()) -> Iterator[int]:
     """The port of a PostgreSQL that trusts everybody on this machine, a free one if none is given; it refuses to run as
-    root."""
+    root. `logins` are lines of pg_hba.conf that come first; with a certificate and its key it offers `tls`."""
     programs = sorted(Path("/usr/lib/postgresql").glob("*/bin"))
     if not programs:
         pytest.skip("needs postgresql")
@@ -82,6 +82,13 @@ def postgres(port: int | None = None) -> Iterator[int]:
         made = [*user, str(programs[-1] / "initdb"), *data, "--username=shop", "--auth=trust", "--no-sync"]
         subprocess.run(made, cwd=folder, check=True, capture_output=True)
         where = [f"--port={port}", "--listen_addresses=127.0.0.1", f"--unix_socket_directories={folder}", "--fsync=off"]
+        rules = folder / "data" / "pg_hba.conf"
+        rules.write_text(f"{logins}\n{rules.read_text()}")
+        for name, file in zip(("server.crt", "server.key"), tls, strict=False):
+            copy = Path(shutil.copy(file, folder / "data" / name))
+            copy.chmod(0o600)
+            os.chown(copy, rules.stat().st_uid, rules.stat().st_gid)
+        where.append(f"--ssl={'on' if tls else 'off'}")
         with running(folder, port, *user, str(programs[-1] / "postgres"), *data, *where):
             yield port
     finally:

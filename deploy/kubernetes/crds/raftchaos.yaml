@@ -226,7 +226,7 @@ spec:
                   properties:
                     url:
                       description: Where they go, as http://shop.example:8080/checkout; redirects are not followed, and an
-                        answer of 400 or above is a failure.
+                        answer of 400 or above is a failure. With a ledger also a Redis or a PostgreSQL.
                       type: string
                       maxLength: 1024
                     address:
@@ -269,6 +269,40 @@ spec:
                       maximum: 60.0
                       minimum: 0
                       exclusiveMinimum: true
+                    ledger:
+                      description: 'Each request writes a numbered record, and after the faults all that were confirmed must
+                        be there: `{}`, or {read, ordered, allow, retries, settleSeconds}.'
+                      type: object
+                      properties:
+                        read:
+                          description: 'Where the records are read; absent: where they are written. Required for HTTP: with
+                            `{record}` it is asked for each, and 404 or 410 means that it is missing; without, one answer
+                            has all. An answer must contain the names of its records.'
+                          type: string
+                          maxLength: 1024
+                        ordered:
+                          description: 'For HTTP: the one answer has the records in the order of their writes, so that can
+                            be checked; default false. Of other stores the order is always checked.'
+                          type: boolean
+                          default: false
+                        allow:
+                          description: 'What does not fail the experiment, and is only counted: lost, doubled, outOfOrder;
+                            absent: none.'
+                          x-kubernetes-preserve-unknown-fields: true
+                        retries:
+                          description: How often a failed write is sent again, as clients do, 0 to 5; default 0. All tries
+                            share timeoutSeconds equally.
+                          type: integer
+                          default: 0
+                          minimum: 0
+                          maximum: 5
+                        settleSeconds:
+                          description: How long after the last fault the records are read, in seconds; default 15. A demoted
+                            Redis confirms writes for 11 s, and loses them only then.
+                          type: number
+                          default: 15.0
+                          minimum: 0
+                          maximum: 86400.0
                     name:
                       description: Name of the load, unique in the orchestration; probes of traffic name it.
                       type: string

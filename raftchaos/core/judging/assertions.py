@@ -13,6 +13,7 @@ from typing import Final
 
 from raftchaos.core.answers import clip, quoted
 from raftchaos.core.judging.arrivals import Active, Arrivals, Found
+from raftchaos.core.judging.ledger import LedgerWatch
 from raftchaos.core.judging.promises import Standing
 from raftchaos.core.judging.readings import ASSERTED, Reading, Sent
 from raftchaos.model.judged import SENTENCE, Asserted, ProbeSeen
@@ -38,6 +39,9 @@ class AssertionWatch:
             for place, one in enumerate(self._wanted)
             if one.claim in (Claim.AMPLIFICATION, Claim.BREAKER)
         }
+        self._ledgers = {
+            place: LedgerWatch(wanted, one.of) for place, one in enumerate(self._wanted) if one.claim is Claim.LEDGER
+        }
         self._analysed: dict[str, Reading] = {}  # the newest of each node
         self._began_ms = 0  # when it was first asked, or the task was paused last
 
@@ -47,6 +51,8 @@ class AssertionWatch:
             self._answers[sent.probe].hear(node, sent.reading)
         elif (place := sent.probe - ASSERTED) in self._arrivals:
             self._arrivals[place].hear(sent.reading)
+        elif place in self._ledgers and sent.reading.tally is not None:
+            self._ledgers[place].hear(node, sent.reading.at_ms, sent.reading.tally)
         elif 0 <= place < len(self._wanted):
             self._analysed[node] = sent.reading
 
@@ -55,12 +61,16 @@ class AssertionWatch:
         self._began_ms = now_ms
 
     def before(self, now_ms: int) -> list[Standing]:
-        """Whether enough is known of each proxy for the first fault to begin."""
+        """Whether enough is known of each proxy and ledger for the first fault to begin."""
         self._began_ms = self._began_ms or now_ms
-        return [arrivals.standing(now_ms, self._began_ms) for arrivals in self._arrivals.values()]
+        unready = (ledger.unready(now_ms) for ledger in self._ledgers.values())
+        writes = [Standing(False if given_up else None, told, known=False) for told, given_up in unready if told]
+        return [arrivals.standing(now_ms, self._began_ms) for arrivals in self._arrivals.values()] + writes
 
     def waits(self, now_ms: int, off_ms: int, nodes: Collection[str]) -> bool:
         """Whether some of these nodes will still say something about the time until the last fault was reverted."""
+        if any(ledger.waits(now_ms, off_ms, nodes) for ledger in self._ledgers.values()):
+            return True
         if now_ms - off_ms > _ANALYSED or not any(one.claim is Claim.ANOMALIES for one in self._wanted):
             return False
         return bool(self._silent(off_ms, nodes))
@@ -83,6 +93,8 @@ class AssertionWatch:
                     result = self._arrivals[place].amplification(active, one.bound)
                 case Claim.BREAKER:
                     result = self._arrivals[place].breaker(active, one.bound)
+                case Claim.LEDGER:
+                    result = Found(*self._ledgers[place].judged(active.on_ms))
                 case Claim.ANOMALIES:
                     result = self._anomalies(one, active, nodes)
             found.append(Asserted(one.name, clip(result.told, SENTENCE), result.held))

@@ -6,6 +6,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from raftchaos.core.measures.ledger import Tally
 from raftchaos.records.record import Count, Finite, Message, Record
 
 TOLD = 200  # characters of what a reading says
@@ -38,6 +39,8 @@ class Reading(Record, frozen=True, array_like=True):
     """Of a second of traffic: nobody was answered, though somebody had waited for a second or longer."""
     failed: Count = 0
     """Of a second of traffic: how many requests failed, whatever was promised."""
+    tally: Tally | None = None
+    """Of the ledger of a load."""
 
 
 class Sent(Record, frozen=True, array_like=True):

@@ -181,7 +181,7 @@ def finish(round_: Round, progress: Progress) -> list[Command]:
     watched = judged and not round_.state.halted
     wanted = task.orchestration
     after = any(Phase.AFTER in probe.during for probe in wanted.steady_state)
-    if watched and (after or any(one.claim is Claim.ANOMALIES for one in wanted.assertions)):
+    if watched and (after or any(one.claim in (Claim.ANOMALIES, Claim.LEDGER) for one in wanted.assertions)):
         return [WatchRecovery(term, task.id, round_.judge.judged(task))]
     return [FinishTask(term, task.id, round_.judge.judged(task))]
 

@@ -78,7 +78,7 @@ def _loads(state: ClusterState, orchestration: ResolvedOrchestration, task: Task
     for load in orchestration.load:
         nodes = () if task is None else tuple(askers(load.sent_by, task, state.nodes))
         sent = load_for_people(load.sends)
-        target = f"{sent.method} {sent.url}" if sent.url else sent.address or ""
+        target = f"{sent.method} {sent.url}" if (sent.url or "").startswith("http") else sent.url or sent.address or ""
         yield PlannedLoad(load.name, target, sent.requests_per_second, nodes)
 
 

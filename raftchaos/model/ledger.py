@@ -1,0 +1,100 @@
+"""The ledger of a load: which of the writes that a service confirmed are still there after the faults."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated, Final, Literal
+from urllib.parse import urlsplit
+
+from msgspec import Meta
+
+from raftchaos import limits
+from raftchaos.model.hiding import SECRET_URL
+from raftchaos.model.part import ONCE, ONE_OR_MORE, Part, Rule
+from raftchaos.model.probes.base import is_url
+
+RECORD: Final = "{record}"
+"""Stands for the name of a record in the requests of a load."""
+
+Defect = Literal["lost", "doubled", "outOfOrder"]
+
+_PATHS: Final = {
+    "redis": r"(/\d{0,4})?",
+    "rediss": r"(/\d{0,4})?",
+    "redis+sentinel": r"/[\w.-]{1,128}",
+    "postgresql": r"/[^/]{1,63}",
+    "postgres": r"/[^/]{1,63}",
+}
+"""The stores that a load writes to by itself, with what follows their address."""
+_QUERIES: Final = ("sslmode=disable", "sslmode=require", "sslmode=verify-full")  # of PostgreSQL
+
+
+def protocol_of(url: str) -> str:
+    """What is spoken there: http, redis or postgresql; "" if that is no URL that a load can use."""
+    if is_url(url):
+        return "http"
+    scheme, _, rest = url.partition("://")
+    if scheme not in _PATHS or not is_url(f"http://{rest}"):
+        return ""
+    parts, protocol = urlsplit(url), "postgresql" if scheme == "postgres" else re.sub(r"(?<=redis).*", "", scheme)
+    if parts.query and not (protocol == "postgresql" and parts.query in _QUERIES):
+        return ""
+    return protocol if re.fullmatch(_PATHS[scheme], parts.path) else ""
+
+
+LoadUrl = Annotated[
+    str,
+    Meta(max_length=limits.PROBE_TEXT),
+    Rule(
+        protocol_of,
+        "a URL, as http://shop.example:8080/checkout; with a ledger also redis://HOST:PORT/0, rediss://, "
+        "redis+sentinel://HOST:PORT/NAME or postgresql://USER:PASSWORD@HOST:PORT/DATABASE?sslmode=require",
+    ),
+    SECRET_URL,
+]
+
+
+class Ledger(Part):
+    """Each request writes a numbered record. After the faults all are read, and compared with what was confirmed."""
+
+    read: Annotated[
+        LoadUrl | None,
+        "Where the records are read; absent: where they are written. Required for HTTP: with `{record}` it is asked "
+        "for each, and 404 or 410 means that it is missing; without, one answer has all. An answer must contain the "
+        "names of its records.",
+    ] = None
+    ordered: Annotated[
+        bool,
+        "For HTTP: the one answer has the records in the order of their writes, so that can be checked; default "
+        "false. Of other stores the order is always checked.",
+    ] = False
+    allow: Annotated[
+        Annotated[list[Defect], ONCE, ONE_OR_MORE] | None,
+        "What does not fail the experiment, and is only counted: lost, doubled, outOfOrder; absent: none.",
+    ] = None
+    retries: Annotated[
+        int,
+        Meta(ge=0, le=5),
+        "How often a failed write is sent again, as clients do, 0 to 5; default 0. All tries share timeoutSeconds "
+        "equally.",
+    ] = 0
+    settle_seconds: Annotated[
+        float,
+        Meta(ge=0, le=limits.STEP_DURATION),
+        "How long after the last fault the records are read, in seconds; default 15. A demoted Redis confirms writes "
+        "for 11 s, and loses them only then.",
+    ] = 15.0
+
+    def unfit_for(self, url: str, request: str) -> str:
+        """What would be right if it does not go with a load of this URL; "" if it does. `request` is all that the load
+        sends over HTTP."""
+        protocol = protocol_of(url)
+        if self.read is not None and protocol_of(self.read) != protocol:
+            return f"ledger.read in the protocol of url, {protocol}"
+        if protocol == "http" and RECORD not in request:
+            return f"{RECORD} in url, headers or body: it stands for the name of the record that is written"
+        if protocol == "http" and self.read is None:
+            return "ledger.read: the URL at which the service shows the records"
+        if self.ordered and RECORD in (self.read or ""):
+            return f"ledger.ordered only if ledger.read has no {RECORD}: single answers have no order"
+        return ""

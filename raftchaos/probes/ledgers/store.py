@@ -1,0 +1,122 @@
+"""What the stores of ledgers have in common."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator
+from typing import Final, NamedTuple
+from urllib.parse import unquote, urlsplit
+
+from raftchaos import limits
+from raftchaos.model.load import LoadParameters
+from raftchaos.probes.asking import CannotAsk, Means
+from raftchaos.probes.reaching import Way
+
+KEPT: Final = 86_400
+"""Seconds for which records stay in a store that can forget them."""
+CONNECTIONS: Final = 10
+"""That a load has to a store at most, as a usual pool."""
+
+
+class Refusal(Exception):
+    """The store has answered with an error, or with what nobody understands; the text says so."""
+
+    def __init__(self, told: str, status: int = 0) -> None:
+        """`status` is that of an answer over HTTP."""
+        super().__init__("".join(letter if letter.isprintable() else " " for letter in told[:200]))
+        self.status = status
+
+
+class Store(ABC):
+    """Where the records of one book are written, or read. The callers limit the time of everything; all methods may
+    raise Refusal, OSError, ValueError and aiohttp.ClientError."""
+
+    ordered = True
+    """Whether `read` tells the order of the writes."""
+
+    def __init__(self, url: str, load: LoadParameters, book: str, means: Means) -> None:
+        self.url, self.load, self.book, self.way = url, load, book, Way(means)
+        self._trusting = asyncio.Lock()
+
+    @abstractmethod
+    async def write(self, number: int) -> int:
+        """Write a record, once; returns when that is confirmed, with the status of an answer over HTTP, or 0."""
+
+    @abstractmethod
+    async def read(self, last: int) -> list[int]:
+        """The numbers of the records that are there, at least those up to `last`, each as often as it is."""
+
+    @abstractmethod
+    async def close(self) -> None:
+        """End its connections."""
+
+    async def trust(self) -> ssl.SSLContext:
+        """Which certificates the load trusts."""
+        try:
+            async with self._trusting:
+                return await self.way.trust(self.load)
+        except CannotAsk as error:
+            raise Refusal(str(error)) from None
+
+
+class Line(NamedTuple):
+    """A connection to a store."""
+
+    reader: asyncio.StreamReader
+    writer: asyncio.StreamWriter
+
+    async def take(self, count: int) -> bytes:
+        """The next bytes."""
+        if not 0 <= count <= limits.LEDGER_ANSWER:
+            raise Refusal(f"it announces {count} bytes, expected at most {limits.LEDGER_ANSWER}")
+        try:
+            return await self.reader.readexactly(count)
+        except asyncio.IncompleteReadError:
+            raise ConnectionError("the connection ended without an answer") from None
+
+
+class Spoken(Store):
+    """A store with a protocol of its own. Connections are kept, as in a pool, and all are given up when one fails."""
+
+    def __init__(self, url: str, load: LoadParameters, book: str, means: Means) -> None:
+        super().__init__(url, load, book, means)
+        self.parts = urlsplit(url)
+        self.user, self.password = unquote(self.parts.username or ""), unquote(self.parts.password or "")
+        self.path = unquote(self.parts.path[1:])
+        self._idle: list[Line] = []
+        self._free = asyncio.Semaphore(CONNECTIONS)
+
+    @abstractmethod
+    async def begin(self, lines: contextlib.ExitStack) -> Line:
+        """A new connection that is ready for requests; see `connect`."""
+
+    async def connect(self, host: str, port: int, lines: contextlib.ExitStack) -> Line:
+        """A new connection, which ends with `lines`."""
+        line = Line(*await self.way.stream(host, port))
+        lines.callback(line.writer.transport.abort)
+        return line
+
+    @contextlib.asynccontextmanager
+    async def kept(self) -> AsyncIterator[Line]:
+        """A connection of the pool."""
+        async with self._free:
+            with contextlib.ExitStack() as lines:
+                lines.callback(self._drop)
+                if self._idle:
+                    line = self._idle.pop()
+                    lines.callback(line.writer.transport.abort)
+                else:
+                    line = await self.begin(lines)
+                yield line
+                lines.pop_all()
+                self._idle.append(line)
+
+    async def close(self) -> None:
+        self._drop()
+
+    def _drop(self) -> None:
+        while self._idle:
+            self._idle.pop().writer.transport.abort()

@@ -1,0 +1,105 @@
+"""Ledgers in real stores."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import psycopg
+import pytest
+import redis
+
+from raftchaos.model.ledger import Ledger
+from raftchaos.model.load import LoadParameters
+from raftchaos.subprocesses.launch import free_port
+from tests.system import servers
+from tests.system.harness import Cluster, orchestration, wait_until
+from tests.unit.probes.test_ledgers import compared, numbers
+from tests.unit.proxy.certificates import write_certificate
+
+LOGINS = ("scram-sha-256", "md5", "password")
+
+
+@pytest.fixture(scope="module")
+def database(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
+    """A PostgreSQL with a user for each kind of login, who needs TLS."""
+    rules = "".join(f"hostssl all {login} 127.0.0.1/32 {login}\nhost all {login} all reject\n" for login in LOGINS)
+    with servers.postgres(logins=rules, tls=write_certificate(tmp_path_factory.mktemp("tls"))) as port:
+        wait_until(lambda: _sql(port, "select 1"), 60, "it takes connections")
+        for login in LOGINS:
+            stored = f"set password_encryption = '{login if login == 'md5' else LOGINS[0]}'"
+            _sql(port, f"""{stored}; create user "{login}" superuser password 'p@ss'""")
+        yield port
+
+
+def _sql(port: int, text: str) -> bool:
+    try:
+        with psycopg.connect(f"host=127.0.0.1 port={port} user=shop dbname=postgres") as connection:
+            return bool(connection.execute(text.encode()))
+    except psycopg.OperationalError:
+        return False
+
+
+def load_of(url: str) -> LoadParameters:
+    return LoadParameters(url=url, requests_per_second=1, verify=False, ledger=Ledger(settle_seconds=0))
+
+
+@pytest.mark.parametrize("login", LOGINS)
+async def test_rows_of_postgresql(database: int, login: str) -> None:
+    url = f"postgresql://{login}:p%40ss@127.0.0.1:{database}/postgres?sslmode=require"
+    harm = """delete from raftchaos_ledger where number = 3;
+        update raftchaos_ledger set position = default where number = 5;
+        insert into raftchaos_ledger (book, number) select book, 7 from raftchaos_ledger where number = 8"""
+    found = await compared(load_of(url), between=lambda: _sql(database, harm))
+    assert numbers(found) == [((3, 3),), ((7, 7),), ((5, 5),), ()]
+    assert "28P01 password authentication failed" in (await compared(load_of(url.replace("p%40", "x")), 1)).trouble
+
+
+async def test_a_redis_behind_a_sentinel(tmp_path: Path) -> None:
+    port = free_port()
+    with servers.redis(tmp_path) as primary, redis.Redis(port=primary) as client:
+        client.config_set("requirepass", "secret")
+        (tmp_path / "sentinel.conf").write_text(f"port {port}\nsentinel monitor shop 127.0.0.1 {primary} 1\n")
+        with servers.running(tmp_path, port, "redis-server", "sentinel.conf", "--sentinel"):
+            load = load_of(f"redis+sentinel://:secret@127.0.0.1:{port}/shop")
+            found = await compared(load, between=lambda: client.rpop(client.keys()[0], 2))
+        assert numbers(found) == [((9, 10),), (), (), ()]
+        assert client.ttl(client.keys()[0]) > 3600
+
+
+def test_a_failover_loses_what_was_confirmed(cluster: Cluster, tmp_path: Path, database: int) -> None:
+    """A replica is promoted while its primary still takes writes, as sentinels do it. PostgreSQL keeps all."""
+    with (
+        servers.redis(tmp_path) as old,
+        servers.redis(tmp_path) as new,
+        redis.Redis(port=old) as primary,
+        redis.Redis(port=new) as replica,
+    ):
+        primary.config_set("repl-diskless-sync-delay", 0)
+        replica.replicaof("127.0.0.1", old)
+        wait_until(lambda: replica.info()["master_link_status"] == "up", 60, "the replica follows")
+        port = free_port()
+        cluster.start(1, lambda _: [{"name": "db", "listen": f"127.0.0.1:{port}", "upstream": f"127.0.0.1:{database}"}])
+        urls = {"cache": f"redis://127.0.0.1:{old}", "rows": f"postgresql://shop@127.0.0.1:{port}/postgres"}
+        urls["login"] = f"postgresql://{LOGINS[0]}:p%40ss@127.0.0.1:{database}/postgres?sslmode=require"
+        load = [
+            {"name": name, "url": url, "requestsPerSecond": 20, "verify": False, "ledger": {"settleSeconds": 0}}
+            for name, url in urls.items()
+        ]
+        load[0]["ledger"] = {"settleSeconds": 0, "read": f"redis://127.0.0.1:{new}"}
+        step = {"name": "replica", "scenario": "postgresql_error", "durationSeconds": 3}
+        task = cluster.submit(orchestration("parallel", [step], load=load))
+        wait_until(lambda: cluster.leader().get("/api/v1/faults/active")["faults"], 60, "the fault is active")
+        replica.replicaof("NO", "ONE")
+        view = cluster.wait_task(task, 90)
+        (key,) = replica.keys()
+        kept = replica.llen(key)
+    cache, rows, login = view["service"]["assertions"]
+    assert (view["verdict"], cache["held"], rows["held"], login["held"]) == ("failed", False, True, True), view[
+        "service"
+    ]
+    assert f" lost (#{kept + 1}-" in view["reason"]
+    assert rows["told"].endswith("that failed, none written all the same")
+    report = cluster.leader().get(f"/api/v1/tasks/{task}/report")
+    assert "p%40ss" not in str(report)
+    assert any(one["name"] == "insert raftchaos_ledger" and one["failed"] for one in report["operations"]["faults"])

@@ -1,0 +1,141 @@
+"""The ledger of a load: a book finds exactly what a store did to its writes, and a lost one proves nothing."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from raftchaos.core.judging.readings import ASSERTED, Reading, Sent
+from raftchaos.core.judging.steady_state import SteadyStates
+from raftchaos.core.measures.ledger import Book, Findings, Tally, Writes
+from raftchaos.model.ledger import Ledger
+from raftchaos.model.load import LoadParameters
+from raftchaos.model.resolved import Claim, ResolvedAssertion, ResolvedLoad
+from tests.unit.core.core_world import START_MS, World, orchestration
+
+WHOLE = Findings(Writes(), Writes(), Writes(), Writes())
+LOST = Findings(Writes(4, ((7, 9),), 2300, 3200), Writes(), Writes(), Writes(1))
+
+
+@pytest.mark.parametrize("seed", range(50))
+def test_a_book_finds_what_a_store_did(seed: int) -> None:
+    """The store does each write at some moment between sending and confirmation, a failed one at any time or never."""
+    chance, book = random.Random(seed), Book()
+    sent, confirmed, done = {}, {}, {}
+    for at in range(60):
+        number, took = book.begin(at), chance.choice([0.5, 3.3])
+        sent[number] = at
+        if chance.random() < 0.8:
+            confirmed[number], done[number] = at + took, at + chance.uniform(0, took)
+        elif chance.random() < 0.5:
+            done[number] = at + chance.uniform(0, 30)
+        book.end(number, at + took, confirmed=number in confirmed)
+    store = sorted(done, key=done.__getitem__)
+    assert book.compared([*store, 61], 60, ordered=True) == Findings(
+        Writes(), Writes(), Writes(), book.compared(store, 60, ordered=False).unconfirmed
+    )
+    lost, twice, moved = (chance.sample(store, chance.randint(0, 4)) for _ in range(3))
+    store = [number for number in [*(one for one in store if one not in moved), *moved] if number not in lost]
+    late = [one for place, one in enumerate(store) if any(sent[b] > confirmed.get(one, 99) for b in store[:place])]
+    found = book.compared(store + [one for one in twice if one in store], 60, ordered=True)
+    expected = ({*lost} & {*confirmed}, {*twice} - {*lost}, {*late}, {*store} - {*confirmed})
+    for writes, numbers in zip(
+        (found.lost, found.doubled, found.out_of_order, found.unconfirmed), expected, strict=True
+    ):
+        assert writes.count == len(numbers)
+        assert {one for first, last in writes.numbers for one in range(first, last + 1)} <= numbers
+        assert not numbers or (writes.first_ms, writes.last_ms) == (
+            1000 * sent[min(numbers)],
+            1000 * sent[max(numbers)],
+        )
+
+
+class Kept:
+    """A task whose load keeps a ledger."""
+
+    def __init__(self, ledger: Ledger | None = None) -> None:
+        self.world, self._told = World(), list[tuple[str, Sent]]()
+        sends = LoadParameters(url="redis://cache", requests_per_second=10, ledger=ledger or Ledger())
+        asserted = (ResolvedAssertion(Claim.LEDGER, 0.0, "orders"),)
+        self.world.accept("t", orchestration("parallel", load=(ResolvedLoad("orders", sends),), assertions=asserted))
+        self._opened: dict[str, int] = {}
+
+    def tell(self, node: str, findings: Findings | None = None, *, book: str = "", senders: int = 1) -> None:
+        """That its first write is confirmed, or what it has found."""
+        age_ms = self.world.now_ms - self._opened.setdefault(book or node, self.world.now_ms)
+        self.say(node, Tally(book or node, age_ms, senders, 100, 3, findings is not None, findings))
+
+    def say(self, node: str, tally: Tally) -> None:
+        self._told.append((node, Sent("t", ASSERTED, Reading(self.world.now_ms, ((0, 0),), tally=tally))))
+        self.world.services.hear(self.world.now_ms, self.world.state, node, [self._told[-1][1]])
+
+    def new_leader(self, without: str = "") -> None:
+        """All nodes but a lost one tell it everything again."""
+        self.world.services = SteadyStates()
+        for node, sent in self._told:
+            if node != without:
+                self.world.services.hear(self.world.now_ms, self.world.state, node, [sent])
+
+    def recover(self) -> None:
+        self.world.until(lambda: self.world.state.tasks["t"].status == "recovering")
+        self.world.pass_time(15)
+
+    def end(self) -> tuple[str, str]:
+        result = self.world.finish("t")
+        return result.verdict, result.judged.assertions[0].told
+
+
+@pytest.mark.parametrize("leader_lost", [False, True])
+def test_the_verdict_names_lost_writes(leader_lost: bool) -> None:
+    kept = Kept()
+    kept.world.pass_time(5)
+    assert not kept.world.state.runs, "no fault before a write is confirmed"
+    kept.tell("n1")
+    kept.recover()
+    if leader_lost:
+        kept.new_leader()
+        kept.world.pass_time(10)
+    kept.tell("n1", LOST)
+    assert kept.end() == (
+        "failed",
+        "of 100 confirmed writes of 'orders', 4 lost (#7-9, … at +2.3 to +3.2 s); "
+        "of 3 that failed, 1 written all the same",
+    )
+
+
+@pytest.mark.parametrize(("findings", "allow"), [(WHOLE, None), (LOST, ["lost"])])
+def test_what_is_whole_or_allowed_fails_nothing(findings: Findings, allow: list | None) -> None:
+    kept = Kept(Ledger(allow=allow))
+    kept.tell("n1")
+    kept.recover()
+    kept.tell("n1", findings)
+    assert kept.end()[0] == "observed"
+
+
+@pytest.mark.parametrize("leader_lost", [False, True])
+@pytest.mark.parametrize("how", ["node", "process", "one of two", "silence"])
+def test_a_book_that_is_lost_proves_nothing(how: str, leader_lost: bool) -> None:
+    kept, senders = Kept(), 1 + (how == "one of two")
+    for node in ("n1", "n2")[:senders]:
+        kept.tell(node, senders=senders)
+    kept.world.pass_time(5)
+    heir, book = ("n1", "next") if how == "process" else ("n2", "n2")
+    if how in ("node", "process"):
+        kept.tell(heir, book=book)
+    kept.recover()
+    if leader_lost:
+        kept.new_leader(without="" if how == "process" else "n1")
+    if how != "silence":
+        kept.tell(heir, WHOLE, book=book, senders=senders)
+    verdict, told = kept.end()
+    assert (verdict, told[:15]) == ("inconclusive", "nobody can tell")
+
+
+def test_a_store_that_confirms_nothing_gets_no_fault() -> None:
+    kept = Kept()
+    kept.say("n1", Tally("a", 0, 1, 0, 1, trouble="WRONGPASS"))
+    result = kept.world.finish("t")
+    assert (result.verdict, result.runs) == ("inconclusive", ())
+    assert "no write of 'orders' is confirmed on n1: WRONGPASS" in result.reason
+    assert result.ended_ms < START_MS + 15_000

@@ -1,0 +1,160 @@
+"""Ledgers over HTTP, on services within the test that lose, double and delay what they confirm."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import AsyncIterator, Callable
+from typing import Any
+
+import pytest
+from aiohttp import web
+from msgspec.structs import replace
+
+from raftchaos.core.measures.ledger import Kept, Tally
+from raftchaos.errors import RaftchaosError
+from raftchaos.model.ledger import Ledger
+from raftchaos.model.load import LoadParameters
+from raftchaos.model.resolved import ResolvedLoad
+from raftchaos.probes.asking import Allowed
+from raftchaos.probes.ledgers import keeping
+from raftchaos.probes.loads import Loads
+from raftchaos.probes.means import Own
+from raftchaos.probes.messages import Wanted
+from tests.unit.model.model_documents import one
+from tests.waiting import until
+
+
+class Orders:
+    """`takes` says for the number of a request how many orders it makes, and its status."""
+
+    def __init__(self) -> None:
+        self.url, self.count, self.names = "", 0, list[str]()
+        self.takes: Callable[[int], tuple[int, int]] = lambda count: (1, 201)
+        self.hidden = 0
+        """So many of the last orders do not show yet; one more does with each list."""
+
+    async def post(self, request: web.Request) -> web.Response:
+        self.count += 1
+        copies, status = self.takes(self.count)
+        self.names += [await request.text()] * copies
+        return web.Response(status=status)
+
+    async def get(self, request: web.Request) -> web.Response:
+        wanted, shown = request.query.get("name"), self.names[: len(self.names) - self.hidden]
+        self.hidden = max(0, self.hidden - 1)
+        found = [{"name": name, "link": f"/orders/{name}"} for name in shown if wanted in (None, name)]
+        return web.json_response({"query": wanted, "orders": found if request.path == "/orders" else []})
+
+
+@pytest.fixture
+async def orders(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Orders]:
+    monkeypatch.setattr(keeping, "_AGAIN", 0.01)
+    orders, app = Orders(), web.Application()
+    app.router.add_post("/orders", orders.post)
+    app.router.add_get("/{path}", orders.get)
+    runner = web.AppRunner(app, shutdown_timeout=0.1)
+    await runner.setup()
+    await web.TCPSite(runner, "127.0.0.1", 0).start()
+    orders.url = "http://{}:{}".format(*runner.addresses[0])
+    yield orders
+    await runner.cleanup()
+
+
+async def compared(load: LoadParameters, writes: int = 10, between: Callable[[], Any] = lambda: None) -> Tally:
+    """What a ledger finds after so many writes, one after the other, and whatever happens `between`."""
+    kept = Kept(load, 1, False, 20.0)
+    ledger = keeping.Keeping(kept, Own(Allowed()), lambda: True)
+    task = asyncio.create_task(ledger.run())
+    try:
+        for _ in range(writes):
+            await ledger.write()
+        between()
+        ledger.want(replace(kept, due=True))
+        async with asyncio.timeout(30):
+            while not ((tally := ledger.news()) and tally.closed):  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+        return tally
+    finally:
+        task.cancel()
+        await asyncio.wait([task])
+
+
+def load_of(orders: Orders, read: str, **ledger: Any) -> LoadParameters:
+    kept = Ledger(read=orders.url + read, settle_seconds=0, **ledger)
+    return LoadParameters(
+        url=f"{orders.url}/orders", method="POST", body="{record}", requests_per_second=50, ledger=kept
+    )
+
+
+def numbers(tally: Tally) -> list[tuple[tuple[int, int], ...]]:
+    found = tally.findings
+    assert found is not None, tally.trouble
+    return [some.numbers for some in (found.lost, found.doubled, found.out_of_order, found.unconfirmed)]
+
+
+@pytest.mark.parametrize("read", ["/orders", "/orders?name={record}"])
+async def test_what_a_service_loses_and_doubles(orders: Orders, read: str) -> None:
+    orders.takes = lambda count: {2: (0, 201), 3: (0, 201), 5: (2, 201), 7: (1, 503), 8: (0, 503)}.get(count, (1, 201))
+    tally = await compared(load_of(orders, read), 12)
+    assert (tally.confirmed, tally.failed) == (10, 2)
+    assert numbers(tally) == [((2, 3),), ((5, 5),), (), ((7, 7),)]
+
+
+async def test_a_write_that_is_sent_again_after_a_lost_answer_is_doubled(orders: Orders) -> None:
+    orders.takes = lambda count: (1, 504 if count == 4 else 201)
+    assert numbers(await compared(load_of(orders, "/orders", retries=1))) == [(), ((4, 4),), (), ()]
+
+
+@pytest.mark.parametrize(("ordered", "late"), [(True, ((1, 1),)), (False, ())])
+async def test_order_counts_only_where_it_is_promised(orders: Orders, ordered: bool, late: tuple) -> None:
+    load = load_of(orders, "/orders", ordered=ordered)
+    assert numbers(await compared(load, between=lambda: orders.names.append(orders.names.pop(0))))[2] == late
+
+
+async def test_what_shows_late_is_not_lost(orders: Orders) -> None:
+    orders.hidden = 4
+    assert numbers(await compared(load_of(orders, "/orders"))) == [(), (), (), ()]
+
+
+async def test_a_wrong_place_to_read_proves_nothing(orders: Orders) -> None:
+    tally = await compared(load_of(orders, "/other?name={record}"))
+    assert (tally.findings, tally.trouble[:28]) == (None, "ledger.read shows none of 10")
+
+
+async def test_a_book_outlasts_a_pause(orders: Orders) -> None:
+    loads, sends, tallies = Loads(Own(Allowed())), load_of(orders, "/orders"), list[Tally]()
+    kept, sent = Kept(sends, 1, False, 20.0), {"t/0": ResolvedLoad("orders", sends)}
+    before = asyncio.all_tasks()
+
+    def closed() -> bool:
+        tallies.extend(tally for _, tally in loads.second().tallies)
+        return bool(tallies) and tallies[-1].closed
+
+    for count in (3, 6):
+        loads.want(Wanted(sent, 1e12, {"t/0": kept}))
+        await until(lambda count=count: not closed() and len(orders.names) >= count)
+        loads.want(Wanted({}, 1e12, {"t/0": kept}))
+    del orders.names[0]
+    loads.want(Wanted({}, 1e12, {"t/0": replace(kept, due=True)}))
+    await until(closed)
+    assert numbers(tallies[-1])[0] == ((1, 1),)
+    loads.want(Wanted({}, 1e12))
+    await until(lambda: closed() and not any("Keeping" in repr(task) for task in asyncio.all_tasks() - before))
+
+
+@pytest.mark.parametrize(
+    ("load", "expected"),
+    [
+        ('url: "redis://cache"', "`ledger: {}` beside the url of a store"),
+        ('url: "redis://cache/orders", ledger: {}', "a URL, as"),
+        ('url: "http://shop/orders", ledger: {read: "http://shop/orders"}', "{record} in url, headers or body"),
+        ('url: "http://shop/{record}", ledger: {}', "ledger.read: the URL"),
+        ('url: "redis://cache", ledger: {read: "postgresql://db/shop"}', "ledger.read in the protocol of url"),
+        ('address: "cache:6379", ledger: {}', "url beside ledger"),
+    ],
+)
+def test_a_ledger_that_could_not_be_kept_is_refused(load: str, expected: str) -> None:
+    head = "{apiVersion: raftchaos.io/v1, kind: ChaosOrchestration, metadata: {name: a}, spec: {"
+    with pytest.raises(RaftchaosError, match=re.escape(expected)):
+        one(f"{head}steps: [{{name: a, scenario: reset_peer}}], load: [{{name: a, requestsPerSecond: 1, {load}}}]}}}}")
