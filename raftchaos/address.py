@@ -19,6 +19,8 @@ INSECURE: Final = "http://"
 """Before an address: any listener there is trusted, without TLS."""
 _HOST: Final = re.compile(r"[A-Za-z0-9_](?:[A-Za-z0-9_.-]{0,251}[A-Za-z0-9_.])?")
 """A name or an IPv4 address; with underscores, since docker compose names services so."""
+_METADATA: Final = ("fd00:ec2::254", "fd20:ce::254", "fd00:c1::a9fe:a9fe", "100.100.100.200", "168.63.129.16")
+"""Those of Amazon, Google, Oracle, Alibaba and Azure that are not link-local."""
 
 
 def parse_address(text: str, *, what: str = "an address", any_port: bool = False) -> tuple[str, int]:
@@ -91,6 +93,12 @@ def is_loopback(host: str) -> bool:
     return host == "localhost" or (found is not None and found.is_loopback)
 
 
+def is_link_local(host: str) -> bool:
+    """Whether it is an IP address that only the machine's own network has, or that of the metadata of a cloud."""
+    found = _ip(host.partition("%")[0])
+    return found is not None and (found.is_link_local or str(found) in _METADATA)
+
+
 def is_address(host: str) -> bool:
     """Whether it is an IP address, and no name."""
     return _ip(host) is not None
@@ -106,6 +114,7 @@ def _ip(text: str) -> IPv4Address | IPv6Address | None:
     import ipaddress  # late: few addresses need it
 
     try:
-        return ipaddress.ip_address(text)
+        found = ipaddress.ip_address(text)
     except ValueError:
         return None
+    return getattr(found, "ipv4_mapped", None) or found

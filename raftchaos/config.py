@@ -87,6 +87,12 @@ class PeerSettings:
     notifiers: tuple[NotifierSettings, ...] = ()
     """Receivers of its notices while it leads."""
 
+    @property
+    def own_ports(self) -> frozenset[int]:
+        """Those on which the peer itself serves: nothing that it does for others connects to them."""
+        own = (self.listen, self.raft_listen, self.toxiproxy_listen)
+        return frozenset(parse_address(address, any_port=True)[1] for address in own if address)
+
 
 _KINDS: Final = {one.name.replace("_", "-"): str(one.type) for one in fields(PeerSettings)}
 KEYS: Final = tuple(_KINDS)

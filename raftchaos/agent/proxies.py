@@ -82,12 +82,14 @@ class NodeProxies:
         control: ProxyControl,
         in_use: Callable[[str], bool] = lambda target: False,
         on_change: Callable[[], None] = lambda: None,
+        closed: Iterable[int] = (),
     ) -> None:
         """`in_use` says whether a run uses a target such as `proxy:payments`; `on_change` is called when proxies are
-        added or removed. Raises `DataCorrupt` if the file of proxies is damaged."""
+        added or removed; `closed` as `ClusterSpec` has it. Raises `DataCorrupt` if the file of proxies is damaged."""
         self._file = data_dir / "proxies.msgpack"
         self._certificates = data_dir / "certificates"
         self._control = control
+        self._closed = tuple(sorted(closed))
         self._in_use = in_use
         self._on_change = on_change
         self._kept: dict[str, KeptProxy] = self._read()
@@ -325,7 +327,7 @@ class NodeProxies:
             kept, files = replace(kept, own_certificate=own), files._replace(certificate=str(made), key=str(made))
         self._kept[kept.name] = kept
         file = str(self._servers(kept.name).absolute())
-        cluster = ClusterSpec(kept.name, kept.listen, kept.cluster, file) if kept.cluster else None
+        cluster = ClusterSpec(kept.name, kept.listen, kept.cluster, file, self._closed) if kept.cluster else None
         for number, (name, listen) in enumerate({kept.name: kept.listen, **kept.parts}.items()):
             spec = ProxySpec(name, listen, kept.upstream, *files, cluster=cluster, number=number)
             await self._control.add_proxy(spec, socks[name])

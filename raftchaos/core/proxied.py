@@ -50,6 +50,8 @@ class ClusterSpec(Record, frozen=True, forbid_unknown_fields=False):
     """`HOST:FIRST-LAST`: those of the servers' proxies."""
     file: str
     """Path of its `Announced`, which the proxy process writes."""
+    closed: tuple[int, ...] = ()
+    """The ports of the peer itself, to which none of these proxies leads."""
 
     def __post_init__(self) -> None:
         parse_address(self.listen)

@@ -74,6 +74,7 @@ class DataPlane:
             control=self.proxy,
             in_use=lambda target: agent().uses_target(target) or self.own_faults.uses_target(target),
             on_change=proxies_changed,
+            closed=settings.own_ports,
         )
         caller_proxies = PeerCallerProxies(
             self.proxies, self.own_faults, of_tasks=lambda target: agent().uses_target(target)

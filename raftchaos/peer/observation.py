@@ -6,7 +6,6 @@ from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from typing import Any
 
-from raftchaos.address import parse_address
 from raftchaos.agent.hooks import Hooks
 from raftchaos.agent.observer import Observer
 from raftchaos.agent.this_peer import ThisPeer
@@ -103,6 +102,4 @@ class Observation:
 
 def _allowed(settings: PeerSettings) -> Allowed:
     """What experiments may ask from this peer."""
-    own = (settings.listen, settings.raft_listen, settings.toxiproxy_listen)
-    closed = frozenset(parse_address(address, any_port=True)[1] for address in own if address)
-    return Allowed(settings.plugins, settings.probe_link_local, settings.secrets, closed)
+    return Allowed(settings.plugins, settings.probe_link_local, settings.secrets, settings.own_ports)

@@ -19,16 +19,10 @@ import struct
 from pathlib import Path
 from typing import Any, Final
 
+from raftchaos.address import is_link_local
 from raftchaos.files import read_regular
 from raftchaos.probes.asking import Allowed
 
-_METADATA: Final = frozenset(
-    map(
-        ipaddress.ip_address,
-        ("fd00:ec2::254", "fd20:ce::254", "fd00:c1::a9fe:a9fe", "100.100.100.200", "168.63.129.16"),
-    )
-)
-"""Those of Amazon, Google, Oracle, Alibaba and Azure that are not link-local."""
 _PROC: Final = 0x9FA0  # PROC_SUPER_MAGIC of linux/magic.h
 _GET_ROUTE, _DESTINATION, _LOCAL = 26, 1, 2  # of linux/rtnetlink.h
 _ROUTE, _TYPE = 4096, 23  # bytes of an answer at most, and where it has the type of the route
@@ -71,12 +65,6 @@ def connecting(host: str, port: int, allowed: Allowed) -> Begun:
         made.close()
         raise
     return made
-
-
-def is_link_local(text: str) -> bool:
-    """Whether an IP address is one that only the machine's own network has, or the metadata of a cloud."""
-    address = _address(text)
-    return address.is_link_local or address in _METADATA
 
 
 def _is_here(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:

@@ -4,11 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
-from raftchaos.address import format_address, is_host, is_wildcard, parse_address, parse_ports
+from aiohappyeyeballs import AddrInfoType
+
+from raftchaos.address import (
+    format_address,
+    is_host,
+    is_link_local,
+    is_loopback,
+    is_wildcard,
+    parse_address,
+    parse_ports,
+)
 from raftchaos.core.proxied import Announced, ClusterSpec
 from raftchaos.errors import RaftchaosError
 from raftchaos.proxy.rewriter import Place
@@ -75,6 +85,23 @@ class Cluster:
             return False
         return _HERE.get(host, host) in ((reached, "127.0.0.1") if is_wildcard(ours) else (_HERE.get(ours, ours),))
 
+    async def check(self, named: str, found: Sequence[AddrInfoType]) -> None:
+        """Raises PermissionError unless a port may lead to these addresses of an announced server; the admin has
+        `named` the host of the first. Clients can make a server announce anything, so the port would be their way to
+        what only this machine reaches."""
+        for *_, (host, port, *_) in found:
+            if not (scope := _scope(str(host))):
+                continue
+            first = await asyncio.get_running_loop().getaddrinfo(named, None)
+            if scope not in {_scope(str(one[4][0])) for one in first}:
+                why = f"a {scope} address, but {named} is none; if that is right, name the upstream by such an address"
+            elif port in self.spec.closed:
+                why = "a port of this peer itself"
+            else:
+                continue
+            self.complain(f"the server {format_address(str(host), int(port))} is not relayed to: it has {why}")
+            raise PermissionError(why)
+
     def complain(self, problem: str) -> None:
         """Report, once, why clients may get past the proxies."""
         if problem not in self._problems and len(self._problems) < _PROBLEMS:
@@ -101,3 +128,8 @@ class Cluster:
                 await asyncio.to_thread(write_record, Path(self.spec.file), known)
             except RaftchaosError as error:
                 log.error("the ports of the cluster %s may change at a restart: %s", self.spec.name, error)
+
+
+def _scope(host: str) -> str:
+    """The kind of an IP address that other machines do not reach; else empty."""
+    return "loopback" if is_loopback(host) or is_wildcard(host) else "link-local" if is_link_local(host) else ""

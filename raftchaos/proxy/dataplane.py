@@ -7,6 +7,7 @@ import logging
 import socket
 from collections import deque
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Final, cast
 
 from raftchaos import limits
@@ -36,6 +37,7 @@ from raftchaos.proxy.stats import Stats
 from raftchaos.proxy.table import Effects, FaultTable
 from raftchaos.proxy.timers import Timers
 from raftchaos.proxy.toxic import Fault
+from raftchaos.proxy.upstream import Check
 
 _HTTPS: Final = 443
 _CELLS_SENT: Final = limits.CONTROL_FRAME - limits.CELL  # bytes of cells in one answer, beyond which no other is put in
@@ -53,6 +55,7 @@ class Proxy:
         self.stats = Stats(plane.folding.proxy(spec.name))
         host, port, https = parse_service(spec.upstream)
         self.upstream = None if spec.through else (host, port)
+        self.check: Check | None = partial(cluster.check, host) if cluster and spec.number else None
         self.tls = ServiceTls(spec.ca, spec.client_certificate) if https else None
         plain = https and not spec.certificate  # clients that speak TLS name the service themselves
         self._named = [_called(host if port == _HTTPS else format_address(host, port))] if plain else []

@@ -8,7 +8,7 @@ import fcntl
 import os
 import socket
 import ssl
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 
 from aiohappyeyeballs import AddrInfoType, start_connection
@@ -19,14 +19,23 @@ _SIOCGSKNS: Final = 0x894C
 """Of linux/sockios.h: a descriptor of the network namespace of a socket."""
 _CLONE_NEWNET: Final = 0x4000_0000
 
+Check = Callable[[Sequence[AddrInfoType]], Awaitable[None]]
+"""Gets the addresses that a name has led to, before any is connected to. Raises OSError if they must not be."""
+
 
 async def reach(
-    protocol: Callable[[], asyncio.Protocol], host: str, port: int, tls: ssl.SSLContext | None = None
+    protocol: Callable[[], asyncio.Protocol],
+    host: str,
+    port: int,
+    tls: ssl.SSLContext | None = None,
+    check: Check | None = None,
 ) -> None:
     """Connect to a service, with TLS it has to prove its name. Raises OSError, or TimeoutError after
     `limits.PROXY_CONNECT` for all its addresses."""
     async with asyncio.timeout(limits.PROXY_CONNECT):
         found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        if check is not None:
+            await check(found)
         await connect(protocol, found, **({"ssl": tls, "server_hostname": host} if tls else {}))
 
 

@@ -12,6 +12,7 @@ import pytest
 from multidict import CIMultiDict
 
 from raftchaos import limits
+from raftchaos.address import is_link_local
 from raftchaos.model.probes.base import TextExpected
 from raftchaos.model.probes.http import BodyExpected, HttpExpected
 from raftchaos.model.probes.kubernetes import KubernetesExpected, KubernetesParameters
@@ -22,7 +23,6 @@ from raftchaos.probes.http import number_at, too_slow, wrong_answer
 from raftchaos.probes.kubernetes import KubernetesQuestion
 from raftchaos.probes.means import Own
 from raftchaos.probes.monitoring import active, firing, values_of, wrong_value
-from raftchaos.probes.opening import is_link_local
 
 
 def http(status: int = 200, body: str = "", *, whole: bool = True, **headers: str) -> Answer:

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import os
 import signal
+import socket
 from pathlib import Path
 
 import pytest
@@ -103,4 +104,37 @@ async def test_which_address_a_client_gets(tmp_path: Path) -> None:
     for server in (("10.0.0.1", 100), ("localhost", 103), ("?", 7000), ("db", 0), ("db", 99_999)):
         assert cluster.address(server, "10.0.0.1") == server
     assert (cluster.server(1), cluster.server(2)) == (("db", 100), None)
+    await cluster.written()
+
+
+async def test_a_client_is_not_led_to_the_peer_by_what_it_lets_a_server_announce(tmp_path: Path) -> None:
+    cluster, _ = spare_ports(2)
+    plane = ProxyWorkers(tmp_path / "proxy", SystemClock())
+    async with contextlib.AsyncExitStack() as stack:
+        server = await stack.enter_async_context(await asyncio.start_server(redirects, "127.0.0.1", 0))
+        own = stack.enter_context(listen_on("127.0.0.1:0"))
+        proxies = NodeProxies(tmp_path, control=plane, closed=[own.getsockname()[1]])
+        await plane.start()
+        stack.push_async_callback(plane.stop)
+        stack.callback(proxies.close)
+        true = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        entry = (await proxies.add("db", "127.0.0.1:0", true, cluster=cluster)).listen
+        for target in (f"localhost:{own.getsockname()[1]}", "169.254.169.254:80"):
+            with pytest.raises((ConnectionError, IndexError)):
+                await sent_to(await sent_to(entry, target), "a:1")
+        with pytest.raises(BlockingIOError):
+            own.accept()
+        file = tmp_path / "cluster-db.msgpack"
+        await until(lambda: "link-local" in str(read_record(file, Announced)), 60)
+        assert "a port of this peer itself" in (await proxies.records())[0].problems[0]
+
+
+@pytest.mark.parametrize("near", ["localhost", "127.9.9.9", "0.0.0.0", "0x7f.1", "::ffff:127.0.0.1", "100.100.100.200"])
+async def test_a_server_elsewhere_announces_nothing_that_only_this_machine_reaches(tmp_path: Path, near: str) -> None:
+    cluster = Cluster(ClusterSpec("db", "0.0.0.0:7000", "0.0.0.0:7001-7002", str(tmp_path / "servers")))
+    found = socket.getaddrinfo(near, 6379)
+    await cluster.check("192.0.2.1", socket.getaddrinfo("192.0.2.2", 6379))
+    await cluster.check(near, found)
+    with pytest.raises(PermissionError, match=r"but 192\.0\.2\.1 is none"):
+        await cluster.check("192.0.2.1", found)
     await cluster.written()
