@@ -24,7 +24,7 @@ spec:
       scenario: http_error
       durationSeconds: 30
       delayBeforeSeconds: 10      # time to settle after the step before
-      continueOnFailure: true     # go on although a node was lost
+      continueOnFailure: true     # continue although a node was lost
       parameters:
         statusCodes: [500, 503]
         probability: 0.2          # every fifth request
