@@ -11,7 +11,7 @@ from msgspec import Meta
 from raftchaos import limits
 from raftchaos.model.hiding import SECRET_URL
 from raftchaos.model.part import ONCE, ONE_OR_MORE, Part, Rule
-from raftchaos.model.probes.base import is_url
+from raftchaos.model.probes.base import TO_URL, is_url
 
 RECORD: Final = "{record}"
 """Stands for the name of a record in the requests of a load."""
@@ -51,6 +51,7 @@ LoadUrl = Annotated[
         "redis+sentinel://HOST:PORT/NAME or postgresql://USER:PASSWORD@HOST:PORT/DATABASE?sslmode=require",
     ),
     SECRET_URL,
+    TO_URL,
 ]
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping
-from typing import Annotated, Any, NamedTuple, get_args, get_origin
+from typing import Annotated, Any, Final, NamedTuple, get_args, get_origin
 from urllib.parse import urlsplit
 
 from msgspec import Meta
@@ -80,6 +80,8 @@ def _host_of_url(url: str) -> str:
     return URL(url).raw_host or ""
 
 
+TO_URL: Final = Leads(_host_of_url)
+
 Text = Annotated[str, Meta(min_length=1, max_length=limits.PROBE_TEXT)]
 
 Url = Annotated[
@@ -87,7 +89,7 @@ Url = Annotated[
     Meta(max_length=limits.PROBE_TEXT),
     Rule(is_url, "a URL, as http://shop.example:8080/health"),
     SECRET_URL,
-    Leads(_host_of_url),
+    TO_URL,
 ]
 """A URL of HTTP."""
 

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Iterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any, NoReturn, get_args
 
 import pytest
 from msgspec.structs import replace
@@ -22,8 +22,13 @@ from raftchaos.faults.kubernetes import consent
 from raftchaos.faults.processes import pods
 from raftchaos.kubernetes import CONSENT, REVIEWS, Json, Kubernetes
 from raftchaos.model.faults import FAULTS
+from raftchaos.model.hiding import SECRET_URL
+from raftchaos.model.ledger import Ledger
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.mandate import Mandate
+from raftchaos.model.part import Part, fields_of
+from raftchaos.model.probes import PROBES, declared
+from raftchaos.model.probes.base import TO_URL
 from raftchaos.model.resolved import (
     HookAt,
     Pod,
@@ -268,6 +273,7 @@ def test_who_has_applied_it_must_be_allowed_to_reach_there(server: Server) -> No
 
 
 HTTP = {"url": "http://10.1.0.7:8080/orders"}
+STORE, OUTSIDE = "redis+sentinel://:password@10.2.0.9/main", "redis://192.0.2.1"
 
 
 @pytest.mark.parametrize(
@@ -278,8 +284,10 @@ HTTP = {"url": "http://10.1.0.7:8080/orders"}
         {"steady_state": (ResolvedProbe("service", "tcp", {"address": "10.2.0.9:6379"}, {}),)},
         {"steady_state": (ResolvedProbe("pods", "kubernetes", {"namespace": "bank"}, {}),)},
         {"steady_state": (ResolvedProbe("by", "http", {"url": "http://192.0.2.1/", "proxyUrl": HTTP["url"]}, {}),)},
+        {"load": (ResolvedLoad("l", LoadParameters(url=STORE, requests_per_second=1, ledger=Ledger())),)},
+        {"load": (ResolvedLoad("l", LoadParameters(url=OUTSIDE, requests_per_second=1, ledger=Ledger(read=STORE))),)},
     ],
-    ids=["load", "hook", "service", "pods", "proxy"],
+    ids=["load", "hook", "service", "pods", "proxy", "store", "ledger"],
 )
 def test_so_must_they_for_what_loads_hooks_and_probes_reach(server: Server, asks: dict[str, Any]) -> None:
     wanted = orchestration(**asks)
@@ -290,6 +298,18 @@ def test_so_must_they_for_what_loads_hooks_and_probes_reach(server: Server, asks
         consent.check_asked(Kubernetes(""), replace(wanted, mandate=Mandate(within="shop")))
     server.may.add("bank")
     consent.check_asked(Kubernetes(""), replace(wanted, mandate=Mandate("bob")))
+
+
+def test_every_url_of_a_probe_or_a_load_is_marked_as_a_place() -> None:
+    def marks(kind: Any) -> Iterator[tuple[Any, ...]]:
+        is_part = isinstance(kind, type) and issubclass(kind, Part)
+        yield (inner := tuple(one.type for one in fields_of(kind)) if is_part else get_args(kind))
+        yield from (found for one in inner for found in marks(one))
+
+    kinds = [LoadParameters, *(declared(name).parameters for name in PROBES)]
+    urls = [found for kind in kinds for found in marks(kind) if SECRET_URL in found]
+    assert len(urls) > 3
+    assert all(TO_URL in found for found in urls)
 
 
 def test_a_probe_that_names_no_place_asks_the_node(server: Server) -> None:
