@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shlex
 from collections.abc import Sequence
 from pathlib import Path
@@ -46,16 +47,18 @@ def command(config: Path | None, peers: str, output: str) -> int:
     said = read_config(config) if config is not None else {}
     try:
         settings = peer_settings({}, said)
-        disk = check_disk(settings.data_dir)
+        disk, used = check_disk(settings.data_dir), os.path.isdir(settings.data_dir)
     except MachineUnusable as error:  # a user without a home, as in many containers
         settings = peer_settings({"data-dir": "."}, said)
-        disk = Check("data directory", "failed", error.message, ("peers",), error.hint)
+        disk, used = Check("data directory", "failed", error.message, ("peers",), error.hint), False
     named = peers != DEFAULT_API
     start = "raftchaos peer" if named or config is None else f"raftchaos peer --config {shlex.quote(str(config))}"
     way = INSECURE if settings.insecure or peers.startswith(INSECURE) else ""
     found = [way + address for address in (addresses(peers) if named else [settings.listen])]
     asked = asyncio.run(_ask(found, named, start))
-    checks = [disk, *check_machine(settings, running=socket_of(settings.listen) is not None), *asked]
+    running = socket_of(settings.listen) is not None
+    elsewhere = running and not used and config is None  # as in a pod: the peer was given another folder
+    checks = [*([] if elsewhere else [disk]), *check_machine(settings, running=running), *asked]
     rows = table("check", "", "found", "does not work", "how to fix it", firm=["check", ""])
     for one in checks:
         if one.state != "ok":

@@ -228,14 +228,13 @@ async def _typed(answer: Awaitable[T]) -> T:
 
 async def _active(client: Client, wanted: tuple[str, ...]) -> tuple[list[tuple[str, SeenFault]], dict[str, str]]:
     """What is active at these nodes or all, and why some did not answer."""
-    nodes = {node.name: node.api_address for node in await client.nodes()}
+    nodes = {node.name for node in await client.nodes()}
     missing = [name for name in wanted if name not in nodes]
     if missing:
         raise NotFound(f"there is no node {missing[0]!r}", hint="`raftchaos node list` shows the nodes")
     names = list(wanted) or sorted(nodes)
-    answers = await asyncio.gather(
-        *(client.active_faults(peer=nodes[name]) for name in names), return_exceptions=True
-    )  # fmt: skip
+    # through the peer: its caller may have no way to the others, or no token for them, as in a pod
+    answers = await asyncio.gather(*(client.active_faults(node=name) for name in names), return_exceptions=True)
     found: list[tuple[str, SeenFault]] = []
     silent: dict[str, str] = {}
     for name, told in zip(names, answers, strict=True):

@@ -197,9 +197,11 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScenarioCalls, ScheduleCall
         """The types of fault that the peer knows, with their parameters."""
         return (await self._get("/faults", FaultTypes)).faults
 
-    async def active_faults(self, *, peer: str | None = None) -> tuple[SeenFault, ...]:
-        """The faults on `peer` (default: the first), as read back from its machine, compared with its undo journal."""
-        return (await self._get("/faults/active", SeenFaults, peer=peer or self.peers[0])).faults
+    async def active_faults(self, *, peer: str | None = None, node: str = "") -> tuple[SeenFault, ...]:
+        """The faults on `peer` (default: the first), as read back from its machine, compared with its undo journal.
+        With `node` those of that node, which any peer asks for this client."""
+        asked = peer or (None if node else self.peers[0])
+        return (await self._get("/faults/active", SeenFaults, {"node": node}, peer=asked)).faults
 
     # ---- proxies: they belong to one peer, so there is no other to turn to ------------------------------------
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftchaos.api import ApiServer, EventFeed
-from raftchaos.client import Client
+from raftchaos.client import Client, Credentials
 from raftchaos.core import commands
 from raftchaos.core.backup import Backup
 from raftchaos.core.backup import encode as encode_backup
@@ -247,7 +247,10 @@ class FakePeer:
 
     async def pass_on(self, node: str, method: str, target: str, body: bytes) -> bytes:
         self.asked.append((f"{node}: {method} {target}", json.loads(body or b"{}")))
-        return b"{}"
+        if "/faults/active" not in target:
+            return b"{}"
+        async with Client([self.state.nodes[node].api_address], credentials=Credentials(insecure=True)) as client:
+            return (await client.relay(method, target, None)).body
 
     def metrics_text(self) -> str:
         return "# TYPE raftchaos_is_leader gauge\nraftchaos_is_leader 1.0\n"

@@ -93,11 +93,11 @@ async def test_what_is_on_is_listed_with_what_differs(served: Served, ask: Ask) 
 
 async def test_a_node_that_is_silent_is_not_taken_for_one_without_faults(served: Served, ask: Ask) -> None:
     for number, peer in enumerate(served.peers):
-        address = served.addresses[number] if number else "127.0.0.1:1"
+        address = served.addresses[number] if number != 1 else "127.0.0.1:1"
         served.log.append(commands.RegisterNode(peer.name, 2, "d" * 32, "h:1", address))
     done = await ask("fault", "list")
     assert (done.code, "no active faults" in done.out) == (4, False)
-    assert f"{served.peers[0].name} did not answer" in done.out
+    assert f"{served.peers[1].name} did not answer" in done.out
 
 
 async def test_resilience(served: Served, ask: Ask, experiment: str) -> None:
