@@ -35,6 +35,10 @@ def test_a_pod_answers_with_errors_and_knows_nothing_of_it(shop: PodShop) -> Non
         connection.close()
 
 
+def test_the_pod_of_a_voter_is_healthy(pods: PodCluster) -> None:
+    assert json.loads(pods.peer("doctor", "-o", "json"))["usable"]
+
+
 def test_a_dry_run_shows_the_pods(shop: PodShop) -> None:
     everybody = {"targetServices": [{"name": "web", "percent": 100}]}
     shown = shop.peer("POST", "/api/v1/tasks/preview", {"document": document([step("partition")], **everybody)})
@@ -196,8 +200,8 @@ def test_a_load_holds_the_memory_of_a_pod(shop: PodShop, small: Json) -> None:
         return int((shop.group(small, "memory") / "memory.usage_in_bytes").read_text())
 
     before = used()
-    task = shop.begin(step("memory_pressure", percent=50), targetPods={"selector": {"app": "small"}})
-    wait_until(lambda: used() > before + 40 * MEBI, 30, "half of its limit is held", 0.2)
+    task = shop.begin(step("memory_pressure", percent=80), targetPods={"selector": {"app": "small"}})
+    wait_until(lambda: used() > 0.95 * 0.8 * 96 * MEBI, 30, "what was asked is held", 0.2)
     shop.end(task)
     wait_until(lambda: used() < before + 10 * MEBI, 10, "it is free again", 0.2)
     assert shop.restarts("small") == 0
@@ -222,6 +226,14 @@ def test_a_load_fills_the_volume_of_a_pod(shop: PodShop) -> None:
     wait_until(lambda: filled() >= 64, 30, "the volume is filled", 0.2)
     shop.end(task)
     assert filled() < 64
+
+
+def test_the_ready_scenario_deletes_one_pod(shop: PodShop, pods: PodCluster) -> None:
+    before = set(shop.pods("web"))
+    run = "raftchaos scenario show pod-deleted | raftchaos run - --wait -o json || true"  # with any verdict
+    ended = json.loads(pods.kubectl("-n", "raftchaos", "exec", "raftchaos-0", "--", "sh", "-c", run))
+    shop.wait_served("web", 2)
+    assert len(before - set(shop.pods("web"))) == 1, ended
 
 
 def test_a_deleted_pod_is_replaced(shop: PodShop) -> None:
