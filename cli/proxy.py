@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import click
 
 from raftchaos.address import parse_address, parse_ports, parse_service
@@ -91,6 +93,45 @@ def add(name: str, listen: str, upstream: str, cluster: str, peers: str, output:
     if cluster:
         told += f"; the servers that it announces get {plain(cluster)}, as {plain(name)}-1 and so on"
     show(output, proxy, told)
+
+
+@command.command("trust")
+@click.argument("hosts", metavar="HOST...", nargs=-1, required=True)
+@click.option(
+    "--volume",
+    default="/raftchaos",
+    show_default=True,
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="Where the pod's emptyDir with the name raftchaos is mounted.",
+)
+@click.option(
+    "--ca",
+    "files",
+    metavar="FILE",
+    multiple=True,
+    type=click.Path(path_type=Path),
+    help="CAs that the pod trusts besides the public ones (PEM). May be repeated.",
+)
+def trust(hosts: tuple[str, ...], volume: Path, files: tuple[Path, ...]) -> None:
+    """As an init container: let faults read and change the HTTPS calls of this pod to HOST.
+
+    Makes a certificate for each host, which only this pod trusts. The folder `trusted` of the volume gets them with the
+    public CAs, for the application. Needs no privileges and asks no peer.
+
+    \b
+    Example:
+      raftchaos proxy trust api.stripe.com api.openai.com
+    """
+    from raftchaos.files import read_bytes
+    from raftchaos.identity import pod_certificates
+    from raftchaos.identity.certificates import host_names, pem_of, split
+    from raftchaos.subprocesses.elsewhere import machine_stores, write_stores
+
+    host_names(hosts)
+    known = Path(machine_stores()[0]).read_bytes() + b"\n"
+    known += b"".join(pem_of(one) for file in files for one in split(read_bytes(file), str(file)))
+    write_stores(volume / pod_certificates.TRUSTED, known + pod_certificates.make(volume, hosts, known))
+    click.echo(f"this pod trusts the proxies of raftchaos as {', '.join(hosts)}")
 
 
 @command.command("remove")

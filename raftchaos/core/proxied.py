@@ -86,6 +86,9 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
     """The cluster that it belongs to."""
     number: int = 0
     """Which of the cluster's ports it has, from 1: it relays to the server that gets that one. 0: to `upstream`."""
+    calls_of: str = ""
+    """With `through`: these connections are all that a pod opens to a port. This names the two; of all proxies with the
+    same text, the one whose service a client names gets the connection."""
 
     def __post_init__(self) -> None:
         parse_address(self.listen, any_port=True)

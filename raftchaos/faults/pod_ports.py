@@ -3,29 +3,37 @@
 While such a fault is on, the kernel gives new connections to a port of the pod (TPROXY) to a proxy that listens in the
 pod's network and passes them on. The rule holds no longer than the lease, and only while that proxy listens: without it
 the connections go to the application as before. Open ones stay where they are, before, during and after the fault.
+`pod_calls` has what differs for the connections that a pod opens.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import shutil
 import socket
 import time
+import zlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from raftchaos import limits
-from raftchaos.address import format_address
+from raftchaos.address import HTTPS, format_address, parse_service
 from raftchaos.core.proxied import ProxySpec
 from raftchaos.errors import InjectionFailed, NotFound, Refused
-from raftchaos.faults.network import nftables, places, rules, undo, where
+from raftchaos.faults import pod_calls
+from raftchaos.faults.network import names, nftables, places, rules, undo, where
+from raftchaos.faults.network.connections import OF_PROXY
 from raftchaos.faults.network.parts import Parts, base
 from raftchaos.faults.network.places import CommandFailed, Place, PlaceGone
 from raftchaos.faults.network.putting import put_rules
+from raftchaos.faults.pod_calls import Calls
 from raftchaos.faults.recent import Recent
 from raftchaos.faults.threads import blocking
+from raftchaos.identity import pod_certificates
 from raftchaos.model.pod_probes import PodProbe
 from raftchaos.model.resolved import Pod
 from raftchaos.model.runs import ON_PROXY
@@ -57,6 +65,10 @@ class PodPort:
     """The kubelet's probes there that the last experiment wants to be left alone, and that can be told from clients."""
     blind: bool = False
     """There are others, over TLS, which cannot."""
+    calls: Calls | None = None
+    """It is the port of this host, which the pod calls, not one of its own."""
+    turning: set[str] = field(default_factory=set)
+    """The keys of the faults on it whose rules turn connections."""
 
 
 @dataclass(slots=True)
@@ -89,11 +101,30 @@ class PodPorts:
                 raise Refused(f"the pod {pod} declares no port for the fault {self._fault}", hint="say it: `port`")
             (place,) = where.places_of(None, [pod])
             for port in pod.ports:
-                name = f"{pod.name}.{pod.namespace}"[-(limits.PROXY_NAME - 6) :].lstrip("-.")
-                found.append(f"{ON_PROXY}{name}:{port}")
+                found.append(_target(pod, str(port)))
                 probes = [one for one in pod.probes if spares and one.port == port]
                 spared = tuple(one for one in probes if not one.tls)
                 self._found[found[-1]] = PodPort(place, port, spares=spared, blind=len(spared) < len(probes))
+        return tuple(sorted(found))
+
+    def resolve_calls(self, pods: Sequence[Pod], called: str, *, read: bool) -> tuple[str, ...]:
+        """The targets for the calls of pods to `HOST[:PORT]`, `proxy:<pod>.<namespace>:<called>`. `read`: the fault has
+        to end their TLS. Raises `Refused` and `NotFound`."""
+        host, port, _ = parse_service(HTTPS + called)
+        found, addresses = [], []
+        with contextlib.suppress(NotFound):  # the pod may know it all the same
+            addresses = names.look_up_now([host])
+        for pod in pods:
+            (place,) = where.places_of(None, [pod])
+            files = pod_certificates.read(pod_calls.volume_of(pod), host)
+            if read and not files:
+                raise Refused(
+                    f"the pod {pod} trusts no certificate of raftchaos for {host}, which {self._fault} needs here",
+                    hint=f"give it the init container `raftchaos proxy trust {host}` "
+                    "(docs/how-to/payment-provider.md), or use a fault of connections, such as latency",
+                )
+            found.append(_target(pod, f"{host}:{port}".removesuffix(":443")))
+            self._found[found[-1]] = PodPort(place, port, calls=Calls(host, addresses, files))
         return tuple(sorted(found))
 
     def has(self, target: str) -> bool:
@@ -106,6 +137,8 @@ class PodPorts:
 
     def foretell(self, target: str) -> str:
         """What else its faults hit; "" if nothing."""
+        if self.has(target) and (calls := self._found[target].calls):
+            return f"closes idle connections to {calls.host} first, and all new ones to its port at the end"
         if not (self.has(target) and self._found[target].blind):
             return ""
         return f"also hits the kubelet's probes at {target.removeprefix(ON_PROXY)}, as they are over TLS"
@@ -116,7 +149,12 @@ class PodPorts:
         name = rules.name_of(self._fault, key, target)
         step = {"do": "network.rules", "table": self._table, "name": name, "inode": place.inode, "path": place.path}
         self._rules[key, target] = _Rule(place, step)
+        if self._found[target].calls:
+            step |= {"do": "network.calls", "port": self._found[target].port, "folder": str(self._folder(target))}
         return [step]
+
+    def _folder(self, target: str) -> Path:
+        return self._host.data_dir / "faults" / target
 
     async def open(self, target: str) -> None:
         """Let a proxy listen in the pod. Raises `RaftchaosError`."""
@@ -134,14 +172,24 @@ class PodPorts:
         made: list[socket.socket] = []
         try:
             await blocking(lambda: made.append(_listener(port.place)))  # the caller may be cancelled meanwhile
-            address = format_address(*made[0].getsockname()[:2])
-            spec = ProxySpec(target.removeprefix(ON_PROXY), address, f"localhost:{port.port}", through=True)
-            await self._host.proxy.add_proxy(spec, made[0])
+            await self._host.proxy.add_proxy(await blocking(self._spec, target, port, made[0]), made[0])
         except BaseException:
             for listener in made:
                 listener.close()
             raise
         return made[0]
+
+    def _spec(self, target: str, port: PodPort, listener: socket.socket) -> ProxySpec:
+        name, address = target.removeprefix(ON_PROXY), format_address(*listener.getsockname()[:2])
+        if (calls := port.calls) is None:
+            return ProxySpec(name, address, f"localhost:{port.port}", through=True)
+        try:
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, OF_PROXY)
+            files = pod_certificates.keep(calls.files, calls.host, self._folder(target)) if calls.files else ("",) * 3
+        except OSError as error:
+            raise InjectionFailed(f"no proxy can take the calls of {name}: {error}") from None
+        upstream = f"{HTTPS * bool(calls.files)}{calls.host}:{port.port}"
+        return ProxySpec(name, address, upstream, *files, through=True, calls_of=f"{port.place.inode}:{port.port}")
 
     async def turn(self, key: str, target: str, lease_end: float) -> None:
         """Give the proxy the connections that come from now on. Raises `InjectionFailed`."""
@@ -150,17 +198,45 @@ class PodPorts:
         parts = Parts(self._table, str(rule.step["name"]))
         parts.live(rules.comment_of(key, self._fault), lease_end - time.clock_gettime(time.CLOCK_BOOTTIME))
         to = port.listener.getsockname()[1]
-        words = f'meta nfproto @{parts.name("live")} iifname != "lo" tcp dport {port.port} tproxy to :{to}'
-        parts.chain("turn", [words], base("filter", "prerouting", _MANGLE))
+        if port.calls:
+            pod_calls.add_rules(parts, port.port, to)
+        else:
+            words = f'meta nfproto @{parts.name("live")} iifname != "lo" tcp dport {port.port} tproxy to :{to}'
+            parts.chain("turn", [words], base("filter", "prerouting", _MANGLE))
+        older = await pod_calls.older(port.place, port.port) if port.calls else []
         (problem,) = await blocking(put_rules, [(port.place, parts.text())], self._host.inherited)
         if problem:
             raise InjectionFailed(f"the connections of {target} cannot be turned to a proxy: {problem}")
         rule.until = lease_end
+        port.turning.add(key)
+        if port.calls and port.calls.closing is None:  # it may take longer than an injection
+            port.calls.closing = asyncio.create_task(pod_calls.close_older(port.place, port.port, port.calls, older))
 
     async def turn_back(self, key: str, target: str) -> None:
         """Turn no more connections. Raises `RevertFailed`."""
-        self._rules[key, target].until = 0.0
-        await blocking(undo.delete_use, self._rules[key, target].step)
+        port, rule = self._host.pod_ports[target], self._rules[key, target]
+        rule.until = 0.0
+        port.turning.discard(key)
+        await blocking(undo.stop_turning if port.calls else undo.delete_use, rule.step)
+
+    async def finish(self, key: str, target: str) -> dict[str, int]:
+        """After `turn_back`, once the fault holds nothing back: end what depends on the rules. Returns `effects`, with
+        what that did. Raises `RevertFailed`."""
+        port, found = self._host.pod_ports[target], self.effects(target)
+        if port.calls:
+            if not port.turning and port.calls.closing is not None:
+                port.calls.closing.cancel()
+                port.calls.closing = None
+            beside = (one for one in self._host.pod_ports.values() if one.calls and one.turning)
+            if (port.place.inode, port.port) not in {(one.place.inode, one.port) for one in beside}:
+                found |= await pod_calls.close_turned(port.place, port.port)
+            await blocking(undo.delete_use, self._rules[key, target].step)
+        return found
+
+    def effects(self, target: str) -> dict[str, int]:
+        """What became of the connections that a pod had opened before."""
+        port = self._host.pod_ports.get(target)
+        return {name: count for name, count in port.calls.counts.items() if count} if port and port.calls else {}
 
     async def close(self, target: str) -> None:
         """End the proxy if no fault is left on it. Its connections continue. Raises `RaftchaosError`."""
@@ -173,6 +249,8 @@ class PodPorts:
                 await self._host.proxy.remove_proxy(target.removeprefix(ON_PROXY))
                 port.listener.close()
                 port.listener = None
+            if port.users == 0 and port.calls:
+                await blocking(partial(shutil.rmtree, self._folder(target), ignore_errors=True))
             if port.users == 0:  # none has come meanwhile
                 self._host.pod_ports.pop(target, None)
 
@@ -201,6 +279,14 @@ class PodPorts:
     def forget(self, key: str, target: str) -> None:
         """Drop what is kept of one use."""
         self._rules.pop((key, target), None)
+
+
+def _target(pod: Pod, port: str) -> str:
+    """A name for a proxy. What does not fit is left out, and a digest tells it from others."""
+    name = f"{pod.name}.{pod.namespace}:{port}"
+    if len(name) > limits.PROXY_NAME:
+        name = f"{zlib.crc32(name.encode()):08x}.{name[9 - limits.PROXY_NAME :]}"
+    return ON_PROXY + name
 
 
 def _listener(place: Place) -> socket.socket:

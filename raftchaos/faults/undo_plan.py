@@ -29,6 +29,7 @@ PLUGIN_STEP: Final = "plugin:"
 
 _STEPS: Final[dict[str, str]] = {
     "kubernetes.revert": "raftchaos.faults.kubernetes.records:revert",
+    "network.calls": "raftchaos.faults.network.undo:end_calls",
     "network.queue": "raftchaos.faults.network.undo:remove_queue",
     "plugins.revert": "raftchaos.faults.plugins.executables:revert",
     "processes.resume": "raftchaos.faults.processes.undo:resume",

@@ -15,6 +15,8 @@ from raftchaos.identity.tls_termination import wrong
 _TRUSTED: Final = ("", "expired", "wrongName")
 """What is wrong with them. Programs trust the wrong ones, too, or they would complain of that alone."""
 _OTHERS: Final = ("unknownAuthority", "incompleteChain")
+PROBLEMS: Final = (*_TRUSTED[1:], *_OTHERS)
+"""The wrong certificates that lie beside that of a host."""
 
 
 def _made(host: str, problem: str) -> bytes:

@@ -101,6 +101,8 @@ def step_faults(use: Use, step: Mapping[str, Any], scenarios: Scenarios) -> tupl
             mine = _in_pods(use, path, fault.type, mine)
         elif model.only_in_pods:
             use.problems.add(use.origin, use.path, f"{fault.type}, and no pods", "targetPods or targetServices")
+        elif mine.get("calls"):
+            use.problems.add(use.origin, (*path, "calls"), "calls, and no pods", "targetPods; on a node, `proxy`")
         complete = _validated(use, path, fault.type, mine)
         if complete is not None and are_plain(use, path, complete):
             resolved.append(ResolvedFault(fault.type, complete, FAULTS[fault.type].kind == "oneShot"))
@@ -114,9 +116,13 @@ def _in_pods(use: Use, path: Path, type_: str, parameters: dict[str, Any]) -> di
     if not model.in_pods:
         can = [name for name in FAULTS if FAULTS[name].parameters.in_pods]
         use.problems.add(use.origin, use.path, f"{type_}, which cannot be done to pods", choices(can))
+    if type_ == "tls_handshake" and not parameters.get("calls"):  # the certificates of pods are their own
+        use.problems.add(use.origin, path, f"{type_} on the ports of pods", "`calls`, a host that they call")
     for name in WHERE:
         if name in parameters:
-            expected = _OF_PODS.get(name, "no such parameter here")
+            expected = _OF_PODS.get(
+                name, "`calls`, a host that they call" if name == "proxy" else "no such parameter here"
+            )
             use.problems.add(use.origin, (*path, name), "another place than the pods", expected)
     return model.all_inside(parameters)
 

@@ -103,10 +103,12 @@ def nothing_touched(fault: FaultType | None, target: str, effect: Mapping[str, i
 
 
 def unfollowed(effect: Mapping[str, int]) -> str:
-    """In a sentence, which clients did not reach the proxy since they refused its certificate, or how many requests a
-    fault of HTTP could not see on connections that it saw; "" if it saw all."""
+    """In a sentence, which clients did not reach the proxy since they refused its certificate or were connected before,
+    or how many requests a fault of HTTP could not see on connections that it saw; "" if it saw all."""
     if refused := effect.get("distrusted"):
         return f"clients refused the certificate of the proxy {refused} time{'s' * (refused > 1)}"
+    if escaped := effect.get("escaped"):
+        return f"calls may have escaped the fault on {escaped} connection{'s' * (escaped > 1)} that the pod had before"
     found = [(effect[count], what) for count, what in _UNFOLLOWED.items() if effect.get(count)]
     told = ", ".join(f"{count} request{'s' * (count > 1)} after {what}" for count, what in found)
     return f"not followed: {told}" if told else ""

@@ -55,6 +55,8 @@ Label = Annotated[str, Rule(names.is_label, names.LABEL_RULE)]
 _FAULT_BODY: Final = 4 * 1024  # characters of the answer of an injected error
 
 
+_HOST_NAME: Final = 200  # characters: files are named after it
+_CALLED = re.compile(r"(?:[a-z0-9][-a-z0-9]*\.)*[a-z](?:[-a-z0-9]*[a-z0-9])?(?::([0-9]{1,5}))?", re.I | re.A)
 _HOST_GLOB = re.compile(r"[\w.*-]+")
 
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]{1,128}")  # RFC 9110, 5.6.2
@@ -71,6 +73,11 @@ def _is_network(text: str) -> bool:
 def _is_header_value(text: str) -> bool:
     """Whether a header can hold it, and it does not begin another one."""
     return text.isascii() and text.isprintable()
+
+
+def _is_called(text: str) -> bool:
+    found = _CALLED.fullmatch(text) if len(text) <= _HOST_NAME else None
+    return found is not None and 0 < int(found[1] or 1) < 2**16
 
 
 def _is_path(text: str) -> bool:
@@ -126,6 +133,9 @@ PathGlob = Annotated[Glob, Rule(_is_path, "a path that begins with / or *, witho
 
 HostGlob = Annotated[Glob, Rule(_HOST_GLOB.fullmatch, "a host name, as api.example.com or *.example.com")]
 """The name of a host, or of several."""
+
+Called = Annotated[str, Rule(_is_called, "a host name, or one with a port, as api.example.com or api.example.com:8443")]
+"""A service that a client names in its TLS handshake."""
 
 Status = Annotated[
     Annotated[int, Meta(ge=200, le=599)] | Literal["1xx", "2xx", "3xx", "4xx", "5xx"],

@@ -8,7 +8,7 @@ import contextlib
 import errno
 import logging
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from typing import Any, Final, Protocol
 
 from raftchaos import limits
@@ -55,13 +55,18 @@ class Acceptor:
     """Accepts connections from a listening socket, which stays the caller's."""
 
     def __init__(
-        self, sock: socket.socket, accept: Callable[[], asyncio.Protocol], tls: Termination | None = None
+        self,
+        sock: socket.socket,
+        accept: Callable[[], asyncio.Protocol],
+        tls: Termination | None = None,
+        come: Callable[[], None] | None = None,
     ) -> None:
+        """`come`: see `set_open`."""
         self._sock = sock
         self._connected = unfailing(accept)
         self._tls = tls
         self._open = True  # as it is meant to be
-        self._come: Callable[[], None] | None = None
+        self._come = come
         self._servers: list[_Server] = []
         self._opening: asyncio.Task[None] | None = None
         self._greeting: set[asyncio.Task[None]] = set()
@@ -134,8 +139,8 @@ class Acceptor:
             turned.append(accepted)
         return len(turned), turned
 
-    def greet(self, how: Callable[[str], Greeting]) -> None:
-        """Accept all connections that wait, each as `how` says for its client's IP address."""
+    def greet(self, take: Callable[[socket.socket, str], Coroutine[None, None, None]]) -> None:
+        """Accept all connections that wait; `take` gets each, with its client's IP address."""
         for _ in range(limits.PROXY_BACKLOG):
             try:
                 accepted, address = self._sock.accept()
@@ -147,11 +152,12 @@ class Acceptor:
                     self._opening = asyncio.get_running_loop().create_task(self._reopen(_LISTEN_RETRY))
                 return
             accepted.setblocking(False)
-            task = asyncio.get_running_loop().create_task(self._greet(accepted, *how(address[0])))
+            task = asyncio.get_running_loop().create_task(take(accepted, address[0]))
             self._greeting.add(task)
             task.add_done_callback(self._greeting.discard)
 
-    async def _greet(self, accepted: socket.socket, wait: float, tls: Termination | None) -> None:
+    async def admit(self, accepted: socket.socket, wait: float, tls: Termination | None) -> None:
+        """Serve a connection that `greet` has accepted, as a `Greeting` says."""
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._hurry.wait(), wait)
         with contextlib.suppress(OSError, TimeoutError):  # clients that leave, or refuse the certificate

@@ -27,6 +27,7 @@ from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.faults.connection_refused import ConnectionRefused
 from raftchaos.proxy.faults.http_modify import HttpModify
 from raftchaos.proxy.faults.tls_handshake import TlsHandshake
+from raftchaos.proxy.outgoing import Unread, named
 from raftchaos.proxy.passing import Passed
 from raftchaos.proxy.readdressed import Readdressed
 from raftchaos.proxy.refused import Refused, Resets
@@ -54,6 +55,7 @@ class Proxy:
         self.sock = sock
         self.stats = Stats(plane.folding.proxy(spec.name))
         host, port, https = parse_service(spec.upstream)
+        self._service = host, port
         self.upstream = None if spec.through else (host, port)
         self.check: Check | None = partial(cluster.check, host) if cluster and spec.number else None
         self.tls = ServiceTls(spec.ca, spec.client_certificate) if https else None
@@ -73,7 +75,7 @@ class Proxy:
         self._known, self._refused = 0, Refused()  # connections up to the last second
         self._begun = (0, 0, 0)  # requests, connections, and bytes from clients up to the last second
         tls = Termination(spec.certificate, spec.key, self._distrusted) if spec.certificate else None
-        self._acceptor = Acceptor(sock, self._accept, tls)
+        self._acceptor = Acceptor(sock, self._accept, tls, self._greet if spec.calls_of else None)
         self._greetings: dict[TlsHandshake, Greeting] = {}
 
     async def start(self) -> None:
@@ -120,7 +122,7 @@ class Proxy:
         """Close the port if a fault refuses all who come, as soon as each such fault has met somebody."""
         refusing = self._refusing()
         self._closed = bool(refusing) and all(fault.met for fault in refusing)
-        come = self._refuse_first if refusing else self._greet if self._greetings else None
+        come = self._refuse_first if refusing else self._greet if self._greetings or self.spec.calls_of else None
         self._acceptor.set_open(not self._closed, None if self._closed else come)
 
     def _distrusted(self) -> None:
@@ -142,12 +144,23 @@ class Proxy:
         return 0.0, Termination(file, file, refused)
 
     def _greet(self) -> None:
-        """Somebody comes, and a fault is on handshakes."""
+        """Somebody comes, and a fault is on handshakes, or the handshake tells which proxy is meant."""
         self.check_lease(self.now())
-        self._acceptor.greet(self._greeted)
+        self._acceptor.greet(self._sort if self.spec.calls_of else self._admit)
 
-    def _greeted(self, address: str) -> Greeting:
-        return next((how for fault, how in self._greetings.items() if fault.greets(address)), (0.0, None))
+    async def _admit(self, accepted: socket.socket, address: str) -> None:
+        greetings = (how for fault, how in self._greetings.items() if fault.greets(address))
+        await self._acceptor.admit(accepted, *next(greetings, (0.0, None)))
+
+    async def _sort(self, accepted: socket.socket, address: str) -> None:
+        host = await named(accepted)
+        for proxy in self._plane.proxies.values():
+            if (proxy.spec.calls_of, proxy._service[0]) == (self.spec.calls_of, host):
+                await proxy._admit(accepted, address)
+                return
+        for fault in self.faults:
+            fault.effect.add("unmatched")
+        self._plane.unread.relay(accepted, self._service[1])
 
     def _refusing(self) -> list[ConnectionRefused]:
         return [fault for fault in self.faults if isinstance(fault, ConnectionRefused) and fault.refuses]
@@ -253,6 +266,7 @@ class DataPlane:
         self.splices = Splices()
         self.passed = Passed()
         self.resets = Resets()
+        self.unread = Unread()
         self.proxies: dict[str, Proxy] = {}
         self.folding = Folding()
         self.table = FaultTable(FAULTS, self._faults_changed, self.folding.traffic.injected)
@@ -359,6 +373,7 @@ class DataPlane:
             timer.cancel()
         for name in list(self.proxies):
             await self.remove_proxy(name)
+        self.unread.close()
         self.timers.close()
         self.splices.close()
 

@@ -14,10 +14,14 @@ from typing import Any, Final
 from aiohappyeyeballs import AddrInfoType, start_connection
 
 from raftchaos import limits
+from raftchaos.address import parse_service
+from raftchaos.core.proxied import ProxySpec
 
 _SIOCGSKNS: Final = 0x894C
 """Of linux/sockios.h: a descriptor of the network namespace of a socket."""
 _CLONE_NEWNET: Final = 0x4000_0000
+_ORIGINAL: Final = 80
+"""SO_ORIGINAL_DST of linux/netfilter_ipv4.h, and the same for IPv6."""
 
 Check = Callable[[Sequence[AddrInfoType]], Awaitable[None]]
 """Gets the addresses that a name has led to, before any is connected to. Raises OSError if they must not be."""
@@ -39,18 +43,48 @@ async def reach(
         await connect(protocol, found, **({"ssl": tls, "server_hostname": host} if tls else {}))
 
 
-async def pass_on(protocol: Callable[[], asyncio.Protocol], client: asyncio.BaseTransport) -> None:
-    """Connect to where a client wanted to go, whose connection was turned here: our end of it has that address. Raises
+async def pass_on(
+    protocol: Callable[[], asyncio.Protocol], client: socket.socket, spec: ProxySpec, tls: ssl.SSLContext | None
+) -> None:
+    """Connect to where a client of a proxy in a pod wanted to go; with TLS the service has to prove its name. Raises
     OSError, or TimeoutError."""
-    sock = _beside(client.get_extra_info("socket"))
+    host, port, _ = parse_service(spec.upstream)
+    sock = await onward(client, port, outgoing=bool(spec.calls_of))
     try:
-        sock.setblocking(False)
         async with asyncio.timeout(limits.PROXY_CONNECT):
-            await asyncio.get_running_loop().sock_connect(sock, client.get_extra_info("sockname"))
-        await _over(protocol, sock)
+            await _over(protocol, sock, **({"ssl": tls, "server_hostname": host} if tls else {}))
     except BaseException:
         sock.close()
         raise
+
+
+async def onward(client: socket.socket, port: int, *, outgoing: bool) -> socket.socket:
+    """A connection to where a client wanted to go, whose connection to this port was turned here: by NAT if it is
+    `outgoing` from its pod, else our end of it has that address. Raises OSError, or TimeoutError."""
+    wanted = _before_nat(client) if outgoing else client.getsockname()
+    if wanted[1] != port:  # we would connect to ourselves, again and again
+        raise ConnectionRefusedError("the client has called the proxy's own port")
+    sock = _beside(client)
+    try:
+        sock.setblocking(False)
+        if outgoing:  # the rules know our connections by the mark of the listening socket
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, client.getsockopt(socket.SOL_SOCKET, socket.SO_MARK))
+        async with asyncio.timeout(limits.PROXY_CONNECT):
+            await asyncio.get_running_loop().sock_connect(sock, wanted)
+    except BaseException:
+        sock.close()
+        raise
+    return sock
+
+
+def _before_nat(client: socket.socket) -> tuple[str, int]:
+    """The address that a client has called, in the family of its socket. Raises OSError."""
+    mapped, dot, _ = client.getsockname()[0].partition("127.")
+    if not dot:
+        found = client.getsockopt(socket.IPPROTO_IPV6, _ORIGINAL, 28)
+        return socket.inet_ntop(socket.AF_INET6, found[8:24]), int.from_bytes(found[2:4])
+    found = client.getsockopt(socket.IPPROTO_IP, _ORIGINAL, 16)
+    return mapped + socket.inet_ntoa(found[4:8]), int.from_bytes(found[2:4])
 
 
 def _beside(other: socket.socket) -> socket.socket:

@@ -49,9 +49,7 @@ def become(command: Sequence[str], hosts: Mapping[str, str], trusted: Sequence[s
 
     Raises MachineUnusable if this is impossible here: without it the command would reach the real hosts.
     """
-    bundles = [place for place in _BUNDLES if os.path.exists(place)]
-    if not bundles:
-        raise MachineUnusable(f"found no CAs, expected {_BUNDLES[0]}", hint="install the package ca-certificates")
+    bundles = machine_stores()
     named = {name: os.environ.get(name) or bundles[0] for name in _VARIABLES}
     stores = {Path(place).resolve() for place in [*named.values(), *bundles, *map(str, more)]}
     added = "\n".join(trusted).encode()
@@ -72,6 +70,27 @@ def become(command: Sequence[str], hosts: Mapping[str, str], trusted: Sequence[s
         os.execvpe(command[0], list(command), {**os.environ, **named, "no_proxy": excluded, "NO_PROXY": excluded})
     except OSError as error:
         raise UsageError(f"cannot start {command[0]}: {error.strerror}") from None
+
+
+def machine_stores() -> list[str]:
+    """The files with the CAs of this machine. Raises MachineUnusable if there is none."""
+    found = [place for place in _BUNDLES if os.path.exists(place)]
+    if not found:
+        raise MachineUnusable(f"found no CAs, expected {_BUNDLES[0]}", hint="install the package ca-certificates")
+    return found
+
+
+def write_stores(folder: Path, trusted: bytes) -> None:
+    """Write these certificates (PEM) as `ca-certificates.crt`, and as `cacerts` for Java, for all users to read. Raises
+    MachineUnusable."""
+    try:
+        folder.mkdir(exist_ok=True)
+        folder.chmod(0o755)
+        for name, content in (("ca-certificates.crt", trusted), ("cacerts", _java(b"", b"", trusted))):
+            (folder / name).write_bytes(content)
+            (folder / name).chmod(0o644)
+    except OSError as error:
+        raise MachineUnusable(f"cannot write to {folder}: {error.strerror}") from None
 
 
 def _elsewhere(text: str, hosts: Mapping[str, str]) -> Iterator[str]:

@@ -40,7 +40,7 @@ microseconds, all other times in milliseconds."""
 
 OTHERS: Final = frozenset(PROXY_FAULTS) - ATTRIBUTES.keys()
 """Faults of ours, such as http_error."""
-_ELSEWHERE: Final = ("proxy", "pulse", "probability")
+_ELSEWHERE: Final = ("proxy", "calls", "pulse", "probability")
 """Parameters that a toxic has not, or says in its own words."""
 
 

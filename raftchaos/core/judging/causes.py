@@ -28,7 +28,8 @@ def causes(task: Task, runs: Iterable[Run]) -> str:
 def cause(step: ResolvedStep, runs: Iterable[Run]) -> str:
     """That of a step with these runs: "while redis refused connections", "under cpu_load on node-2"."""
     kinds = sorted({fault.type for fault in step.faults})
-    proxies = step.faults[0].parameters.get("proxy")  # a finished run does not know its targets any more
+    named = step.faults[0].parameters  # a finished run does not know its targets any more
+    proxies = [named["calls"]] if named.get("calls") else named.get("proxy")
     if not proxies or kinds[0] not in PROXY_FAULTS or len(step.faults) > 1:
         nodes = sorted({run.node for run in runs if run.active_ms})
         return f"under {listing(kinds, _NAMED)} on {listing(nodes, _NAMED)}"

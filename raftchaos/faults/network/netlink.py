@@ -55,7 +55,7 @@ def transact(groups: Sequence[Sequence[Message]], generation: bytes = b"") -> di
         try:
             sock.send(b"".join([*parts, _message(_END, 0, 0, b"", about=_NFTABLES)]))
             while True:  # when `send` returns the kernel is done, and all answers are there
-                for kind, _, number, body in _messages(sock.recv(_ANSWER, socket.MSG_DONTWAIT)):
+                for kind, _, number, body in messages(sock.recv(_ANSWER, socket.MSG_DONTWAIT)):
                     code = -struct.unpack_from("=i", body)[0] if kind == _ERROR else 0
                     if code == errno.ERESTART:
                         raise Changed("nftables has changed")
@@ -90,7 +90,7 @@ def _asked(kind: int, flags: int, body: bytes) -> tuple[bool, list[bytes]]:
         try:
             sock.send(_message(_NFTABLES << 8 | kind, flags, 1, body))
             while True:
-                for what, said, _, answer in _messages(sock.recv(_ANSWER)):
+                for what, said, _, answer in messages(sock.recv(_ANSWER)):
                     whole = whole and not said & _INTERRUPTED
                     code = -struct.unpack_from("=i", answer)[0] if what == _ERROR else 0
                     if code:
@@ -131,7 +131,7 @@ def _message(kind: int, flags: int, number: int, body: bytes, about: int = 0) ->
     return head + struct.pack(">BBH", 0 if about else _INET, 0, about) + body
 
 
-def _messages(data: bytes) -> Iterator[tuple[int, int, int, bytes]]:
+def messages(data: bytes) -> Iterator[tuple[int, int, int, bytes]]:
     """Kind, flags, number and body of each message."""
     at = 0
     while at < len(data):

@@ -134,6 +134,11 @@ def renew(table: str, names: Sequence[str], timeout: float) -> dict[str, str]:
     return failed
 
 
+def lapse(table: str, name: str) -> None:
+    """Let a use do nothing more, as at the end of its lease. One that is gone is a success."""
+    netlink.transact([[(_DELETE_ELEMENT, 0, _live(table, name) + _elements(b""))]])
+
+
 def everything() -> list[Message]:
     """The whole content of the tables of the family inet, as `put` takes it."""
     found: list[Message] = []

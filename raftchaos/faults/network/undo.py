@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import shutil
 from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
 from raftchaos.errors import RevertFailed
-from raftchaos.faults.network import nftables, places, queues, rules
+from raftchaos.faults.network import connections, nftables, places, queues, rules
 from raftchaos.faults.network.places import CommandFailed, Place, PlaceGone
 
 
@@ -53,6 +54,25 @@ def delete_use(step: dict[str, Any]) -> dict[str, int]:
     if isinstance(result, RevertFailed):
         raise result
     return result
+
+
+def end_calls(step: dict[str, Any]) -> dict[str, int]:
+    """`delete_use` for rules that turn the connections of a pod to a `port`. These would hang without the rules, so
+    they are closed first. Then the copies of the pod's keys in a `folder` go. Raises `RevertFailed`."""
+    with contextlib.suppress(RevertFailed, CommandFailed, PlaceGone):  # deleting the rules matters more
+        stop_turning(step)
+        places.inside(place_of(step), lambda: connections.close(connections.through_proxy(int(step["port"]))))
+    shutil.rmtree(step["folder"], ignore_errors=True)
+    return delete_use(step)
+
+
+def stop_turning(step: dict[str, Any]) -> None:
+    """End the lease of a use now; its rules stay. Raises `RevertFailed`."""
+    try:
+        with contextlib.suppress(PlaceGone):
+            places.inside(place_of(step), partial(nftables.lapse, str(step["table"]), str(step["name"])))
+    except CommandFailed as error:
+        raise RevertFailed(f"the rules {step['name']} cannot be turned off: {error}") from None
 
 
 def remove_queue(step: dict[str, Any]) -> dict[str, int]:

@@ -12,6 +12,7 @@ from raftchaos.model.hiding import SECRET
 from raftchaos.model.parameters import FaultParameters, FaultType
 from raftchaos.model.part import INTERNAL, ONCE, ONE_OR_MORE, Part
 from raftchaos.model.values import (
+    Called,
     Client,
     Globs,
     Hosts,
@@ -113,6 +114,11 @@ class ProxyParameters(FaultParameters):
     proxy: Annotated[
         Annotated[list[ProxyName], Meta(min_length=1, max_length=limits.PROXIES), ONCE, ONE_OR_MORE] | None,
         "Name of one of the node's proxies, or a list; absent: all proxies of the node.",
+    ] = None
+    calls: Annotated[
+        Called | None,
+        "In pods: the fault is on their calls over TLS to this HOST or HOST:PORT (default 443), e.g. api.stripe.com; "
+        "absent: on the calls that they get.",
     ] = None
     probability: Annotated[
         Probability, "Share of the connections that are touched, 0 to 1; default 1; 0 touches nothing."

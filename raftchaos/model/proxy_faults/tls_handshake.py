@@ -17,13 +17,12 @@ class TlsHandshakeParameters(ConnectionFaultParameters):
         Literal["expired", "wrongName", "unknownAuthority", "incompleteChain", "slow"],
         "What is wrong with the certificate: it has expired, is for another host, is signed by an authority that "
         "nobody knows, or comes without its intermediate one. slow: nothing, but the handshake begins late. All others "
-        "need a proxy with --certificate auto and clients that raftchaos exec has started.",
+        "need a proxy with --certificate auto and clients that raftchaos exec has started, or pods with the "
+        "init container of raftchaos.",
     ]
     delay_ms: Annotated[
         Milliseconds | None, "For how long clients wait (slow), in milliseconds, 0 to 600000; absent: 5000."
     ] = None
-
-    in_pods = False  # their certificates are their own
 
     @property
     def needs_stand_in(self) -> bool:

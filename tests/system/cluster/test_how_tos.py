@@ -116,7 +116,8 @@ def test_a_service_that_recovers_from_a_failover_of_postgresql(terminal: Termina
 
 
 def test_a_shop_that_goes_on_without_its_payment_provider(terminal: Terminal) -> None:
-    assert "verdict passed" in followed(terminal, page("how-to/payment-provider"))["provider"]
+    text = page("how-to/payment-provider").partition("\n## In pods")[0]  # tests/system/kubernetes/pods has that
+    assert "verdict passed" in followed(terminal, text)["provider"]
 
 
 @pytest.mark.parametrize(

@@ -27,6 +27,8 @@ USER: Final = 65532
 VOTERS: Final = 3
 SHOP: Final = "10.96.0.30"
 """Address of the service `web` in the namespace `shop`."""
+PROVIDER: Final = "10.96.0.39"
+"""Where the peers find a payment provider."""
 _ADDRESSES: Final = {
     f"raftchaos-{number}.raftchaos.raftchaos.svc": f"10.96.0.{20 + number}" for number in range(VOTERS)
 }
@@ -197,7 +199,7 @@ class PodCluster:
         (folder / "services.yaml").write_text(yaml.safe_dump_all(services))
         path = f"{sys.prefix}/bin:/usr/sbin:/usr/bin:/sbin:/bin"
         env = [{"name": "PATH", "value": path}, {"name": "PYTHONPATH", "value": str(ROOT)}]
-        names = {**_ADDRESSES, "web.shop": SHOP}
+        names = {**_ADDRESSES, "web.shop": SHOP, "api.stripe.com": PROVIDER}
         aliases = [{"ip": address, "hostnames": [name]} for name, address in names.items()]
         patches: list[Json] = []
         for kind, container in _CONTAINERS.items():

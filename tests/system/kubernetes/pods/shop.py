@@ -43,9 +43,9 @@ class PodShop:
         """Create or change a resource."""
         self._cluster.kubectl("apply", "--validate=false", "-f", "-", given=json.dumps(document))
 
-    def serve(self, app: str, address: str) -> None:
+    def serve(self, app: str, address: str, port: int = 80) -> None:
         """Create a service of this address for the pods with this label."""
-        ports = [{"port": 80, "targetPort": 8080}]
+        ports = [{"port": port, "targetPort": 8080}]
         service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": app, "namespace": NAMESPACE}}
         self.apply({**service, "spec": {"selector": {"app": app}, "ports": ports, "clusterIP": address}})
 

@@ -1,0 +1,238 @@
+"""Faults on the calls that a pod makes to a host, as its clients see them. The pod is a network namespace, and the
+provider is in another one."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import http.client
+import select
+import socket
+import ssl
+import threading
+import time
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import replace
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from ipaddress import ip_network
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from raftchaos.cli import proxy as command
+from raftchaos.clock import SystemClock
+from raftchaos.errors import Refused
+from raftchaos.faults import build_fault, pod_calls
+from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.network import names, nftables, places, where
+from raftchaos.identity.certificates import self_signed
+from raftchaos.model.described import nothing_touched
+from raftchaos.model.resolved import Pod
+from raftchaos.proxy.process import ProxyProcess
+from tests.system.faults.networks import TwoHosts
+from tests.system.faults.one_fault import OneFault
+from tests.system.harness import wait_until
+
+PAY, MAIL, OTHER = "api.pay.example", "api.mail.example", "other.example"
+"""The init container knows the first two."""
+POD = Pod("shop", "web", "uid-1", "app", "here")
+V4, V6 = TwoHosts.THERE
+
+
+class Provider(BaseHTTPRequestHandler):
+    """Answers 200; after N seconds at /N."""
+
+    protocol_version = "HTTP/1.1"
+
+    def do_GET(self) -> None:
+        time.sleep(float(self.path[1:] or 0))
+        self.send_response(200)
+        self.send_header("Content-Length", "0")
+        self.end_headers()
+
+    def log_message(self, *_: object) -> None:
+        """Quiet."""
+
+
+class Server(ThreadingHTTPServer):
+    address_family = socket.AF_INET6
+
+    def server_bind(self) -> None:
+        self.socket.bind(self.server_address)  # without looking its name up
+
+    def handle_error(self, *_: object) -> None:
+        """Faults break connections."""
+
+
+class World:
+    """The pod with its init container, and the peer of its node."""
+
+    def __init__(self, hosts: TwoHosts, folder: Path, provider: Path) -> None:
+        self.hosts, self.provider, self.place = hosts, provider, places.named(hosts.here)
+        self.volume = pod_calls.volume_of(POD)
+        self.volume.mkdir(parents=True)
+        made = CliRunner().invoke(command.trust, [PAY, MAIL, "--volume", str(self.volume), "--ca", str(provider)])
+        assert made.exit_code == 0, made.exception
+        self.host = Host(ProxyProcess(folder / "proxy", SystemClock()), folder)
+        self.faults: list[OneFault] = []
+        self.connections = contextlib.ExitStack()
+
+    def fault(self, name: str, calls: str = PAY, **parameters: Any) -> OneFault:
+        node = NodeContext("here", (), pods=(POD,))
+        made = OneFault(name, {"calls": calls, **parameters}, self.host.data_dir, node=node)
+        made.fault = build_fault(self.host, name)
+        self.faults.append(made)
+        return made
+
+    def connect(self, host: str = PAY, address: str = V4, *, pinned: bool = False) -> http.client.HTTPConnection:
+        """A client that trusts what the init container has written, or only the provider."""
+        trusted = self.provider if pinned else self.volume / "trusted" / "ca-certificates.crt"
+        connection = http.client.HTTPConnection(host)
+        self.connections.callback(connection.close)
+        with places.inside(self.place, lambda: socket.create_connection((address, 443), 10)) as sock:
+            connection.sock = ssl.create_default_context(cafile=trusted).wrap_socket(sock, server_hostname=host)
+        return connection
+
+    def ask(self, host: str = PAY, address: str = V4, *, pinned: bool = False) -> int:
+        with contextlib.closing(self.connect(host, address, pinned=pinned)) as connection:
+            return status(connection)
+
+
+def status(connection: http.client.HTTPConnection, path: str = "/") -> int:
+    connection.request("GET", path)
+    with connection.getresponse() as answer:
+        answer.read()
+        return answer.status
+
+
+def is_closed(connection: http.client.HTTPConnection, seconds: float = 0) -> bool:
+    """As a pool checks it."""
+    return bool(select.select([connection.sock], [], [], seconds)[0])
+
+
+@pytest.fixture
+def provider(hosts: TwoHosts, tmp_path: Path) -> Iterator[Path]:
+    """Its certificate."""
+    file = tmp_path / "provider.pem"
+    file.write_bytes(b"".join(self_signed([PAY, MAIL, OTHER])))
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.load_cert_chain(file)
+    with places.inside(places.named(hosts.there), lambda: Server(("::", 443), Provider)) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        yield file
+        server.shutdown()
+
+
+@pytest.fixture
+async def world(
+    hosts: TwoHosts, provider: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[World]:
+    """Whatever a test does, nothing is left in the pod's network or of its keys."""
+    monkeypatch.setattr(pod_calls, "PODS", tmp_path / "pods")
+    monkeypatch.setattr(where, "places_of", lambda *_: [replace(places.named(hosts.here), pod=str(POD))])
+    monkeypatch.setattr(names, "look_up_now", lambda _: [ip_network(V4)])
+    made, before = World(hosts, tmp_path, provider), hosts.look()
+    assert isinstance(made.host.proxy, ProxyProcess)
+    await made.host.proxy.start()
+    try:
+        with made.connections:
+            yield made
+        for fault in made.faults:
+            await fault.revert()
+    finally:
+        await made.host.proxy.stop()
+    assert hosts.look() == before
+    assert not list(made.host.data_dir.glob("faults/*"))
+
+
+async def test_only_calls_to_the_host_fail(world: World) -> None:
+    assert world.ask() == 200
+    pay, mail = world.fault("http_error", statusCode=503), world.fault("rate_limit", MAIL, requestsPerSecond=0.01)
+    await pay.inject()
+    assert [world.ask(), world.ask(address=V6)] == [503, 503]
+    assert [world.ask(host, address, pinned=True) for host in (MAIL, OTHER) for address in (V4, V6)] == [200] * 4
+    await mail.inject()
+    kept = world.connect(MAIL)
+    assert ({status(kept) for _ in range(3)}, world.ask(), world.ask(OTHER)) == ({200, 429}, 503, 200)
+    assert (await pay.revert())["touched"] == 3
+    assert (status(kept), world.ask(pinned=True)) == (429, 200)
+
+
+async def test_a_pool_loses_its_idle_connections_and_no_call(world: World) -> None:
+    idle, busy, fault = world.connect(), world.connect(), world.fault("latency", latencyMs=1, match={"path": "/*"})
+    assert status(idle) == status(busy) == 200
+    await asyncio.sleep(0.05)  # the kernel's clock for connections is coarse
+    busy.request("GET", "/0.2")
+    await fault.inject()
+    assert await asyncio.to_thread(lambda: busy.getresponse().status) == 200
+    assert await asyncio.to_thread(lambda: is_closed(idle, 10) and is_closed(busy, 10))
+    during = [world.connect(), world.connect(OTHER)]
+    assert [status(one) for one in during] == [200, 200]
+    await asyncio.sleep(0.05)
+    during[0].request("GET", "/0.2")
+    answer = asyncio.create_task(asyncio.to_thread(lambda: during[0].getresponse().status))
+    effect = await fault.revert()
+    assert (await answer, [is_closed(one) for one in during]) == (200, [True, True])
+    assert (effect["closed_before"], {"escaped", "cut_at_end"} & effect.keys()) == (2, set())
+
+
+async def test_the_run_says_which_connections_escape(world: World) -> None:
+    unknown, fault = world.connect(address=V6), world.fault("http_error", statusCode=503)
+    await fault.inject()
+    assert await asyncio.to_thread(status, unknown) == 200
+    told = nothing_touched(None, fault.targets[0], await fault.revert())
+    assert told == "calls may have escaped the fault on 1 connection that the pod had before"
+    assert status(unknown) == 200
+
+
+async def test_without_the_init_container_connections_have_faults_unread(world: World) -> None:
+    with pytest.raises(Refused, match=f"shop/web trusts no certificate of raftchaos for {OTHER}"):
+        world.fault("http_error", OTHER).resolve()
+    await world.fault("latency", OTHER, latencyMs=100).inject()
+    began = time.monotonic()
+    assert (world.ask(OTHER, pinned=True), time.monotonic() - began > 0.1) == (200, True)
+
+
+async def test_handshakes_fail(world: World) -> None:
+    await world.fault("tls_handshake", problem="expired").inject()
+    with pytest.raises(ssl.SSLCertVerificationError, match="expired"):
+        world.ask()
+    assert world.ask(OTHER) == 200
+
+
+async def test_the_proxy_verifies_the_service_and_serves_no_stranger(world: World) -> None:
+    (world.volume / "keys" / "authorities").write_bytes(self_signed([PAY])[1])
+    await world.fault("latency", latencyMs=1).inject()
+    with pytest.raises((OSError, http.client.HTTPException)):
+        world.ask()
+    (port,) = world.host.pod_ports.values()
+    assert port.listener is not None
+    own = TwoHosts.HERE[0], port.listener.getsockname()[1]
+    with places.inside(places.named(world.hosts.there), lambda: socket.create_connection(own, 10)) as stranger:
+        stranger.sendall(b"GET / HTTP/1.1\r\n\r\n")
+        with pytest.raises(ConnectionResetError):
+            stranger.recv(1)
+
+
+@pytest.mark.parametrize("linked", ["keys", f"keys/{PAY}.pem"])
+async def test_a_link_in_the_volume_leads_to_no_key_of_the_node(world: World, linked: str, tmp_path: Path) -> None:
+    (world.volume / linked).rename(tmp_path / "of-the-node")
+    (world.volume / linked).symlink_to(tmp_path / "of-the-node")
+    with pytest.raises(Refused, match="trusts no certificate"):
+        world.fault("http_error").resolve()
+
+
+async def test_the_lease_and_the_undo_plan_end_it_without_main(world: World) -> None:
+    before, fault = world.hosts.look(), world.fault("http_error", statusCode=503)
+    await fault.inject()
+    kept = world.connect(OTHER)
+    assert (status(kept), world.ask()) == (200, 503)
+    step = fault.plan[-1]
+    assert not places.inside(world.place, lambda: nftables.renew(step["table"], [step["name"]], 0.001))
+    wait_until(lambda: "expires" not in world.hosts.nft(), 10, "the lease has ended for the kernel")
+    assert (status(kept), world.ask(pinned=True)) == (200, 200)
+    assert fault.reap()["touched"] == 1
+    assert (is_closed(kept), world.hosts.look(), list(world.host.data_dir.glob("faults/*"))) == (True, before, [])
