@@ -65,7 +65,7 @@ class TaskFiles:
         self._times, self._times_of_loads = CellTimes(OF_PROXIES), CellTimes(OF_LOADS)
         self._before: deque[list[Operation]] = deque(maxlen=BEFORE)  # of the last seconds without a task
         self._operations: dict[str, TaskOperations] = {}  # by task
-        self._busy = False
+        self._busy: frozenset[str] = frozenset()  # the tasks at the last second
         self._targets: dict[str, Targets] = {}  # by task
         self._ended: deque[_Seen] = deque()
         self._wake = asyncio.Event()
@@ -73,9 +73,11 @@ class TaskFiles:
 
     def take(self, cell: bytes) -> None:
         """One second of the proxies' traffic. Raises UsageError."""
-        busy, self._busy = self._busy, bool(self._peer.machine.state.tasks)
-        if busy and not self._busy:
+        tasks = self._peer.machine.state.tasks
+        busy, self._busy = self._busy, frozenset(tasks)
+        if busy and busy.isdisjoint(tasks):  # also if the next one has begun within the same second
             self._seconds.clear()  # what clients saw under faults says nothing about the time before the next one
+        if not tasks:
             self._loads.clear()
             self._targets.clear()
         self._seconds.append(Second.of(self._times.began(self._now_ms(), second_of(cell)), cell))

@@ -40,8 +40,7 @@ class Kept:
         self.world.accept(task, orchestration(steady_state=(probe(),), **wanted))
         self.readings = (Sent(task, 0, Reading(self.world.now_ms, ((1, 1),), "503")),)
         self.files.take(Cell(1, counts={"type": {REQUEST: (50, 1)}}).encode())
-        self.world.pass_time(60)
-        assert task in self.world.state.finished
+        self.world.until(lambda: task in self.world.state.finished)
 
 
 async def test_a_record_is_there_at_once_and_survives_a_restart(tmp_path: Path) -> None:
@@ -58,6 +57,15 @@ async def test_a_record_is_there_at_once_and_survives_a_restart(tmp_path: Path) 
     assert await kept.files.read("never") is None
     kept.run("unreported", reported=False)
     assert await kept.files.read("unreported") is None
+
+
+async def test_a_task_that_follows_at_once_does_not_get_the_traffic_of_the_one_before(tmp_path: Path) -> None:
+    kept = Kept(tmp_path)
+    kept.run("first")
+    kept.run("second")
+    record = await kept.files.read("second")
+    assert record is not None
+    assert sum(one.requests for one in record.traffic) == 50
 
 
 async def test_a_running_task_is_seen_so_far(tmp_path: Path) -> None:
