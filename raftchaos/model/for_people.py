@@ -32,7 +32,8 @@ def experiment_for_people(wanted: ResolvedOrchestration) -> ResolvedOrchestratio
     hooks = tuple(replace(one, asks=_probe(one.asks)) for one in wanted.hooks)
     loads = (replace(one, sends=load_for_people(one.sends)) for one in wanted.load)
     steps = tuple(map(_step, wanted.steps))
-    return replace(wanted, steps=steps, steady_state=tuple(probes), load=tuple(loads), hooks=hooks)
+    variables = dict.fromkeys(wanted.variables, HIDDEN)
+    return replace(wanted, steps=steps, steady_state=tuple(probes), load=tuple(loads), hooks=hooks, variables=variables)
 
 
 def load_for_people(sends: LoadParameters) -> LoadParameters:

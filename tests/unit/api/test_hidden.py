@@ -13,15 +13,21 @@ from tests.unit.api.fake_peer import Served, TaskDriver
 SECRET = "s3cret"
 HEADERS = {"Authorization": f"Bearer {SECRET}"}
 URL = f"http://bob:{SECRET}@shop:80/cart?key={SECRET}"
+STORE = f"postgresql://bob:{SECRET}@db/shop"
 SPEC: dict[str, Any] = {
+    "variables": {"token": SECRET},
     "steps": [
         {
             "name": "errors",
+            "when": "token != ''",
             "scenario": "http_error",
             "parameters": {"match": {"header": {"Cookie": f"*{SECRET}*"}, "query": {"token": SECRET}}},
         }
     ],
-    "load": [{"name": "shoppers", "url": URL, "headers": HEADERS, "body": SECRET, "requestsPerSecond": 5}],
+    "load": [
+        {"name": "shoppers", "url": URL, "headers": HEADERS, "body": SECRET, "requestsPerSecond": 5},
+        {"name": "rows", "url": STORE, "ledger": {"read": STORE}, "requestsPerSecond": 5},
+    ],
     "steadyState": [
         {"name": "cart", "type": "http", "parameters": {"url": URL, "headers": HEADERS, "body": {"pin": SECRET}}},
         {"name": "orders", "type": "command", "parameters": {"command": ["check", f"--token={SECRET}"]}},
