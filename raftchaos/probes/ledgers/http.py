@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from typing import Final
 
 import aiohttp
@@ -57,8 +57,8 @@ class Http(Store):
 
     async def read(self, last: int) -> list[int]:
         if RECORD not in self.url:
-            return _copies(Counter(await self._named(0)))
-        echo = (await self._named(0)).count(0)  # no record has this number
+            return _copies(await self._named(0, range(1, limits.LEDGER_WRITES + 1)))
+        echo = (await self._named(0, [0]))[0]  # no record has this number
         counts: Counter[int] = Counter()
         numbers = iter(range(1, last + 1))
         try:
@@ -72,24 +72,27 @@ class Http(Store):
     async def _count(self, numbers: Iterator[int], counts: Counter[int], echo: int) -> None:
         """`echo`: how often an answer repeats the name that it was asked for."""
         for number in numbers:
-            counts[number] = (await self._named(number)).count(number) - echo
+            counts[number] = (await self._named(number, [number]))[number] - echo
 
-    async def _named(self, number: int) -> list[int]:
-        """The records that the answer for this one names."""
+    async def _named(self, number: int, wanted: Container[int]) -> Counter[int]:
+        """How often the answer for a record names each of the `wanted` ones, in its order. The answer is not held."""
+        named: Counter[int] = Counter()
         async with (
             asyncio.timeout(self.load.timeout_seconds if RECORD in self.url else None),
             await self._request(number, writes=False) as answer,
         ):
             if answer.status in _MISSING and RECORD in self.url:
-                return []
+                return named
             if answer.status not in _GOOD:
                 raise Refusal(f"status {answer.status}", answer.status)
-            body = bytearray()
+            rest, longest = b"", len(self._filled(RECORD, 10**9))
             async for data in answer.content.iter_any():
-                body += data
-                if len(body) > limits.LEDGER_ANSWER:
+                if answer.content.total_bytes > limits.LEDGER_ANSWER:
                     raise Refusal(f"its answer has more than {limits.LEDGER_ANSWER} bytes")
-        return [int(found) for found in self._names.findall(body)]
+                *parts, rest = self._names.split(rest + data)
+                named.update(one for one in map(int, parts[1::2]) if one in wanted)
+                rest = rest[-longest:]  # a name may begin in it
+        return named
 
     async def close(self) -> None:
         if self._session is not None:
@@ -98,6 +101,6 @@ class Http(Store):
 
 
 def _copies(named: Counter[int]) -> list[int]:
-    """Each number as often as its record is there, from how often it is named."""
+    """Each number as often as its record is there, twice at most, from how often it is named."""
     usual = min(named.values(), default=1)
-    return [number for number, count in named.items() for _ in range(count // usual)]
+    return [number for number, count in named.items() for _ in range(min(count // usual, 2))]

@@ -17,7 +17,7 @@ from typing import Final
 from raftchaos import limits
 from raftchaos.model.load import LoadParameters
 from raftchaos.probes.asking import Means
-from raftchaos.probes.ledgers.store import KEPT, Line, Refusal, Spoken
+from raftchaos.probes.ledgers.store import KEPT, Line, Refusal, Spoken, number_in
 
 _PORT: Final = 5432
 _TLS: Final = b"\0\0\0\x08\x04\xd2\x16\x2f"
@@ -138,5 +138,5 @@ async def _rows(line: Line) -> list[int]:
         if kind == b"Z":
             return rows
         if kind == b"D":
-            rows.append(int(body[6:]))
+            rows.append(number_in(body[6:]))
     raise Refusal(f"its answer has more than {2 * limits.LEDGER_WRITES} rows")

@@ -6,7 +6,7 @@ import contextlib
 from typing import Any, Final
 
 from raftchaos import limits
-from raftchaos.probes.ledgers.store import KEPT, Line, Refusal, Spoken
+from raftchaos.probes.ledgers.store import KEPT, Line, Refusal, Spoken, number_in
 
 _PORT, _SENTINEL_PORT = 6379, 26379
 _PAGE: Final = 10_000  # records that are read at once
@@ -27,7 +27,7 @@ class Redis(Spoken):
             page = await self._do(("LRANGE", self.book, len(found), len(found) + _PAGE - 1))
             if not isinstance(page, list):
                 raise Refusal("it answers LRANGE with no list")
-            found += (int(one or 0) for one in page)
+            found += (number_in(one or b"0") for one in page)
             if len(page) < _PAGE:
                 return found
         raise Refusal(f"its list has more than {2 * limits.LEDGER_WRITES} records")
@@ -85,7 +85,7 @@ async def _answer(line: Line, *, inner: bool = False) -> Any:
     if not head.endswith(b"\r\n"):
         raise ConnectionError("the connection ended without an answer")
     kind, text = head[:1], head[1:-2]
-    if kind in b"+:":
+    if kind in b"+:" and not inner:
         return text
     if kind == b"-":
         raise Refusal(text.decode(errors="replace"))

@@ -10,7 +10,6 @@ from collections.abc import AsyncIterator
 from typing import Final, NamedTuple
 from urllib.parse import unquote, urlsplit
 
-from raftchaos import limits
 from raftchaos.model.load import LoadParameters
 from raftchaos.probes.asking import CannotAsk, Means
 from raftchaos.probes.reaching import Way
@@ -19,6 +18,8 @@ KEPT: Final = 86_400
 """Seconds for which records stay in a store that can forget them."""
 CONNECTIONS: Final = 10
 """That a load has to a store at most, as a usual pool."""
+_MESSAGE: Final = 64 * 1024  # bytes: the loads of all experiments share the memory of one process
+_DIGITS: Final = 9
 
 
 class Refusal(Exception):
@@ -28,6 +29,13 @@ class Refusal(Exception):
         """`status` is that of an answer over HTTP."""
         super().__init__("".join(letter if letter.isprintable() else " " for letter in told[:200]))
         self.status = status
+
+
+def number_in(digits: bytes) -> int:
+    """The number of a record. Raises Refusal for a longer one, of which a million would fill the memory."""
+    if len(digits) > _DIGITS or not digits.isdigit():
+        raise Refusal("it has a record that no load has written")
+    return int(digits)
 
 
 class Store(ABC):
@@ -47,7 +55,8 @@ class Store(ABC):
 
     @abstractmethod
     async def read(self, last: int) -> list[int]:
-        """The numbers of the records that are there, at least those up to `last`, each as often as it is."""
+        """The numbers of the records that are there, at least those up to `last`, each as often as it is, or twice
+        for more."""
 
     @abstractmethod
     async def close(self) -> None:
@@ -70,8 +79,8 @@ class Line(NamedTuple):
 
     async def take(self, count: int) -> bytes:
         """The next bytes."""
-        if not 0 <= count <= limits.LEDGER_ANSWER:
-            raise Refusal(f"it announces {count} bytes, expected at most {limits.LEDGER_ANSWER}")
+        if not 0 <= count <= _MESSAGE:
+            raise Refusal(f"it announces {count} bytes, expected at most {_MESSAGE}")
         try:
             return await self.reader.readexactly(count)
         except asyncio.IncompleteReadError:

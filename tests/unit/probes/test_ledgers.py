@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import re
+import tracemalloc
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
@@ -13,11 +15,12 @@ from msgspec.structs import replace
 
 from raftchaos.core.measures.ledger import Kept, Tally
 from raftchaos.errors import RaftchaosError
-from raftchaos.model.ledger import Ledger
+from raftchaos.model.ledger import Ledger, protocol_of
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.resolved import ResolvedLoad
 from raftchaos.probes.asking import Allowed
 from raftchaos.probes.ledgers import keeping
+from raftchaos.probes.ledgers.store import Refusal
 from raftchaos.probes.loads import Loads
 from raftchaos.probes.means import Own
 from raftchaos.probes.messages import Wanted
@@ -120,6 +123,40 @@ async def test_what_shows_late_is_not_lost(orders: Orders) -> None:
 async def test_a_wrong_place_to_read_proves_nothing(orders: Orders) -> None:
     tally = await compared(load_of(orders, "/other?name={record}"))
     assert (tally.findings, tally.trouble[:28]) == (None, "ledger.read shows none of 10")
+
+
+@pytest.mark.parametrize(
+    ("url", "head", "again"),
+    [
+        ("http://{}/", b"HTTP/1.1 200 OK\r\n\r\n", b"book-1-r" + b" " * 1000),
+        ("http://{}/{{record}}", b"HTTP/1.1 200 OK\r\n\r\n", b"book-1-r" + b" " * 1000),
+        ("redis://{}", b"*10000\r\n", b"+" + b"1" * 4000 + b"\r\n"),
+        ("postgresql://{}/shop", b"R\1\0\0\0", bytes(1000)),
+        ("postgresql://{}/shop", b"R\0\0\0\x08\0\0\0\0Z\0\0\0\5I", b"D\0\0\x0f\xaa" + b"1" * 4006),
+    ],
+    ids=["list", "record", "lines", "message", "rows"],
+)
+async def test_a_store_cannot_fill_the_memory_that_all_loads_share(url: str, head: bytes, again: bytes) -> None:
+    async def flood(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer), contextlib.suppress(OSError):
+            await reader.read(4096)
+            writer.write(head)
+            for _ in range((16 << 20) // (64 * len(again))):
+                writer.write(64 * again)
+                await writer.drain()
+
+    async with await asyncio.start_server(flood, "127.0.0.1", 0) as server:
+        url = url.format("{}:{}".format(*server.sockets[0].getsockname()))
+        load = LoadParameters(url=url, requests_per_second=1, timeout_seconds=60)
+        store = keeping._STORES[protocol_of(url)](url, load, "book", Own(Allowed()))
+        tracemalloc.start()
+        try:
+            with contextlib.suppress(Refusal):
+                assert await store.read(1) in ([1], [1, 1])
+            assert tracemalloc.get_traced_memory()[1] < 5 << 20
+        finally:
+            tracemalloc.stop()
+            await store.close()
 
 
 async def test_a_book_outlasts_a_pause(orders: Orders) -> None:
