@@ -36,6 +36,8 @@ from tests.system.harness import Cluster, PeerProcess
 
 BOMB = gzip.compress(b"[" * 10_000_000)
 PROBES = 100
+AT_WORK = 100
+"""Answers that strangers, and viewers, have got before a halt is timed: on a busy machine they begin late."""
 PAUSE = 0.2
 """Seconds between two halts."""
 ANYBODY = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -79,7 +81,7 @@ async def ask(port: int, method: str, path: str, body: bytes, *headers: str) -> 
 
 
 async def attack(port: int, strangers: int, tokens: list[str]) -> None:
-    """Until SIGTERM; prints `ANSWERS` then."""
+    """Prints an empty line once it is at work, and `ANSWERS` at SIGTERM."""
     running = asyncio.current_task()
     assert running is not None
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, running.cancel)
@@ -117,9 +119,14 @@ async def attack(port: int, strangers: int, tokens: list[str]) -> None:
 
         return deed
 
+    async def tell() -> None:
+        while deeds and ANSWERS.total() < AT_WORK:  # noqa: ASYNC110
+            await asyncio.sleep(0.1)
+        print(flush=True)
+
     deeds = [stranger] * strangers + [viewer(token) for token in tokens for _ in range(4)]
     try:
-        await asyncio.gather(*map(go_on, deeds))
+        await asyncio.gather(tell(), *map(go_on, deeds))
     finally:
         print(json.dumps(ANSWERS), flush=True)
         os._exit(0)
@@ -168,7 +175,9 @@ def main() -> None:
                 for who, (count, tokens) in attacks.items()
             }
             try:
-                time.sleep(5)  # until all are at work
+                for process in attacking.values():
+                    assert process.stdout is not None
+                    process.stdout.readline()
                 found["all of them"] = asyncio.run(halts(peer, operator, asked.rounds))
                 leads = cluster.leader() is peer
             finally:
