@@ -18,9 +18,10 @@ async def data_of(request: web.Request, most: int = limits.HTTP_BODY) -> bytes:
     content = request.content
     data = content.read_nowait() if content.is_eof() else b""  # it came with the head: no need to wait
     try:
-        async with asyncio.timeout(limits.HTTP_BODY_TIME):
-            while len(data) <= most and (piece := await content.readany()):
-                data += piece
+        if not content.at_eof():
+            async with asyncio.timeout(limits.HTTP_BODY_TIME):
+                while len(data) <= most and (piece := await content.readany()):
+                    data += piece
     except TimeoutError:
         raise web.HTTPRequestTimeout from None
     if len(data) > most:

@@ -69,22 +69,22 @@ class Deviation:
     BETTER = 0.9
 
     def __init__(self) -> None:
-        self._seasons = (SeasonalMedian(DAY, 96, 30), SeasonalMedian(WEEK, 168, 48, least=24))
+        self._day, self._week = SeasonalMedian(DAY, 96, 30), SeasonalMedian(WEEK, 168, 48, least=24)
         self._errors = [0.0, 0.0]
 
     def __call__(self, time: float, value: float) -> float:
         """The deviation of a reading, which is then remembered."""
-        usual = [season.expected(time) for season in self._seasons]
-        for season in self._seasons:
-            season.learn(time, value)
-        day, week = usual
+        day, week = self._day.expected(time), self._week.expected(time)
+        self._day.learn(time, value)
+        self._week.learn(time, value)
         if day is None:
             return 0.0
         if week is None:
             return value - day
-        weekly = self._errors[1] < self.BETTER * self._errors[0]
-        for place, expected in enumerate((day, week)):
-            self._errors[place] += abs(value - expected) - self._errors[place] / self.ERROR_ROWS
+        errors = self._errors
+        weekly = errors[1] < self.BETTER * errors[0]
+        errors[0] += abs(value - day) - errors[0] / self.ERROR_ROWS
+        errors[1] += abs(value - week) - errors[1] / self.ERROR_ROWS
         return value - (week if weekly else day)
 
 
@@ -113,7 +113,7 @@ class Neighbours:
 
     def __init__(self, memory: int, lengths: tuple[int, ...]) -> None:
         self._memory = memory
-        self._lengths = lengths
+        self._lengths, self._longest = lengths, max(lengths)
         self._past = np.zeros(64)
         self._count = 0
         self._squares: deque[Floats] = deque(maxlen=max(lengths))
@@ -130,7 +130,7 @@ class Neighbours:
         past, now = self._past, self._count
         past[now] = value
         self._count += 1
-        longest = max(self._lengths)
+        longest = self._longest
         squares = self._differences(past[max(0, now - self._memory) : now], value)
         runs = now - max(longest - 1, now - self._memory)  # of one number; a longer one must not touch the newest
         found = []
@@ -142,7 +142,7 @@ class Neighbours:
             terms = terms[stop - count : stop]
             total = terms if length == 1 else np.add(total[:count], terms, out=self._space[longest, :count])
             if length in self._lengths:
-                found.append(math.sqrt(float(total.min()) / length))
+                found.append(math.sqrt(total.item(total.argmin()) / length))  # a third of the time of min()
         return found + [0.0] * (len(self._lengths) - len(found))
 
     def _differences(self, past: Floats, value: float) -> Floats:
@@ -150,7 +150,7 @@ class Neighbours:
         count = len(past)
         if self._space.shape[1] < count:
             self._space = np.empty((len(self._space), min(2 * count, self._memory)))
-        self._turn = (self._turn + 1) % max(self._lengths)
+        self._turn = (self._turn + 1) % self._longest
         squares = np.subtract(past, value, out=self._space[self._turn, :count])
         squares *= squares
         self._squares.appendleft(squares)
@@ -159,7 +159,7 @@ class Neighbours:
     def _make_room(self) -> None:
         if self._count < len(self._past):
             return
-        keep = self._memory + max(self._lengths)
+        keep = self._memory + self._longest
         if self._count < keep + self._SPARE:
             more = min(self._count, keep + self._SPARE - self._count)
             self._past = np.concatenate([self._past, np.zeros(more)])
@@ -180,7 +180,7 @@ class Detector:
         memory, means, lengths = self._recipe.memory, self._recipe.means, self._recipe.lengths
         self._deviation = Deviation()
         self._last: deque[float] = deque(maxlen=max(means))
-        self._season = [TailSurprise(memory) for _ in means]
+        self._season = [(k, TailSurprise(memory)) for k in means]
         self._range = TailSurprise(memory)
         self._low, self._high = math.inf, -math.inf
         self._scale = Scale(memory)
@@ -214,12 +214,16 @@ class Detector:
     def _season_of(self, time: float, value: float) -> float:
         self._last.append(self._deviation(time, value))
         last = list(self._last)
-        pairs = zip(self._season, self._recipe.means, strict=True)
-        found = [tail(abs(sum(last[-k:])) / len(last[-k:])) for tail, k in pairs]
-        return sum(found) / len(found)
+        total = 0.0
+        for k, tail in self._season:
+            recent = last[-k:]
+            total += tail(abs(sum(recent)) / len(recent))
+        return total / len(self._season)
 
     def _range_of(self, value: float) -> float:
-        outside = max(value - self._high, self._low - value, 0.0) if self._high >= self._low else 0.0
+        if self._low <= value <= self._high:
+            return self._range(0.0)
+        outside = max(value - self._high, self._low - value) if self._high >= self._low else 0.0
         self._low, self._high = min(self._low, value), max(self._high, value)
         return self._range(outside)
 

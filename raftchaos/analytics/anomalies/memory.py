@@ -24,22 +24,22 @@ class Ordered:
     def __len__(self) -> int:
         return len(self.values)
 
-    def add(self, value: float) -> None:
-        """Remember a finite number."""
+    def add(self, value: float, place: int | None = None) -> None:
+        """Remember a finite number. `place`: how many are smaller, if the caller knows."""
+        comes = bisect_left(self.values, value) if place is None else place
         if len(self._recent) < self._most:
             self._recent.append(value)
-            insort_left(self.values, value)
+            self.values.insert(comes, value)
             return
         leaves = bisect_left(self.values, self._recent[self._oldest])
         self._recent[self._oldest] = value
         self._oldest = (self._oldest + 1) % self._most
-        comes = bisect_left(self.values, value)
-        with memoryview(self.values) as values:  # only what lies between the two places moves
-            if comes <= leaves:
-                values[comes + 1 : leaves + 1] = values[comes:leaves]
-            else:
-                comes -= 1
-                values[leaves:comes] = values[leaves + 1 : comes + 1]
+        values = memoryview(self.values)
+        if comes <= leaves:  # only what lies between the two places moves
+            values[comes + 1 : leaves + 1] = values[comes:leaves]
+        else:
+            comes -= 1
+            values[leaves:comes] = values[leaves + 1 : comes + 1]
         self.values[comes] = value
 
 
@@ -64,9 +64,7 @@ class SeasonalMedian:
         """The usual reading at a time (seconds since the epoch), or None before `least` readings can tell it."""
         near = self._around(self._bin(time))
         count = len(near)
-        if count < self._least:
-            return None
-        return near[(count - 1) // 2] / 2 + near[count // 2] / 2
+        return None if count < self._least else near[(count - 1) // 2] / 2 + near[count // 2] / 2
 
     def learn(self, time: float, value: float) -> None:
         """Remember a finite reading, in place of the oldest of its bin."""

@@ -41,8 +41,15 @@ class TailSurprise:
 
     def __call__(self, value: float) -> float:
         """The surprise of a number, from 0 to 10, which is then remembered."""
-        surprise = self.of(value)
-        self.learn(value)
+        past = self._past
+        count, place = len(past.values), bisect_left(past.values, value)
+        if count < LEAST:
+            surprise = 0.0
+        elif place <= count - max(math.ceil(count * TAIL_SHARE), TAIL_LEAST):  # as `of` finds, without its search
+            surprise = math.log10((count + 1) / (count - place + 1))
+        else:
+            surprise = self.of(value)
+        past.add(value, place)
         return surprise
 
     def learn(self, value: float) -> None:
@@ -60,7 +67,7 @@ class TailSurprise:
         if value <= threshold:
             return min(CAP, math.log10((count + 1) / (count - bisect_left(past, value) + 1)))
         in_tail = math.log10((count + 1) / (count - start + 1))
-        excesses = np.array(past[start:]) - threshold
+        excesses = np.frombuffer(past[start:]) - threshold
         return min(
             CAP, in_tail + pareto_surprise(excesses, value - threshold, 1e-12 + 1e-9 * abs(threshold), self._prior)
         )
@@ -73,10 +80,10 @@ def pareto_surprise(excesses: Floats, excess: float, least: float, prior: int = 
     a (1 - shape). Where all excesses are equal to within `least`, anything larger is as surprising as can be.
     """
     count = len(excesses)
-    mean = float(excesses.mean())
+    mean = float(np.add.reduce(excesses)) / count
     if mean <= least:
         return CAP if excess > excesses[-1] + least else 0.0
-    weighted = float(excesses @ np.arange(count - 1, -1, -1)) / (count * (count - 1))
+    weighted = float(excesses.dot(np.arange(count - 1.0, -1.0, -1.0))) / (count * (count - 1))
     spread = mean - 2 * weighted
     shape = 2 - mean / spread if spread > 1e-12 * mean else SHAPES[0]
     shape = min(max(shape, SHAPES[0]), SHAPES[1]) * count / (count + prior)
