@@ -45,6 +45,7 @@ class Asserting:
         """One second of the proxies' traffic, and the moment to look at the analyst's report. Raises UsageError."""
         if self._proxies or self._tasks:
             yield from self._arrived(now_ms, cell, self._proxies)
+        if self._tasks:
             yield from self._found()
 
     def _arrived(self, now_ms: int, cell: bytes, wanted: Mapping[tuple[str, int], str]) -> Iterator[Sent]:

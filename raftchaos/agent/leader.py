@@ -13,12 +13,13 @@ from raftchaos.core.commands import Command, LeaderStarted, encode
 from raftchaos.core.interfaces import ReplicaStatus
 from raftchaos.core.judging.readings import Heard, Readings
 from raftchaos.core.judging.steady_state import Judge, SteadyStates
-from raftchaos.core.leases.leader_leases import LeaderLeases, Ping, Pong, WaitingPing
+from raftchaos.core.leases.leader_leases import LeaderLeases, Ping, PingVerdict, Pong, WaitingPing
 from raftchaos.core.planning.planner import plan
 from raftchaos.core.state import ClusterState
 from raftchaos.errors import NoQuorum
 
 _ROUND_TIMEOUT: Final = 1.0  # seconds for a majority's answer to the leader; then it is the turn of later pings
+_ROUNDS_APART: Final = 0.1  # seconds, in a large cluster: a round costs more than the ping that asks for it
 
 Planner = Callable[[ClusterState, int, Judge], list[Command]]
 """`core.planning.planner.plan`: the commands that are due for a state, a wall-clock time in milliseconds, and what the
@@ -105,8 +106,8 @@ class Leader:
         if reign is None or ping.name != sender:
             return
         now = self._peer.clock.boot()
-        reign.leases.on_ping(now, ping, self._peer.state.nodes.get(sender))
-        if reign.leases.has_waiting:
+        verdict = reign.leases.on_ping(now, ping, self._peer.state.nodes.get(sender))
+        if verdict is PingVerdict.WAITING:
             self._round_wanted.set()
 
     def _on_readings(self, sender: str, message: Readings) -> None:
@@ -140,6 +141,8 @@ class Leader:
             except NoQuorum:
                 continue  # the nodes keep pinging; without a majority no lease may be renewed
             self._send_pongs(reign, pings, commit_index)
+            if len(self._peer.state.nodes) > limits.VOTERS:
+                await asyncio.sleep(_ROUNDS_APART)
 
     def _send_pongs(self, reign: _LeaderTerm, pings: list[WaitingPing], commit_index: int) -> None:
         if self._current_reign(self._peer.log.status()) is not reign:

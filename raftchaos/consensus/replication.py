@@ -168,6 +168,7 @@ class Replication:
         if progress is None:
             return
         match = state.match_index[node]
+        observes = self._members.is_spread_to(node)
         if m["success"]:
             match = state.match_index[node] = max(match, m["next"] - 1)
             found = not progress.flow
@@ -176,11 +177,12 @@ class Replication:
                 state.next_index[node] = match + 1
             else:
                 state.next_index[node] = max(state.next_index[node], match + 1)
-            if state.next_index[node] <= self._last_for(node) and (found or not self._members.is_spread_to(node)):
+            if state.next_index[node] <= self._last_for(node) and (found or not observes):
                 self.send_to(node, at, False)
         elif m["prev"] > match and progress.key is None and (progress.flow or m["prev"] == state.next_index[node] - 1):
             self._walk_back(node, progress, m, at)
-        state.owner.wake()
+        if not observes:  # nothing waits for an observer
+            state.owner.wake()
 
     def _walk_back(self, node: PeerNode, progress: Progress, m: Message, at: float) -> None:
         """Skip a whole term at once: entry by entry, a long tail would never catch up."""
@@ -212,7 +214,7 @@ class Replication:
 
     def on_heartbeat_reply(self, node: PeerNode, m: Message, at: float) -> None:
         """A follower is alive, and follows."""
-        if self._answered(node, m, at) is not None:
+        if self._answered(node, m, at) is not None and not self._members.is_spread_to(node):
             self._state.owner.wake()
 
     def on_chunk_reply(self, node: PeerNode, m: Message, at: float) -> None:

@@ -220,9 +220,13 @@ class PeerIdentity:
         subject = Subject(self.cluster, PEER, (self.name,), self.directory_id)
         check_chain(chain, subject, self.folder.key().public_key(), trusted)
 
+    def trusts(self, certificates: Mapping[str, str]) -> bool:
+        """Whether it trusts exactly these CAs (PEM by fingerprint)."""
+        return self._trusts == list(certificates)
+
     def trust(self, certificates: Mapping[str, str]) -> bool:
         """Trust exactly these CAs (PEM by fingerprint); True if that was new."""
-        if self._trusts == list(certificates):
+        if self.trusts(certificates):
             return False
         self.folder.write_authorities([split(pem.encode(), "a CA")[0] for pem in certificates.values()])
         self.reload()

@@ -96,7 +96,7 @@ class IdentityKeeper:
             await self._found()
             return
         trusted = {key: one.certificate for key, one in access.authorities.items()}
-        if await asyncio.to_thread(self._identity.trust, trusted):
+        if not self._identity.trusts(trusted) and await asyncio.to_thread(self._identity.trust, trusted):
             LOGGER.info("trusts the CAs %s", ", ".join(key[:16] for key in trusted))
         if not self._tidied:  # keys of a CA that was never completed before the last start
             self._identity.folder.keep_keys(self._identity.folder.authorities())

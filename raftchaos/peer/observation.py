@@ -58,7 +58,7 @@ class Observation:
             load=self.load.send,
             keep=self.load.keep,
             reading=lambda: self.health.reading,
-            analysis=lambda: self.analyst.report,
+            analysis=self.analyst.findings,
         )
         self.load.on_tally = self._observer.tallied
         self.task_files = TaskFiles(data / "reports", peer, self._observer.readings)

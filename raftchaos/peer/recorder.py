@@ -13,6 +13,7 @@ from raftchaos.analytics.analyst.process import AnalystProcess
 from raftchaos.analytics.analyst.protocol import ClusterEvent, Faults, Traffic
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.core.interfaces import ProxyControl
+from raftchaos.core.measures.cells import totals
 from raftchaos.errors import UsageError
 from raftchaos.model.events import Event, EventType
 from raftchaos.model.runs import ENDED, RunStatus
@@ -49,8 +50,9 @@ class Recorder:
                 told = self._analyst.pid, self._analyst.dropped
                 self._analyst.tell(Faults(tuple(self._faults.values()), complete=True), start=False)
             for cell in self._proxy.take_cells():
-                self._analyst.tell(Traffic(cell))
                 try:
+                    if self._analyst.wanted or _has_traffic(cell):  # it takes as much memory as the rest of a peer
+                        self._analyst.tell(Traffic(cell))
                     self._health.take(cell)
                     self.on_cell(cell)
                 except UsageError as error:
@@ -99,3 +101,9 @@ class Recorder:
         failed = kind in ("run_failed", "run_revertFailed")
         told = ClusterEvent(kind, event.wall_ms / 1000, event.node or self._node, failed)
         self._analyst.tell(told, start=False)
+
+
+def _has_traffic(cell: bytes) -> bool:
+    """Whether a request has ended in this second, or waits. Raises UsageError."""
+    found = totals(cell)
+    return found.requests > 0 or found.waiting.oldest > 0

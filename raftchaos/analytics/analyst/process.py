@@ -47,6 +47,16 @@ class AnalystProcess(ChildProcess):
 
     # ---- what others call
 
+    @property
+    def wanted(self) -> bool:
+        """Whether it runs, or is about to."""
+        return self._wanted.is_set()
+
+    def findings(self) -> AnalystReport:
+        """`report`, for one who waits for it: a process that is not there is started."""
+        self._wanted.set()
+        return self.report
+
     def tell(self, message: FromMain, *, start: bool = True) -> None:
         """Tell it something, without waiting. Without `start` a process that is not there is not started for it: it
         hears of it once there is another reason."""

@@ -12,6 +12,7 @@ from raftchaos import limits
 from raftchaos.analytics.analyst.process import AnalystProcess
 from raftchaos.analytics.analyst.protocol import FROM_MAIN, Faults
 from raftchaos.clock import SystemClock
+from raftchaos.core.measures.cells import REQUEST, Cell
 from raftchaos.model.events import Event, EventType
 from raftchaos.peer.health import NodeHealth
 from raftchaos.peer.recorder import Recorder
@@ -63,3 +64,28 @@ def bad_reverts(health: NodeHealth) -> int:
     """How many take from the score."""
     found = health.score()
     return 0 if found is None else sum(factor.component == "revert" for factor in found.factors)
+
+
+async def test_seconds_without_traffic_start_no_analyst(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CELL_SECONDS", 0.01)
+    clock = SystemClock()
+    analyst, proxy = AnalystProcess(tmp_path, "n", clock), ProxyProcess(tmp_path / "proxy.sock", clock)
+    quiet, asked = Cell(1), Cell(2, counts={"type": {REQUEST: (1, 0)}})
+    cells = [cell.encode() for cell in (quiet, quiet, asked, quiet)]
+    monkeypatch.setattr(proxy, "take_cells", lambda: cells)
+    recorder = Recorder(analyst, NodeHealth("n", tmp_path, clock=clock, analyst=analyst, reverting=list), proxy, "n")
+    seen: list[tuple[bool, int]] = []
+    told = asyncio.Event()
+
+    def note(cell: bytes) -> None:
+        seen.append((analyst.wanted, len(analyst._queue)))
+        told.set()
+
+    recorder.on_cell = note
+    running = asyncio.create_task(recorder.run())
+    try:
+        await asyncio.wait_for(told.wait(), 20)
+    finally:
+        running.cancel()
+        await asyncio.gather(running, return_exceptions=True)
+    assert seen[:4] == [(False, 0), (False, 0), (True, 1), (True, 2)]
