@@ -11,8 +11,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from raftchaos.errors import MachineUnusable
+from raftchaos.errors import DataCorrupt, MachineUnusable
 from raftchaos.files import write_new
+from raftchaos.identity.certificates import key_bytes, load_key, pem_of, split
 from raftchaos.identity.stand_in import PROBLEMS, stand_in
 from raftchaos.identity.tls_termination import wrong
 
@@ -22,7 +23,10 @@ _KEYS: Final = "keys"
 """The one that only the peer reads."""
 _SERVICES: Final = "authorities"
 """The file there with the CAs of the real services."""
-_LARGEST: Final = 1024 * 1024  # bytes of a file
+_LARGEST: Final = 1024 * 1024  # bytes of that file
+_CHAIN: Final = 8 * 1024  # bytes of a key with its certificates
+_BEGIN: Final = b"-----BEGIN CERTIFICATE-----"
+_KEY: Final = 256  # bytes of a key: enough for EC P-256
 
 
 def make(volume: Path, hosts: Sequence[str], authorities: bytes) -> bytes:
@@ -46,7 +50,7 @@ def read(volume: Path, host: str) -> dict[str, bytes]:
     own = Path(f"{host}.pem")
     names = [_SERVICES, own.name, *(wrong(own, problem).name for problem in PROBLEMS)]
     found = {}
-    with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
+    with contextlib.suppress(OSError, DataCorrupt), contextlib.ExitStack() as stack:
         folder = os.open(volume / _KEYS, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
         stack.callback(os.close, folder)
         for name in names:
@@ -54,8 +58,14 @@ def read(volume: Path, host: str) -> dict[str, bytes]:
             stack.callback(os.close, handle)
             if stat.S_ISREG(os.fstat(handle).st_mode):
                 with open(f"/proc/self/fd/{handle}", "rb") as file:
-                    found[name] = file.read(_LARGEST)
+                    found[name] = file.read(_LARGEST) if name == _SERVICES else _anew(file.read(_CHAIN))
     return found if len(found) == len(names) else {}
+
+
+def _anew(pem: bytes) -> bytes:
+    """A key as `make` writes them, and its certificates. One process uses the keys of all pods of a node, and a huge or
+    an encrypted one would hold it up for minutes. Raises DataCorrupt."""
+    return key_bytes(load_key(pem.partition(_BEGIN)[0][:_KEY], "the file")) + b"".join(map(pem_of, split(pem)))
 
 
 def keep(files: dict[str, bytes], host: str, folder: Path) -> tuple[str, str, str]:
