@@ -10,10 +10,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import shutil
 import socket
 import time
-import zlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -282,10 +282,12 @@ class PodPorts:
 
 
 def _target(pod: Pod, port: str) -> str:
-    """A name for a proxy. What does not fit is left out, and a digest tells it from others."""
+    """A name for a proxy. What does not fit is left out, and a digest tells it from others: who could name his pod
+    so that it gets the name of another would have his faults put on that one's proxy."""
     name = f"{pod.name}.{pod.namespace}:{port}"
     if len(name) > limits.PROXY_NAME:
-        name = f"{zlib.crc32(name.encode()):08x}.{name[9 - limits.PROXY_NAME :]}"
+        digest = hashlib.sha256(name.encode()).hexdigest()[:16]
+        name = f"{digest}.{name[len(digest) + 1 - limits.PROXY_NAME :]}"
     return ON_PROXY + name
 
 
