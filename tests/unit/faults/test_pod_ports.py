@@ -136,7 +136,7 @@ async def test_nor_from_its_answers_to_lookups(
         pass
 
     monkeypatch.setattr(HelperFault, "inject", inject)
-    monkeypatch.setattr(HelperFault, "bears", lambda *_: True)
+    monkeypatch.setattr(HelperFault, "has_helper", lambda *_: True)
     host = Host(proxy=ProxyProcess(data_dir / "proxy", SystemClock()), data_dir=data_dir)
     fault, said, now = (
         dns_answer.make(host),
