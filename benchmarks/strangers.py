@@ -43,7 +43,7 @@ PAUSE = 0.2
 ANYBODY = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 ANYBODY.check_hostname, ANYBODY.verify_mode = False, ssl.CERT_NONE
 ANSWERS: Counter[str] = Counter()
-"""How often each HTTP status was answered."""
+"""How often each HTTP status was answered, and each error came instead."""
 
 
 def experiment(number: int) -> dict[str, Any]:
@@ -80,17 +80,21 @@ async def ask(port: int, method: str, path: str, body: bytes, *headers: str) -> 
         writer.transport.abort()
 
 
+async def go_on(deed: Callable[[int], Coroutine[Any, Any, None]]) -> None:
+    """Do it again and again."""
+    for number in itertools.count():
+        try:
+            async with asyncio.timeout(60):
+                await deed(number)
+        except OSError as error:  # a peer ends the handshakes that it has no room for
+            ANSWERS[type(error).__name__] += 1
+
+
 async def attack(port: int, strangers: int, tokens: list[str]) -> None:
     """Prints an empty line once it is at work, and `ANSWERS` at SIGTERM."""
     running = asyncio.current_task()
     assert running is not None
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, running.cancel)
-
-    async def go_on(deed: Callable[[int], Coroutine[Any, Any, None]]) -> None:
-        for number in itertools.count():
-            with contextlib.suppress(OSError, ssl.SSLError, TimeoutError):
-                async with asyncio.timeout(60):
-                    await deed(number)
 
     async def stranger(number: int) -> None:
         kind = number % 4
