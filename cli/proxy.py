@@ -61,7 +61,7 @@ def list_(peers: str, output: str) -> None:
     "--cluster",
     default="",
     metavar="HOST:FIRST-LAST",
-    help="Ports for the servers that UPSTREAM announces (Redis Cluster, Sentinel): each gets a proxy.",
+    help="Ports for the servers that UPSTREAM announces (Kafka, Redis Cluster, Sentinel): each gets a proxy.",
 )
 @client_options
 def add(name: str, listen: str, upstream: str, cluster: str, peers: str, output: str, **files: str) -> None:
@@ -77,7 +77,7 @@ def add(name: str, listen: str, upstream: str, cluster: str, peers: str, output:
     \b
     Examples:
       raftchaos proxy add payments 127.0.0.1:9101 127.0.0.1:9001
-      raftchaos proxy add redis 127.0.0.1:17000 127.0.0.1:7000 --cluster 127.0.0.1:17001-17008
+      raftchaos proxy add kafka 127.0.0.1:19092 broker-1:9092 --cluster 127.0.0.1:19093-19100
       raftchaos proxy add stripe 127.0.0.1:19443 https://api.stripe.com
       raftchaos proxy add stripe 127.1.0.1:443 https://api.stripe.com --certificate auto
       raftchaos proxy add shop 0.0.0.0:8443 127.0.0.1:8080 --certificate /etc/shop/tls.crt --key /etc/shop/tls.key

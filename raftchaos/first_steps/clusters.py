@@ -14,8 +14,10 @@ from raftchaos.first_steps.dependencies import service_at
 _PATIENCE: Final = 3.0  # seconds
 _INFO: Final = b"*2\r\n$4\r\nINFO\r\n$6\r\nserver\r\n"
 _MODES: Final = {b"cluster": "Redis Cluster", b"sentinel": "Redis Sentinel"}
-_USUAL: Final = {26379: "Redis Sentinel"}
-"""By their ports, for servers that say nothing without a password."""
+_OF_KAFKA: Final = (19092, 29092)
+"""Of further listeners, as usual Compose files have them."""
+_USUAL: Final = {9092: "Kafka", 26379: "Redis Sentinel"}
+"""By their ports, without a question: servers may say nothing without a password."""
 
 
 async def clusters_among(addresses: Iterable[str]) -> dict[str, str]:
@@ -31,6 +33,8 @@ async def _kind(address: str) -> str:
     if https or port in _USUAL:
         return _USUAL.get(port, "")
     service = await asyncio.to_thread(service_at, host, port)
+    if service == "Kafka" or "kafka" in host or (not service and port in _OF_KAFKA):
+        return "Kafka"
     if service == "Redis" or (not service and (6379 <= port < 6400 or 7000 <= port < 7010)):
         with contextlib.suppress(OSError, TimeoutError):
             async with asyncio.timeout(_PATIENCE):

@@ -151,6 +151,6 @@ _NEAREST: Final = {
     "http": "a proxy of the node with faults such as latency or http_abort",
     "network": "`load`, which sends requests",
     "redis": "a fault on a proxy to the server, such as connection_refused",
-    "kafka": "a fault on a proxy to the server, such as connection_refused",
+    "kafka": "a fault on a proxy to the brokers, such as kafka_error",
 }
 """By the first word of an action."""

@@ -32,6 +32,7 @@ _UNSEEN: Final = {
     "skipped_http2": "HTTP/2",
     "skipped_websock": "WebSocket",
     "skipped_redis": "Redis' protocol",
+    "skipped_kafka": "Kafka's protocol",
     "skipped_mysql": "MySQL's protocol",
     "skipped_postgresql": "PostgreSQL's protocol",
     "skipped_not_http": "what is no HTTP",
@@ -110,7 +111,10 @@ def unfollowed(effect: Mapping[str, int]) -> str:
     if escaped := effect.get("escaped"):
         return f"calls may have escaped the fault on {escaped} connection{'s' * (escaped > 1)} that the pod had before"
     found = [(effect[count], what) for count, what in _UNFOLLOWED.items() if effect.get(count)]
-    told = ", ".join(f"{count} request{'s' * (count > 1)} after {what}" for count, what in found)
+    parts = [f"{count} request{'s' * (count > 1)} after {what}" for count, what in found]
+    if unread := effect.get("unfollowed_kafka"):
+        parts.append(f"{unread} of Kafka's messages, which were too large, or of a version that is not known")
+    told = ", ".join(parts)
     return f"not followed: {told}" if told else ""
 
 

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any, Final, cast
 
 from raftchaos.proxy.cluster import Cluster
+from raftchaos.proxy.kafka_addresses import KafkaRewriter
 from raftchaos.proxy.redis_addresses import RedisRewriter
 from raftchaos.proxy.rewriter import Place, Rewriter
 from raftchaos.proxy.sides import Side, is_plain
@@ -57,7 +58,8 @@ class Readdressed(asyncio.Protocol):
             if data.startswith(_TLS):
                 self._cluster.complain(_SEALED)
             else:
-                self._rewriter = RedisRewriter(self._move, self._cluster.complain)
+                kind = KafkaRewriter if data[0] == 0 else RedisRewriter  # a length, or text
+                self._rewriter = kind(self._move, self._cluster.complain)
         if self._rewriter is not None:
             self._rewriter.asked(data)
 

@@ -8,19 +8,28 @@ import subprocess
 import threading
 import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
+from confluent_kafka import Producer
+from redis import RedisCluster, RedisError
+from redis.backoff import NoBackoff
+from redis.exceptions import RedisClusterException
+from redis.retry import Retry
 
 from tests.system.cluster.test_readme import ENDLESS, Terminal, begin, commands, page
 from tests.system.faults.processes.test_selection import Containerd, container
+from tests.system.faults.test_kafka import QUIET, Brokers, brokers
+from tests.system.faults.test_redis_clusters import nodes, port_of
 from tests.system.harness import wait_until
 from tests.system.servers import Postgres, Redis, nginx, postgres, redis
+from tests.unit.proxy.proxy_world import spare_ports
 
-__all__ = ["container"]  # a fixture
+__all__ = ["brokers", "container", "nodes"]  # fixtures
 
 pytestmark = pytest.mark.timeout(600)  # some minutes of faults, as a person would see them
 
@@ -113,6 +122,34 @@ def test_a_service_that_recovers_from_a_failover_of_postgresql(terminal: Termina
             service(terminal.ports["8080"], kept.ask, alone=503),
         ):
             assert "verdict passed" in followed(terminal, page("how-to/postgresql"))["failover"]
+
+
+@pytest.mark.skipif(not os.environ.get("RAFTCHAOS_SOAK"), reason="set RAFTCHAOS_SOAK=1")
+def test_a_service_that_goes_on_while_a_master_of_redis_cluster_dies(terminal: Terminal, nodes: list[Any]) -> None:
+    terminal.ports["7000"] = str(port_of(nodes[0]))
+
+    def ask() -> None:
+        with suppress(RedisError, RedisClusterException):
+            place = "127.0.0.1", int(terminal.ports["17000"])
+            with RedisCluster(*place, retry=Retry(NoBackoff(), 0), socket_timeout=0.3) as client:
+                client.incr("b")
+
+    text = page("how-to/redis-cluster").replace("127.0.0.1:17001-17008", spare_ports(8)[0])
+    with service(terminal.ports["8080"], ask, alone=200):
+        assert "verdict passed" in followed(terminal, text)["cluster"]
+
+
+@pytest.mark.skipif(not os.environ.get("RAFTCHAOS_SOAK"), reason="set RAFTCHAOS_SOAK=1")
+def test_a_service_that_goes_on_while_leaders_of_kafka_move(terminal: Terminal, brokers: Brokers) -> None:
+    terminal.ports["9092"] = brokers.addresses[0].rpartition(":")[2]
+    producer = Producer(
+        {"bootstrap.servers": terminal.here("127.0.0.1:19092"), "reconnect.backoff.max.ms": 200, **QUIET}
+    )
+    text = page("how-to/kafka").replace("127.0.0.1:19093-19100", spare_ports(8)[0])
+    with service(terminal.ports["8080"], lambda: producer.produce("orders", b"one"), alone=503):
+        told = followed(terminal, text)
+    assert producer.flush(30) == 0
+    assert all("verdict passed" in told[name] for name in ("leader", "twice")), told
 
 
 def test_a_shop_that_goes_on_without_its_payment_provider(terminal: Terminal) -> None:

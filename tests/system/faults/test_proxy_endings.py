@@ -19,6 +19,7 @@ from raftchaos.proxy import http2
 from raftchaos.proxy.faults import FAULTS
 from tests.system.faults.harms import HARMS, HELPERS, kill_helper
 from tests.system.harness import Cluster, PeerProcess, free_port, orchestration, wait_until
+from tests.unit.proxy import kafka_world
 from tests.unit.proxy.engine_driver import complete
 
 BOUND = limits.LEASE + limits.REVERT
@@ -63,16 +64,18 @@ COUNTED = (b"*2\r\n$4\r\nINCR\r\n$1\r\na\r\n", b":1\r\n")
 LOGGED_IN = (b"\0\0\0\x13\0\3\0\0user\0shop\0\0", b"Z\0\0\0\5I")
 GREETING = b"\x48\0\0\0\x0a10.11.19-MariaDB\0" + bytes(54)
 INSERTED = (b"\6\0\0\1" + bytes(6) + b"\7\0\0\0\3insert", b"\7\0\0\1" + bytes(7))
+PRODUCED = (kafka_world.request("Produce", 9), kafka_world.answer("Produce", 9))
 SPECIAL = {
     "websocket": (UPGRADE, SWITCHED),
     "grpc": (CALLED, CALL_ANSWERED),
     "redis-error": COUNTED,
     "postgresql-error": LOGGED_IN,
     "mysql-error": INSERTED,
+    "kafka-error": PRODUCED,
 }
 
 
-DATABASES = (COUNTED, LOGGED_IN, INSERTED)
+DATABASES = (COUNTED, LOGGED_IN, INSERTED, PRODUCED)
 
 
 class Service(socketserver.BaseRequestHandler):

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import json
+import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -22,6 +24,23 @@ from tests.system.servers import running
 from tests.unit.proxy.proxy_world import spare_ports
 
 HERE = "127.0.0.1"
+NODE_CLIENTS = ("ioredis@6.2.0", "redis@6.4.0")
+NODE_SCRIPT = """
+const net = require("net"), ports = [], connect = net.Socket.prototype.connect;
+net.Socket.prototype.connect = function (...all) {
+  this.once("connect", () => ports.push(this.remotePort));
+  return connect.apply(this, all);
+};
+const IoRedis = require("ioredis"), redis = require("redis"), at = {host: "127.0.0.1", port: +process.argv[2]};
+const clients = process.argv[1] === "cluster"
+  ? [new IoRedis.Cluster([at]), redis.createCluster({rootNodes: [{socket: at}]})]
+  : [new IoRedis({sentinels: [at], name: "shop"}), redis.createSentinel({sentinelRootNodes: [at], name: "shop"})];
+(async () => {
+  await clients[1].connect();
+  for (const client of clients) for (const key of "abc") await client.incr(`{${key}}node`);
+  process.stdout.write(JSON.stringify(ports), () => process.exit());
+})();
+"""
 
 
 def node(stack: contextlib.ExitStack, folder: Path, *options: str) -> redis.Redis:
@@ -57,16 +76,34 @@ def agrees(server: redis.Redis) -> bool:
     return server.cluster("info")["cluster_state"] == "ok" and sum("slave" in one for one in flags) == 3
 
 
-@pytest.mark.parametrize("protocol", [2, 3])
-def test_no_client_leaves_the_proxies_of_a_cluster(raftchaos: Chaos, nodes: list[redis.Redis], protocol: int) -> None:
+@pytest.fixture(scope="module")
+def node_clients(tmp_path_factory: pytest.TempPathFactory) -> Callable[..., list[int]]:
+    """Lets ioredis and node-redis write through a proxy; returns the ports to which they were connected."""
+    folder = tmp_path_factory.mktemp("node")
+    if shutil.which("npm") is None:
+        pytest.skip("needs npm")
+    install = ["npm", "install", "--no-audit", "--prefer-offline", "--ignore-scripts", *NODE_CLIENTS]
+    (folder / "package.json").write_text('{"private": true}')
+    subprocess.run(install, cwd=folder, check=True, capture_output=True, timeout=100)
+
+    def run(*arguments: object) -> list[int]:
+        command = ["node", "-e", NODE_SCRIPT, *map(str, arguments)]
+        return list(json.loads(subprocess.check_output(command, cwd=folder, timeout=60)))
+
+    return run
+
+
+def test_no_client_leaves_the_proxies_of_a_cluster(
+    raftchaos: Chaos, nodes: list[redis.Redis], node_clients: Callable[..., list[int]]
+) -> None:
     """While a slot migrates and masters fail over; each answer with addresses is the server's but for these."""
     cluster, ports = spare_ports(7)
     ours = dict(zip(map(port_of, nodes), ports, strict=False))
     with (
         raftchaos.proxy("redis", f"{HERE}:{port_of(nodes[0])}", cluster=cluster) as proxy,
-        redis.RedisCluster(proxy.host, proxy.port, protocol=protocol) as client,
+        redis.RedisCluster(proxy.host, proxy.port) as client,
     ):
-        for word in ("SLOTS", "SHARDS", "NODES"):
+        for protocol, word in itertools.product((2, 3), ("SLOTS", "SHARDS", "NODES")):
             told, true = (spoken(port, protocol, "CLUSTER", word) for port in (proxy.port, port_of(nodes[0])))
             assert [told.count(str(ours[port])) for port in ours] == [true.count(str(port)) for port in ours]
             assert not any(f"{port}{end}" in told for port in ours for end in ',@]"')
@@ -76,7 +113,7 @@ def test_no_client_leaves_the_proxies_of_a_cluster(raftchaos: Chaos, nodes: list
         slot = client.keyslot("b")  # of the first master
         nodes[1].execute_command("CLUSTER SETSLOT", slot, "IMPORTING", nodes[0].execute_command("CLUSTER MYID"))
         nodes[0].execute_command("CLUSTER SETSLOT", slot, "MIGRATING", nodes[1].execute_command("CLUSTER MYID"))
-        assert f"ASK {slot} {HERE}:{ports[1]}" in spoken(proxy.port, protocol, "GET", "b")
+        assert f"ASK {slot} {HERE}:{ports[1]}" in spoken(proxy.port, 2, "GET", "b")
         assert client.get("b") is None
         for one in nodes[:2]:
             one.execute_command("CLUSTER SETSLOT", slot, "STABLE")
@@ -88,6 +125,7 @@ def test_no_client_leaves_the_proxies_of_a_cluster(raftchaos: Chaos, nodes: list
         assert [client.incr(key) for key in "abc"] == [1, 1, 1]
         assert {client.get_node_from_key(key).port for key in "abc"} == set(ports[3:6])
         assert {one.port for one in client.get_nodes()} <= set(ports)
+        assert set(ports[3:6]) <= set(node_clients("cluster", proxy.port)) <= {proxy.port, *ports}
 
         alone = f"{proxy.name}-{ports.index(client.get_node_from_key('a').port) + 1}"
         with raftchaos.fault("redis_error", {"proxy": alone, "error": "oom"}):
@@ -106,7 +144,9 @@ def spoken(port: int, protocol: int, *words: str) -> str:
     return subprocess.run(asked, capture_output=True, text=True, timeout=30, check=False).stdout
 
 
-def test_no_client_leaves_the_proxies_of_sentinels(raftchaos: Chaos, tmp_path: Path) -> None:
+def test_no_client_leaves_the_proxies_of_sentinels(
+    raftchaos: Chaos, tmp_path: Path, node_clients: Callable[..., list[int]]
+) -> None:
     """Neither one that asks for the primary, nor one that listens for a failover."""
     with contextlib.ExitStack() as stack:
         primary = node(stack, tmp_path, "--save", "", "--repl-diskless-sync-delay", "0")
@@ -120,6 +160,8 @@ def test_no_client_leaves_the_proxies_of_sentinels(raftchaos: Chaos, tmp_path: P
         stack.enter_context(sentinel.sentinels[0])
 
         assert sentinel.discover_master("shop") == (HERE, first)
+        assert first in (reached := node_clients("sentinel", proxy.port))
+        assert set(reached) <= {proxy.port, first, second}
         wait_until(lambda: sentinel.discover_slaves("shop") == [(HERE, second)], 60, "the replica is known")
         assert json.loads(spoken(proxy.port, 3, "SENTINEL", "replicas", "shop"))[0]["name"] == f"{HERE}:{second}"
         events = stack.enter_context(sentinel.sentinels[0].pubsub(ignore_subscribe_messages=True))

@@ -1,0 +1,74 @@
+"""Of all that a broker says, exactly the announced addresses change, in every version and however the bytes are cut."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from raftchaos.proxy.kafka_addresses import KafkaRewriter
+from raftchaos.proxy.kafka_messages import APIS, FETCH
+from raftchaos.proxy.rewriter import Place
+from tests.unit.proxy.kafka_world import BROKERS, KINDS, answer, decoded, request, versions
+from tests.unit.proxy.test_redis_addresses import cut, move
+
+
+def through(asked: bytes, said: bytes, seed: int = 0) -> bytes:
+    chance, rewriter = random.Random(seed), KafkaRewriter(move, pytest.fail)
+    for piece in cut(asked, chance):
+        rewriter.asked(piece)
+    return b"".join(map(rewriter.said, cut(said, chance)))
+
+
+@pytest.mark.parametrize("kind", sorted(KINDS))
+def test_every_announced_address_changes(kind: str) -> None:
+    assert APIS[KINDS[kind][0].API_KEY].newest >= versions(kind)[-1] or pytest.skip("the library knows later versions")
+    asked = said = wanted = b""
+    for version in versions(kind):
+        for more in ({}, {"node_endpoints": True}, {"node_endpoints": True, "rack": "a", "current_leader": True}):
+            number = len(asked)
+            asked += request("Produce", 9, -1, acks=0) + request(kind, version, number)
+            said += answer(kind, version, number, **more)
+            wanted += answer(kind, version, number, servers=list(map(move, BROKERS)), **more)
+    assert through(asked, said) == wanted
+    assert (said != wanted) == (kind in ("Metadata", "FindCoordinator", "DescribeCluster", "Produce", "Fetch"))
+
+
+@pytest.mark.parametrize("leaders", [False, True])
+def test_a_large_answer_is_not_held(leaders: bool) -> None:
+    """The leaders at its end are hidden, as its length is on its way by then."""
+    rewriter = KafkaRewriter(move, pytest.fail)
+    rewriter.asked(request("Fetch", 16))
+    said, got = answer("Fetch", 16, records=bytes(range(256)) * 400, node_endpoints=leaders), b""
+    for at in range(0, len(said), 7000):
+        got += rewriter.said(said[at : at + 7000])
+        assert at - len(got) < 70_000
+    assert len(got) == len(said)
+    assert sum(one != other for one, other in zip(got, said, strict=True)) == leaders
+    assert not KINDS["Fetch"][1].decode(got, version=16, header=True, framed=True).node_endpoints
+
+
+def test_clients_are_offered_no_version_that_cannot_be_read() -> None:
+    said = answer("ApiVersions", 3, api_key=FETCH.key, max_version=FETCH.newest + 1)
+    got = decoded(KINDS["ApiVersions"][1], 3, through(request("ApiVersions", 3), said))
+    assert {one["max_version"] for one in got["api_keys"]} == {FETCH.newest}
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_damaged_bytes_pass_and_break_nothing(seed: int) -> None:
+    """Where no address is found, every byte arrives."""
+    chance = random.Random(seed)
+    kind = sorted(KINDS)[seed % len(KINDS)]
+    version = chance.choice(versions(kind))
+    true = request(kind, version), answer(kind, version, node_endpoints=True)
+    for _ in range(60):
+        moved: list[Place] = []
+        rewriter = KafkaRewriter(lambda server, moved=moved: moved.append(server) or server, lambda _: None)
+        both = [bytearray(one * 2) for one in true]
+        for data in chance.choices(both, k=3):
+            at = chance.randrange(min(len(data), chance.choice((40, 4000))))
+            data[at : at + 1] = chance.choice((b"", b"\0", b"\xff", b"\xff" * 9, b"\x7f\xff\xff\xff"))
+        for piece in cut(bytes(both[0]), chance):
+            rewriter.asked(piece)
+        got = b"".join(map(rewriter.said, cut(bytes(both[1]), chance))) + rewriter.release()
+        assert moved or got == both[1] or kind == "ApiVersions"
