@@ -63,6 +63,8 @@ class _Due(NamedTuple):
     own: bytes = b""
     """That of a fault; b"": the broker's."""
     amends: tuple[Amend, ...] = ()
+    size: int = 0
+    """Bytes of the request, if a fault has changed it or its answer: what is kept for that grows with them."""
 
 
 class _Requests:
@@ -92,7 +94,7 @@ class Kafka(Spoken):
         super().__init__(pipes, _Requests(self._frames))
         self._answers = Frames(self._of_answer)
         self._due: deque[_Due] = deque()
-        self._changed = 0  # how many of them are not simply the broker's
+        self._changed = 0  # their sizes together; 0: all are simply the broker's
         self._answering = False  # the present frame of the broker is the first of them
         self._told = 0  # how much of the beginning of an answer has been relayed already
 
@@ -101,7 +103,9 @@ class Kafka(Spoken):
         return self._swallows or self._changed > 0
 
     def full(self, direction: int) -> bool:
-        return direction == UPSTREAM and len(self._due) >= limits.PROXY_PIPELINE
+        return direction == UPSTREAM and (
+            len(self._due) >= limits.PROXY_PIPELINE or self._changed > limits.PROXY_BUFFER
+        )
 
     def untouched(self, direction: int) -> int:
         return (self._frames if direction == UPSTREAM else self._answers).left - 1
@@ -169,8 +173,8 @@ class Kafka(Spoken):
         if change.request is frame and not amends:
             return None
         if asked.answered:
-            self._owe(_Due(asked, change.answer, tuple(reversed(amends))))
-            self._changed += 1
+            self._owe(_Due(asked, change.answer, tuple(reversed(amends)), len(frame)))
+            self._changed += len(frame)
         else:  # a broker has no other way to tell a producer that wants no answer
             self.ending = Ending.CLOSE
         return change.request
@@ -234,7 +238,7 @@ class Kafka(Spoken):
     def _answered(self, *, failed: bool) -> None:
         self.timed.answered(failed=failed)
         due = self._due.popleft()
-        self._changed -= bool(due.own or due.amends)
+        self._changed -= due.size
 
 
 def _learn_topics(request: Request, answer: bytes) -> None:

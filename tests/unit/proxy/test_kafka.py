@@ -8,6 +8,7 @@ from typing import Any, get_args
 import pytest
 from kafka import errors as known
 
+from raftchaos import limits
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.proxy_faults.kafka_error import KafkaErrorName
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
@@ -98,6 +99,20 @@ def test_a_partition_without_a_leader_has_none_anywhere() -> None:
     assert {(each["error_code"], each["leader_id"]) for each in partitions} == {(5, -1)}
     assert errors(one.ask("Produce", 9)) == errors(one.ask("Fetch", 16)) == {6}
     assert errors(one.ask("Heartbeat", 4)) == set()
+
+
+def test_a_client_waits_before_the_errors_that_are_kept_for_it_fill_the_memory() -> None:
+    """They wait for the answer to an earlier request, which a broker may never give."""
+    one = Connection()
+    one.driver.set_faults(fault("kafka_error", error="not_coordinator"))
+    one.driver.client(request("ApiVersions", 3))
+    large = request("Heartbeat", 4, group_id="g" * 30_000)
+    for _ in range(limits.PROXY_BUFFER // len(large) + 1):
+        assert not one.driver.paused[UPSTREAM]
+        one.driver.client(large)
+    assert one.driver.paused[UPSTREAM]
+    one.driver.service(one.answers())
+    assert not one.driver.paused[UPSTREAM]
 
 
 def test_records_that_time_out_are_written() -> None:
