@@ -30,8 +30,9 @@ def run_peer(settings: PeerSettings) -> int:
         try:
             directory = DataDirectory(settings.data_dir)
         except MachineUnusable as error:
-            if is_locked(settings.data_dir / "lock") and (running := pid_of(settings.listen)):
-                error.hint = f"that peer answers at {settings.listen}; to replace it, end it first: `kill {running}`"
+            with contextlib.suppress(OSError):
+                if is_locked(settings.data_dir / "lock") and (pid := pid_of(settings.listen)):
+                    error.hint = f"that peer answers at {settings.listen}; to replace it, end it first: `kill {pid}`"
             with contextlib.suppress(OSError):
                 relieve(settings.data_dir)
             raise
