@@ -15,6 +15,7 @@ from raftchaos.model.runs import Run
 from raftchaos.model.tasks import Task
 
 _NAMED: Final = 2  # targets
+_RECOVERED: Final = ", and the service recovered"
 
 
 def causes(task: Task, runs: Iterable[Run]) -> str:
@@ -39,6 +40,11 @@ def cause(step: ResolvedStep, runs: Iterable[Run]) -> str:
     return said.replace(" was ", " were ") if len(proxies) > 1 else said
 
 
+def so_far(told: str) -> str:
+    """What `survived` has said, to follow a failure: it was said before anybody knew whether the service recovers."""
+    return told and f"; {told.removesuffix(_RECOVERED)}"
+
+
 def survived(task: Task, runs: Iterable[Run], seen: Iterable[ProbeSeen]) -> str:
     """What a service has survived, and how many answers were wrong meanwhile."""
     steps = {run.id.step: task.orchestration.steps[run.id.step] for run in runs if run.active_ms}
@@ -52,7 +58,7 @@ def survived(task: Task, runs: Iterable[Run], seen: Iterable[ProbeSeen]) -> str:
     probes = {probe.name: probe for probe in task.orchestration.steady_state if Phase.CHAOS in probe.during}
     under = [(one.under.bad, one.under.asked, one) for one in seen if one.name in probes and one.under.asked]
     if not under:
-        return f"{told}, and the service recovered"
+        return told + _RECOVERED
     bad, asked, worst = max(under, key=lambda one: one[:2])
     what = "requests" if probes[worst.name].type == "traffic" else "answers"
     told += f", {many(bad) if bad else 'none'} of {many(asked)} {what} of {quoted(worst.name)} were wrong"

@@ -22,7 +22,7 @@ from raftchaos.core.asking import Asking
 from raftchaos.core.judging.arrivals import Active
 from raftchaos.core.judging.assertions import AssertionWatch
 from raftchaos.core.judging.by_hand import own_doing, probes_hit, there
-from raftchaos.core.judging.causes import causes, survived
+from raftchaos.core.judging.causes import causes, so_far, survived
 from raftchaos.core.judging.clients import ClientTraffic
 from raftchaos.core.judging.evidence import RISK
 from raftchaos.core.judging.parts import Part, parts_of
@@ -327,7 +327,7 @@ class SteadyStates:
             return Judgement(waits, over=False)
         word = reasons.STEADY_STATE if after.broken else reasons.UNKNOWN
         tried = "" if task.recovering_ms else self.judged(task).survived  # else the task ends with that anyway
-        return Judgement(waits, f"{word}: {sick}{tried and f'; {tried}'}" if sick else "")
+        return Judgement(waits, f"{word}: {sick}{so_far(tried)}" if sick else "")
 
     def _recovered(self, task: Task, off_ms: int, found: list[Standing]) -> Recovery:
         after = recovery(self._now_ms, task, off_ms, found)

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 from raftchaos.core import reasons
 from raftchaos.core.answers import quoted
 from raftchaos.core.judging import search
+from raftchaos.core.judging.causes import so_far
 from raftchaos.core.judging.effects import shortfall
 from raftchaos.core.progress import FAILING, Progress, SlotState, may_have_happened, slot_of
 from raftchaos.model.judged import Judged
@@ -54,7 +55,7 @@ def _verdict(progress: Progress, judged: Judged) -> tuple[Verdict, str]:
     decided = {one.held: one.told for one in reversed(judged.assertions)}
     searched = list(search.sentences(progress))
     told = "; ".join(sentence for sentence, _ in searched)
-    tried = f"; {judged.survived}" if judged.survived else ""
+    tried = so_far(judged.survived)
     if judged.broken:
         return Verdict.FAILED, f"{reasons.STEADY_STATE}: {judged.broken}{tried}{progress.where}"
     if False in decided:
@@ -70,7 +71,7 @@ def _verdict(progress: Progress, judged: Judged) -> tuple[Verdict, str]:
         return Verdict.INCONCLUSIVE, f"{UNDECIDED}: {decided[None]}"
     if all(probe.during == (Phase.BEFORE,) for probe in task.orchestration.steady_state):
         return Verdict.OBSERVED, decided.get(True, judged.clients)  # whoever is dead calls nobody, either
-    return Verdict.PASSED, f"{told}{tried}" if told else judged.survived
+    return Verdict.PASSED, "; ".join(filter(None, (told, judged.survived)))
 
 
 def first_failure(progress: Progress) -> str:

@@ -172,6 +172,14 @@ def test_what_nobody_saw_well_enough_is_no_pass(seconds: float, wrong: float, re
     assert reason in result.reason or result.reason.startswith("unknown: 'answers' on n2")
 
 
+def test_a_service_that_stays_sick_is_not_said_to_have_recovered() -> None:
+    world = World()
+    watched(world, probe(during=(Phase.BEFORE, Phase.AFTER)), recover_within_seconds=20.0)
+    play(world, lambda _: GOOD, after=BAD)
+    result = world.result("t")
+    assert (result.verdict, "; while " in result.reason, "recovered" in result.reason) == ("failed", True, False)
+
+
 def test_a_service_that_stays_sick_has_failed() -> None:
     world = World()
     watched(world, recover_within_seconds=20.0)
