@@ -14,6 +14,7 @@ import click
 
 from raftchaos import limits
 from raftchaos.cli.options import did_you_mean
+from raftchaos.cli.output import harmless, say
 from raftchaos.errors import InvalidDocument, RaftchaosError, UsageError
 from raftchaos.files import read_bytes
 
@@ -63,7 +64,19 @@ def read_documents(
     known = {name for document in documents for name in document.data["spec"].get("variables", ())}
     for name in given.settings.keys() - known:
         raise UsageError(f"found --set {name}, which is no variable of the files{did_you_mean(name, known)}")
+    _warn(documents)
     return documents
+
+
+def _warn(documents: Iterable[Document]) -> None:
+    """Says on stderr which probes would find a broken service healthy."""
+    for document in documents:
+        for probe in document.data.get("spec", {}).get("steadyState") or ():
+            if probe["type"] == "command":
+                from raftchaos.model.probes.command import doubt
+
+                if told := doubt(probe["parameters"]["command"], reads_output="output" in (probe.get("expect") or {})):
+                    say(harmless(f"warning: {document.origin.file}: the probe {probe['name']!r}: {told}"))
 
 
 def _refuse_settings(texts: Iterable[tuple[str, bytes]]) -> None:

@@ -7,7 +7,7 @@ import math
 import time
 from collections.abc import Iterable, Mapping
 from datetime import datetime
-from typing import Any
+from typing import Any, Final
 from urllib.parse import quote, urlencode
 
 from raftchaos import limits
@@ -19,6 +19,9 @@ from raftchaos.probes.asking import CannotAsk, Means, Question, judged, shown
 from raftchaos.probes.reaching import Unreached, Way
 
 Labels = Mapping[str, str]
+
+_AGAIN: Final = 3  # times that an alert is pending before that is reported
+_WATCHED: Final = 1000  # pending alerts that are remembered
 
 
 class _Monitoring(Question):
@@ -63,18 +66,30 @@ class AlertQuestion(_Monitoring):
         super().__init__(parameters, means)
         self._names, self._labels = parameters.names or [], parameters.labels or {}
         self._until = 0.0  # when the Alertmanager takes an alert for over, unless it hears of it again
+        self._pending: dict[str, set[str]] = {}  # by alert: since when, for each time
 
     async def ask(self) -> str:
         """Which of the alerts fires."""
         rules = await self._fetch("api/v1/rules", [("type", "alert"), *(("rule_name[]", name) for name in self._names)])
         if rules.status != 404:
-            return judged(firing, rules, self._names, self._labels)
+            return judged(firing, rules, self._names, self._labels) or self._quiet(rules)
         alerts = await self._fetch("api/v2/alerts", [("silenced", "false"), ("inhibited", "false")])
         told, until, heard = judged(active, alerts, self._names, self._labels)
         if not told and heard < self._until <= time.time():
             raise CannotAsk("the Alertmanager has not heard that the alert is over: the Prometheus may be down")
         self._until = until
         return told
+
+    def _quiet(self, rules: Answer) -> str:
+        """An alert whose condition comes and goes never fires, however bad the service is. That is no wrong answer,
+        which would mean that the monitoring has noticed, and no good one. Raises CannotAsk."""
+        for alert, since in judged(pending, rules, self._names, self._labels):
+            if alert in self._pending or len(self._pending) < _WATCHED:
+                times = self._pending.setdefault(alert, set())
+                times |= {since} if len(times) < _AGAIN else set()
+        if again := next((alert for alert, times in self._pending.items() if len(times) >= _AGAIN), ""):
+            raise CannotAsk(f"the alert {again} was pending {_AGAIN} times: its `for` may hide a service that flaps")
+        return ""
 
 
 def values_of(answer: Answer) -> list[tuple[str, float]]:
@@ -122,6 +137,17 @@ def firing(answer: Answer, names: list[str], labels: Labels) -> str:
         if not told and names and rule.get("health") == "err":
             raise CannotAsk(f"the monitoring cannot evaluate the alert {rule['name']}: {rule.get('lastError')}")
     return told
+
+
+def pending(answer: Answer, names: list[str], labels: Labels) -> list[tuple[str, str]]:
+    """The alerts of a Prometheus that are pending, each with the time since which it is. Raises CannotAsk."""
+    rules = [rule for group in data_of(answer)["groups"] for rule in group["rules"] if rule["type"] == "alerting"]
+    alerts = [alert for rule in rules for alert in rule["alerts"] if alert["state"] == "pending"]
+    return [
+        (f"{alert['labels'].get('alertname')}{_series(alert['labels'])}", alert["activeAt"])
+        for alert in alerts
+        if _first([alert["labels"]], names, labels)
+    ]
 
 
 def active(answer: Answer, names: list[str], labels: Labels) -> tuple[str, float, float]:

@@ -28,7 +28,8 @@ class AlertParameters(ServerParameters):
 
 
 class AlertExpected(AnswersExpected):
-    """No fields: none of the alerts may fire. Pending, silenced and inhibited alerts do not count."""
+    """No fields: none of the alerts may fire. Pending, silenced and inhibited alerts do not count. The probe is unknown
+    once an alert has been pending three times, and if an Alertmanager takes one for over without news of it."""
 
 
 PROBE = ProbeType(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Annotated
 
 from msgspec import Meta
@@ -33,6 +34,15 @@ class CommandExpected(AnswersExpected):
 
     exit_code: Annotated[int, Meta(ge=0, le=255), "Its exit code, 0 to 255; default 0."] = 0
     output: Annotated[TextExpected | None, "What it prints: {contains, matches}; only the last 64 KiB are read."] = None
+
+
+def doubt(command: Sequence[str], *, reads_output: bool) -> str:
+    """Why this command proves less than it seems to; empty if nothing is known."""
+    if command[0] == "pg_isready":
+        return "pg_isready succeeds also while nobody can log in: run a query with psql"
+    if command[0] in ("redis-cli", "valkey-cli") and command[-1].lower() == "ping" and not reads_output:
+        return f"{command[0]} ping exits with 0 also if the server refuses it: expect the output PONG"
+    return ""
 
 
 PROBE = ProbeType(

@@ -105,6 +105,7 @@ RULES = {
             "interval": "1s",
             "rules": [
                 {"alert": "Fires", "expr": "vector(1)", "labels": {"severity": "page"}},
+                {"alert": "Flaps", "expr": "vector(time()) % 3 < 1.5", "for": "1h"},
                 {"alert": "Pending", "expr": "vector(1)", "for": "1h", "labels": {"severity": "info"}},
                 {"alert": "Quiet", "expr": "vector(1) > 2"},
             ],
@@ -196,6 +197,15 @@ async def test_an_alert_is_not_over_because_its_prometheus_is(tmp_path: Path, al
         assert await changed("ok") == "bad"
     assert await changed("bad") == "unknown"
     assert (await reading("", probe, question)).outcome == "unknown"
+
+
+async def test_an_alert_that_is_pending_again_and_again_is_reported(prometheus: str) -> None:
+    probe = ResolvedProbe("a", "alert", {"url": f"http://{prometheus}", "names": ["Flaps"]}, {}, timeout_seconds=30.0)
+    question = question_of(probe, Allowed())
+    async with asyncio.timeout(90):
+        while "pending 3 times" not in str(found := await reading("", probe, question)):  # noqa: ASYNC110 - of a server
+            await asyncio.sleep(0.2)
+    assert found.outcome == "unknown"
 
 
 def test_what_is_no_monitoring_proves_nothing(nginx: str) -> None:

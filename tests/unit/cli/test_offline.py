@@ -33,6 +33,26 @@ def test_every_template_is_valid(raftchaos, tmp_path: Path, name: str) -> None: 
     assert "valid" in done.out
 
 
+@pytest.mark.parametrize(
+    ("command", "expect", "warned"),
+    [
+        (["pg_isready"], {}, True),
+        (["redis-cli", "-h", "cache", "PING"], {}, True),
+        (["redis-cli", "ping"], {"output": {"contains": "PONG"}}, False),
+        (["psql", "-c", "select 1"], {}, False),
+    ],
+)
+def test_commands_that_succeed_while_nobody_can_log_in(  # type: ignore[no-untyped-def]
+    raftchaos, tmp_path: Path, command: list[str], expect: object, warned: bool
+) -> None:
+    document = yaml.safe_load(GOOD)
+    probe = {"name": "up", "type": "command", "parameters": {"command": command}, "expect": expect}
+    document["spec"]["steadyState"] = [probe]
+    (tmp_path / "a.yaml").write_text(yaml.safe_dump(document))
+    done = raftchaos("validate", str(tmp_path / "a.yaml"))
+    assert (done.code, "warning: " in done.err) == (0, warned)
+
+
 def test_an_unknown_template(raftchaos) -> None:  # type: ignore[no-untyped-def]
     done = raftchaos("template", "paralel")
     assert done.code == 2
