@@ -2,16 +2,27 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import errno
 import os
 import socket
-from typing import Any
+from collections.abc import Callable
+from typing import Any, TypeVar
 
 from raftchaos import limits
-from raftchaos.address import format_address, parse_address
+from raftchaos.address import format_address, is_address, parse_address
 from raftchaos.core.interfaces import HasFileno
 from raftchaos.errors import MachineUnusable
+
+T = TypeVar("T")
+
+
+async def at_address(address: str, work: Callable[..., T], *arguments: object) -> T:
+    """Does work that looks up this address: in a thread if it has a name, which may take seconds, else at once."""
+    if is_address(parse_address(address, any_port=True)[0]):
+        return work(*arguments)
+    return await asyncio.to_thread(work, *arguments)
 
 
 def listen_on(address: str) -> socket.socket:

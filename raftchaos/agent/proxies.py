@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.address import format_address, is_address, is_loopback, parse_address, parse_ports, parse_service
-from raftchaos.agent.listening import address_of, listen_on, place_of, shown
+from raftchaos.address import HTTPS, format_address, is_address, is_loopback, parse_address, parse_ports, parse_service
+from raftchaos.agent.listening import address_of, at_address, listen_on, place_of, shown
 from raftchaos.core.interfaces import HasFileno, ProxyControl
 from raftchaos.core.proxied import OWN, Announced, ClusterSpec, ProxySpec, TlsFiles
 from raftchaos.core.service_records import ProxyRecord
@@ -58,7 +58,9 @@ class KeptProxy:
     @property
     def parts(self) -> dict[str, str]:
         """The addresses of the proxies for the servers of its cluster, by their names."""
-        host, ports = parse_ports(self.cluster) if self.cluster else ("", range(0))
+        if not self.cluster:
+            return {}
+        host, ports = parse_ports(self.cluster)
         return {f"{self.name}-{number}": format_address(host, port) for number, port in enumerate(ports, 1)}
 
     @property
@@ -101,6 +103,11 @@ class NodeProxies:
         """Their names, sorted, with those for the servers of clusters."""
         return tuple(sorted(name for kept in self._kept.values() for name in (kept.name, *kept.parts)))
 
+    def problems(self) -> list[str]:
+        """A sentence for each kept proxy that could not listen at the start."""
+        told = "the proxy {0} does not serve: free its port and restart the peer, or `raftchaos proxy remove {0}`"
+        return [told.format(name) for name in self._shut]
+
     def clusters(self) -> dict[str, tuple[str, ...]]:
         """The names of the proxies for the servers of each cluster, by the name of its first proxy."""
         return {name: tuple(kept.parts) for name, kept in list(self._kept.items()) if kept.cluster}
@@ -141,8 +148,7 @@ class NodeProxies:
                         if name in wanted_here:
                             raise
                         self._shut[name] = self._kept.pop(name)
-                        told = "the proxy %s does not serve: %s; free its port, or `raftchaos proxy remove %s`"
-                        log.warning(told, name, error, name)
+                        log.warning("%s; %s", self.problems()[-1], error)
             finally:
                 for name, sock in taken.items():  # of proxies that were removed
                     sock.close()
@@ -165,22 +171,26 @@ class NodeProxies:
         """Whether these addresses differ from the proxy's, however they are written. Raises `NotFound`, `UsageError`,
         and `MachineUnusable` for a host that cannot be resolved."""
         parse_address(listen, any_port=True)
-        _, where = await asyncio.to_thread(place_of, listen)
+        _, where = await at_address(listen, place_of, listen)
         kept = self._known(name)
         return (shown(where), upstream) != (kept.listen, kept.upstream)
 
     async def add(
-        self, name: str, listen: str, upstream: str, *files: str, called: str = "", cluster: str = ""
+        self, name: str, listen: str, upstream: str, *files: str, called: str = "", cluster: str = "", keep: bool = True
     ) -> KeptProxy:
         """Start a proxy and keep it; repeating the request is harmless.
 
         `files` are `TlsFiles`, which are read again whenever they have changed. `cluster`: see `ProxyRecord`.
+        Without `keep` it is on disk only after the next call of `keep`.
 
         Raises `UsageError` for invalid names, addresses and certificates, `Conflict` if the name has other values,
         `Refused` if there are `limits.PROXIES`, `MachineUnusable` if it cannot listen on the address.
         """
         wanted = KeptProxy(name, listen, listen, upstream, *TlsFiles(*files), called, cluster=cluster)
-        await asyncio.to_thread(_check, wanted)
+        if any(files) or upstream.startswith(HTTPS):
+            await asyncio.to_thread(_check, wanted)
+        else:  # it reads no file, and a thread costs more than the check
+            _check(wanted)
         async with self._turn:
             kept = self._kept.get(name)
             if kept is not None:
@@ -201,7 +211,8 @@ class NodeProxies:
             self._kept[name] = wanted
             try:
                 await self._open_kept(self._kept[name], {})
-                await self._write()
+                if keep:
+                    await self._write()
             except RaftchaosError:
                 with contextlib.suppress(RaftchaosError):
                     await self._stop(wanted)
@@ -210,6 +221,11 @@ class NodeProxies:
             kept = self._kept[name]
         self._on_change()
         return kept
+
+    async def keep(self) -> None:
+        """Write all proxies to the disk. Raises `MachineUnusable`."""
+        async with self._turn:
+            await self._write()
 
     async def change(self, name: str, listen: str, upstream: str) -> KeptProxy:
         """Let a proxy listen on another address, or relay to another, for a caller of the toxiproxy API: it is his from
@@ -289,6 +305,10 @@ class NodeProxies:
             for name, listen in parts.items()
         ]
 
+    def record(self, name: str) -> ProxyRecord | None:
+        """One proxy, without counters."""
+        return self._kept[name].record() if name in self._kept else None
+
     def uncounted(self) -> tuple[ProxyRecord, ...]:
         """All proxies by name, without counters, and without those for the servers of clusters."""
         return tuple(self._kept[name].record() for name in sorted(self._kept))
@@ -317,7 +337,7 @@ class NodeProxies:
         socks: dict[str, HasFileno] = {}
         with contextlib.ExitStack() as stack:  # all or none: clients must not be sent to the port of another program
             for name, (listen, asked) in places.items():
-                socks[name] = await asyncio.to_thread(_listen_again, listen, asked, taken.pop(name, None))
+                socks[name] = await at_address(listen, _listen_again, listen, asked, taken.pop(name, None))
                 stack.callback(socks[name].close)
             stack.pop_all()
         self._sockets |= socks

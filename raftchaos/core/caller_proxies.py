@@ -26,13 +26,26 @@ class CallerProxies(Protocol):
         """The proxies of the node by name, without their counters, which only the proxy process knows."""
         ...
 
+    def proxy(self, name: str) -> ProxyRecord | None:
+        """One of them."""
+        ...
+
+    def count(self) -> int:
+        """How many there are."""
+        ...
+
     async def counted(self) -> Sequence[ProxyRecord]:
         """The same with their counters."""
         ...
 
-    async def add(self, name: str, listen: str, upstream: str, *, called: str) -> ProxyRecord:
+    async def add(self, name: str, listen: str, upstream: str, *, called: str, keep: bool) -> ProxyRecord:
         """Start a proxy and keep it; `called` is the caller's name for it. Raises `Conflict` for
-        a name that is there with other values, `MachineUnusable` if it cannot listen there."""
+        a name that is there with other values, `MachineUnusable` if it cannot listen there. Without `keep` it
+        outlasts the peer only after the next call of `keep`."""
+        ...
+
+    async def keep(self) -> None:
+        """Write all proxies to the disk."""
         ...
 
     async def moves(self, name: str, listen: str, upstream: str) -> bool:

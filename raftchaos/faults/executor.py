@@ -248,7 +248,7 @@ class FaultExecutor:
         self._follow(run, uses, permit)
 
     async def record(self, run: str, uses: tuple[Use, ...], holder: str) -> None:
-        """Write the undo record of these uses, synced. They last as long as the process `holder`, not the node's lease.
+        """Write the undo record of these uses. They last as long as the process `holder`, not the node's lease.
         The caller ends them by `revert`."""
         async with self._journal.turn():
             self._uses[run] = uses  # first: a disk that fails may have kept the record all the same

@@ -170,15 +170,17 @@ class UndoJournal:
         return list(self.scan().unfinished.values())
 
     def record_open(self, run: str, kind: str, plan: Iterable[Step], holder: str = "") -> None:
-        """Record what will have to be reverted; on disk when this returns (needs the lock). `holder`: see `UndoRecord`.
+        """Record what will have to be reverted; on disk when this returns (needs the lock). `holder`: see `UndoRecord`;
+        such a record is only written, for other processes to read: its faults end with their process and its lease.
 
         Raises `ValueError` for a run that was opened before: a run is injected once.
         """
         record = UndoRecord(run, self.epoch, kind, tuple(plan), holder=holder)
         if run in self.records():
             raise ValueError(f"the run {run} is in the undo journal already")
-        self._append(open_entry(record), sync=True)
-        self._notes.keep(record)
+        self._append(open_entry(record), sync=not holder)
+        if not holder:
+            self._notes.keep(record)
 
     def recover(self, timeout: float) -> None:
         """Record again what was open in an earlier journal here that somebody has deleted, and note from now on what is

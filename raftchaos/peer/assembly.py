@@ -130,6 +130,7 @@ class Assembly:
             registration=self.registration,
             reaper=data_plane.reaper,
             proxy=data_plane.proxy,
+            proxies=data_plane.proxies,
         )
         self.reporting = Reporting(
             settings,

@@ -24,14 +24,26 @@ class PeerCallerProxies:
         """See CallerProxies."""
         return self._proxies.uncounted()
 
+    def proxy(self, name: str) -> ProxyRecord | None:
+        """See CallerProxies."""
+        return self._proxies.record(name)
+
+    def count(self) -> int:
+        """See CallerProxies."""
+        return len(self._proxies.names())
+
     async def counted(self) -> Sequence[ProxyRecord]:
         """See CallerProxies."""
         return await self._proxies.records()
 
-    async def add(self, name: str, listen: str, upstream: str, *, called: str) -> ProxyRecord:
+    async def add(self, name: str, listen: str, upstream: str, *, called: str, keep: bool) -> ProxyRecord:
         """See CallerProxies."""
         _refuse_tls(ProxyRecord(name, listen, upstream, {}))
-        return (await self._proxies.add(name, listen, upstream, called=called)).record()
+        return (await self._proxies.add(name, listen, upstream, called=called, keep=keep)).record()
+
+    async def keep(self) -> None:
+        """See CallerProxies."""
+        await self._proxies.keep()
 
     async def moves(self, name: str, listen: str, upstream: str) -> bool:
         """See CallerProxies."""
@@ -53,9 +65,8 @@ class PeerCallerProxies:
         await self._proxies.remove(name)
 
     def _refuse_if_used(self, name: str) -> None:
-        for proxy in self._proxies.uncounted():
-            if proxy.name == name:
-                _refuse_tls(proxy)
+        if proxy := self._proxies.record(name):
+            _refuse_tls(proxy)
         if self._of_tasks(ON_PROXY + name):
             raise Refused(f"a task uses the proxy {name}", hint="cancel the task, or wait for its end")
 

@@ -8,6 +8,7 @@ from typing import Final
 
 from raftchaos import limits
 from raftchaos.agent.agent import Agent
+from raftchaos.agent.proxies import NodeProxies
 from raftchaos.agent.registration import Registration
 from raftchaos.agent.this_peer import ThisPeer
 from raftchaos.consensus.replica import Replica
@@ -47,9 +48,11 @@ class Vitals:
         registration: Registration,
         reaper: ReaperProcess,
         proxy: ProxyWorkers,
+        proxies: NodeProxies,
     ) -> None:
         self._disk, self._peer, self._replica = DiskHealth(data_dir), peer, replica
         self._agent, self._registration, self._reaper, self._proxy = agent, registration, reaper, proxy
+        self._proxies = proxies
         self._late = LoopLateness()
         self._disk_problems: list[str] = []
         self._disk_asked_at = float("inf")
@@ -79,7 +82,7 @@ class Vitals:
         """
         live = not self._replica.stopped.is_set() and not self._peer.machine.incompatible
         status = self._replica.status()
-        reasons = self.unwell()
+        reasons = [*self.unwell(), *self._proxies.problems()]
         if self._peer.machine.incompatible:
             reasons.insert(0, self._peer.machine.incompatible)
         elif not live:

@@ -7,9 +7,11 @@ keeps its port even while disabled, so that it can always relay again, unless a 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import ipaddress
+import socket
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 from raftchaos import limits
@@ -90,7 +92,7 @@ class Collection:
         async with self._turn:
             if self._is_old(wanted.name):
                 await self._remove(wanted.name)
-            if wanted.name in self._all():
+            if self._find(wanted.name):
                 raise proxy_exists()
             await self._add(wanted)
             return self.proxy(wanted.name)
@@ -127,13 +129,19 @@ class Collection:
             raise bad_body(f"expected a list of at most {limits.PROXIES} proxies")
         proxies = [_read_proxy(fields_of(item, f"proxy {i}"), f" at proxy {i}") for i, item in enumerate(body, 1)]
         async with self._turn:
-            for wanted in proxies:
-                present = self._all().get(wanted.name)
-                if present is None:
-                    await self._add(wanted)
-                elif await self._differs(present, wanted):
-                    await self._replace(wanted)
-                made.append(self.proxy(wanted.name))
+            added = False
+            try:
+                for wanted in proxies:
+                    present = self._find(wanted.name)
+                    if present is None:
+                        await self._add(wanted, keep=False)
+                        added = True
+                    elif await self._differs(present, wanted):
+                        await self._replace(wanted)
+                    made.append(self.proxy(wanted.name))
+            finally:
+                if added:  # the disk is waited for once
+                    await self._proxies.keep()
 
     async def reset(self) -> None:
         """Enable all proxies and remove all toxics. If one cannot listen, does the others, then raises that error."""
@@ -194,17 +202,25 @@ class Collection:
     def _is_old(self, name: str) -> bool:
         """Whether a caller has made this proxy before the peer started. toxiproxy forgets its proxies when it ends, so
         a test that makes its own at each start must be able to."""
-        made = {record.called for record in self._proxies.proxies()}
-        return name in made - self._made
+        record = self._proxies.proxy(node_name(name))
+        return record is not None and record.called == name and name not in self._made
+
+    def _find(self, name: str) -> Wanted | None:
+        """The proxy that callers know by this name."""
+        record = self._proxies.proxy(node_name(name))
+        if record is None or (record.called or record.name) != name:
+            return self._planned.get(name)
+        return Wanted(name, record.listen, record.upstream, self._enabled(name))
 
     def _known(self, name: str) -> Wanted:
-        proxy = self._all().get(name)
+        proxy = self._find(name)
         if proxy is None:
             raise no_proxy()
         return proxy
 
     def _view(self, proxy: Wanted) -> Json:
-        return {**asdict(proxy), "toxics": self._listed(proxy.name)}
+        said = {"name": proxy.name, "listen": proxy.listen, "upstream": proxy.upstream}
+        return {**said, "enabled": proxy.enabled, "toxics": self._listed(proxy.name)}
 
     def _listed(self, proxy: str) -> list[Json]:
         """As toxiproxy lists them: those of the stream to the service first."""
@@ -241,19 +257,19 @@ class Collection:
         self._toxics.setdefault(proxy, {})[toxic.name] = toxic
         return toxic.view()
 
-    async def _add(self, wanted: Wanted) -> None:
-        if len(self._all()) >= limits.PROXIES:
+    async def _add(self, wanted: Wanted, *, keep: bool = True) -> None:
+        if self._proxies.count() + len(self._planned) >= limits.PROXIES:
             raise Refused(f"this node has {limits.PROXIES} proxies, the most there may be")
         self._toxics.pop(wanted.name, None)
-        await self._plan(wanted)
+        await self._plan(wanted, keep=keep)
 
-    async def _plan(self, wanted: Wanted) -> None:
+    async def _plan(self, wanted: Wanted, *, keep: bool = True) -> None:
         """Define a proxy that does not listen yet. If that fails, the old definition stays."""
         if not wanted.enabled:
             self._planned[wanted.name] = wanted
             return
         name, places = node_name(wanted.name), (_place(wanted.listen), _target(wanted.upstream))
-        await self._claiming(wanted, lambda: self._proxies.add(name, *places, called=wanted.name))
+        await self._claiming(wanted, lambda: self._proxies.add(name, *places, called=wanted.name, keep=keep))
         planned = self._planned.pop(wanted.name, None)
         try:
             for toxic in list(self._toxics.get(wanted.name, {}).values()):
@@ -345,13 +361,23 @@ def _read_proxy(fields: Json, where: str = "") -> Wanted:
 
 def _place(listen: str) -> str:
     """Where to listen. Without a host, or with the wildcard address, that is every address of both families."""
+    listen = _numbered(listen)
     host, colon, port = listen.rpartition(":")
     return f"[::]:{port or 0}" if host in ("", "0.0.0.0") and (colon or not listen) else listen
 
 
 def _target(upstream: str) -> str:
     """Where to relay to: without a host, this machine."""
-    return f"127.0.0.1{upstream}" if upstream.startswith(":") else upstream
+    return _numbered(f"127.0.0.1{upstream}" if upstream.startswith(":") else upstream)
+
+
+def _numbered(address: str) -> str:
+    """With the number of a port that has a name, such as `redis`. An unknown name stays, and is refused later."""
+    host, colon, port = address.rpartition(":")
+    if colon and port[:1].isalpha():
+        with contextlib.suppress(OSError, ValueError):
+            return f"{host}:{socket.getservbyname(port, 'tcp')}"
+    return address
 
 
 def _in_numbers(listen: str) -> bool:

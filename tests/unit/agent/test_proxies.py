@@ -139,6 +139,7 @@ async def test_a_proxy_of_long_ago_whose_port_is_taken_keeps_no_peer_from_starti
         await again.open()
         assert again.names() == ("web",)
         assert "the proxy old does not serve" in caplog.text
+        assert ["the proxy old" in problem for problem in again.problems()] == [True]
         again.close()
     third = made(tmp_path)
     await third.open()

@@ -270,11 +270,15 @@ async def test_a_revert_that_takes_its_time_holds_up_no_renewal_and_no_halt(
 
 
 async def test_a_record_whose_disk_failed_is_reverted(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    def fail(fd: int) -> None:
+    write = os.pwrite
+
+    def fail(fd: int, data: bytes, at: int) -> int:
+        patch.setattr(os, "pwrite", write)
+        write(fd, data, at)  # it is kept all the same
         raise OSError(5, "Input/output error")
 
     with monkeypatch.context() as patch:
-        patch.setattr(os, "fdatasync", fail)
+        patch.setattr(os, "pwrite", fail)
         with pytest.raises(RaftchaosError, match="Input/output error"):
             await bench.put()
     assert bench.journal.open_records() == []

@@ -268,3 +268,22 @@ async def test_browsers_are_turned_away(api: Api) -> None:
     for path in ("/version", "/nothing"):
         status, answer = await api.call("GET", path, **{"User-Agent": "Mozilla/5.0 (X11; Linux x86_64)"})
         assert (status, answer) == (403, "User agent not allowed\n")
+
+
+async def test_a_list_of_proxies_outlasts_the_peer_as_far_as_it_was_made(api: Api, tmp_path: Path) -> None:
+    taken = (await api.create("first"))["listen"]
+    wanted = [
+        {"name": name, "listen": listen, "upstream": UP} for name, listen in (("second", "127.0.0.1:0"), ("no", taken))
+    ]
+    assert (await api.call("POST", "/populate", wanted))[0] == 500
+    assert NodeProxies(tmp_path, control=api.proxy).names() == ("first", "second")
+
+
+async def test_ports_may_have_names(api: Api) -> None:
+    try:
+        port = socket.getservbyname("http", "tcp")
+    except OSError:  # a machine without /etc/services knows no names
+        assert (await api.call("POST", "/proxies", {"name": "web", "upstream": "shop:http"}))[0] == 400
+    else:
+        assert (await api.create(upstream="shop:http"))["upstream"] == f"shop:{port}"
+    assert (await api.call("POST", "/proxies", {"name": "other", "upstream": "shop:unheard-of"}))[0] == 400
