@@ -38,6 +38,7 @@ def command(files: tuple[Path, ...], output: str) -> None:
     documents: list[dict[str, Any]] = []
     lost: list[Remark] = []
     decided: list[Remark] = []
+    ignored: list[Remark] = []
     for name, text in read_texts(files):
         try:
             found = import_text(text.decode("utf-8-sig", errors="replace"), name)
@@ -47,10 +48,11 @@ def command(files: tuple[Path, ...], output: str) -> None:
         documents += found.documents
         lost += found.remarks.lost
         decided += found.remarks.decided
+        ignored += found.remarks.ignored
     if unknown and not (documents or lost):
         raise unknown[0]
     if output == "json":
-        show("json", {"documents": documents, "lost": lost, "decided": decided})
+        show("json", {"documents": documents, "lost": lost, "decided": decided, "ignored": ignored})
     elif documents:
         emit(as_yaml(documents))
     others = [error.message.splitlines()[-1].strip() for error in unknown]

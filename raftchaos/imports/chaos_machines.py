@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any, Final
 
 from raftchaos.imports.experiment import Fault, direction, hosts, name_of, ports
 from raftchaos.imports.foreign import Part
-from raftchaos.imports.pods import address_of
-from raftchaos.imports.units import size, whole
+from raftchaos.imports.never_matters import NeverMatters
+from raftchaos.imports.pods import address_of, how_many
+from raftchaos.imports.units import bandwidth, seconds, whole
 
 
 def on_machines(spec: Part) -> tuple[list[Fault], dict[str, Any]]:
     """The faults, and the fields that say on which nodes."""
     action = spec.text("action")
-    spec.ignore("uid")
+    spec.ignore(NeverMatters.MESH_MACHINE)
     where, said = _nodes(spec), spec.part(action)
     if action not in _ACTIONS:
         family = action.partition("-")[0]
@@ -23,40 +24,56 @@ def on_machines(spec: Part) -> tuple[list[Fault], dict[str, Any]]:
             f"{action} has no equivalent; the nearest is {_NEAREST.get(family, 'partition, which cuts a machine off')}"
         )
         return [], where
+    said.ignore(NeverMatters.MESH_MACHINE)
     return _ACTIONS[action](said), where
 
 
 def _nodes(spec: Part) -> dict[str, Any]:
     selector = spec.part("selector")
-    selector.ignore("namespaces")
-    labels, machines = selector.take("labelSelectors"), selector.take("physicalMachines")
-    mode, value = spec.text("mode", default="all"), spec.number("value")
-    field = {"one": "count", "fixed": "count", "fixed-percent": "percent", "random-max-percent": "percent"}.get(mode)
-    nodes: dict[str, Any] = {field: int(value or 1)} if field else {}
-    if isinstance(labels, Mapping) and labels:
-        nodes["selector"] = {str(name): str(wanted) for name, wanted in labels.items()}
-    elif isinstance(machines, Mapping) and machines:
+    selector.approximate("nodes have no namespaces", "namespaces")
+    many = how_many(spec, "all") or {"count": 1}
+    many = {} if many == {"percent": 100} else many
+    nodes: dict[str, Any] = dict(many)
+    if machines := selector.mapping("physicalMachines"):
         nodes["names"] = [str(name) for found in machines.values() if isinstance(found, list) for name in found]
+    elif labels := selector.mapping("labelSelectors"):
+        nodes["selector"] = {name: str(wanted) for name, wanted in labels.items()}
     if addresses := [name_of(address_of(said)[0]) for said in spec.texts("address")]:
-        nodes = {**{name: many for name, many in nodes.items() if name == field}, "names": addresses}
+        nodes = {**many, "names": addresses}
         spec.leave_out(f"nodes are chosen by their names, not by addresses: is {', '.join(addresses)} right?")
     return {"targetNodes": nodes} if nodes else {}
 
 
+def queue(part: Part) -> None:
+    """Reports the fields of a limit of bandwidth beside its rate."""
+    part.approximate(
+        "only the rate is carried over, not the queue and the burst", "limit", "buffer", "peakrate", "minburst"
+    )
+
+
 def rate(part: Part) -> float:
     """Kilobytes a second; Chaos Mesh counts in bytes, whatever its `bps` looks like, and its kilo is 1024."""
-    found = size(part.take("rate"), binary=True) or 0
+    queue(part)
+    if str(part.peek("rate")).lower().endswith("bit"):
+        return max(1.0, bandwidth(part.text("rate")))
+    found = part.size("rate") or 0
     part.decide(f"`bps` are bytes a second there: {found:,} bytes a second", "rate")
-    part.ignore("limit", "buffer", "peakrate", "minburst")
     return whole(max(1.0, found / 1000))
 
 
 def held(memory: Part) -> dict[str, Any]:
     """The parameters of memory_pressure: bytes, or percent of the limit."""
-    said = memory.text("size", default="100%")
-    if said.endswith("%"):
-        return {"percent": whole(float(said[:-1] or 100))}
-    return {"bytes": size(said, binary=True) or 0}
+    memory.ignore(NeverMatters.MESH_MEMORY)
+    if "size" in memory and not str(memory.peek("size")).endswith("%"):
+        return {"bytes": memory.size("size") or 0}
+    return {"percent": memory.number("size") or 100}
+
+
+def independent(part: Part) -> None:
+    """Reports a correlation between packets, before the other fields are taken."""
+    if "latency" in part and not seconds(part.peek("jitter")):
+        part.approximate("without jitter a correlation changes nothing", "correlation")
+    part.only("correlation", 0, otherwise="packets are touched independently of each other, without `correlation`")
 
 
 def busy(cpu: Part) -> list[Fault]:
@@ -73,11 +90,12 @@ def _where(said: Part) -> dict[str, Any]:
     for name, ours in (("egress-port", "ports"), ("source-port", "localPorts")):
         if numbers := said.texts(name):
             found[ours] = ports(numbers)
-    said.ignore("correlation", "accept-tcp-flags")
+    independent(said)
     return found
 
 
 def _delay(said: Part) -> list[Fault]:
+    independent(said)
     times = {"delayMs": said.seconds("latency") or 0, "jitterMs": said.seconds("jitter") or 0}
     return [("network_delay", {**_where(said), **{name: whole(1000 * value) for name, value in times.items()}})]
 
@@ -87,7 +105,7 @@ def _share(name: str) -> Callable[[Part], list[Fault]]:
 
 
 def _partition(said: Part) -> list[Fault]:
-    return [("partition", {**_where(said), "direction": direction(said.text("direction"))})]
+    return [("partition", {**_where(said), "direction": direction(said)})]
 
 
 def _process(said: Part) -> list[Fault]:
@@ -97,33 +115,35 @@ def _process(said: Part) -> list[Fault]:
         said.lose("processes are selected by their names, not their numbers")
         return []
     if number == signal.SIGSTOP:
-        said.ignore("recoverCmd")
+        said.approximate("the processes continue afterwards; no command is run", "recoverCmd")
         return [("process_pause", parameters)]
     if number is not None and int(number) in set(signal.Signals):
         parameters["signal"] = signal.Signals(int(number)).name
-    if "recoverCmd" in said:
-        said.lose("processes are not started again; the nearest is process_restart with a `command`", "recoverCmd")
+    elif number is not None:
+        said.leave_out(f"there is no signal {number:g}; here it is SIGKILL")
+    said.lose("processes are not started again; the nearest is process_restart with a `command`", "recoverCmd")
     return [("process_kill", parameters)]
 
 
 def _fill(said: Part) -> list[Fault]:
-    said.ignore("fill-by-fallocate")
-    return [("disk_fill", {"path": _folder(said), "bytes": size(said.take("size"), binary=True) or 0})]
+    return [("disk_fill", {"path": _folder(said), "bytes": said.size("size") or 0})]
 
 
 def _load(said: Part) -> list[Fault]:
-    said.ignore("size")
+    said.approximate("the disk is busy for the whole step, not for this many bytes", "size")
     workers = said.number("payload-process-num") or 1
     return [("disk_io_load", {"path": _folder(said), "workers": workers})]
 
 
 def _folder(said: Part) -> str:
     path = said.text("path", default="/tmp")
-    return path.rpartition("/")[0] or path
+    folder = path.rpartition("/")[0] or path
+    if folder != path:
+        said.decide(f"a file of its own is used, in {folder}", "path")
+    return folder
 
 
 def _dns(said: Part) -> list[Fault]:
-    said.ignore("dns-server")
     return [("dns_answer", {"names": said.text("dns-domain-name", default="*"), "addresses": said.text("dns-ip")})]
 
 
@@ -134,12 +154,14 @@ _ACTIONS: Final[dict[str, Callable[[Part], list[Fault]]]] = {
     "disk-read-payload": _load,
     "disk-write-payload": _load,
     "network-delay": _delay,
-    "network-loss": lambda said: [("packet_loss", {**_where(said), "percent": said.number("percent")})],
+    "network-loss": lambda said: [
+        ("packet_loss", {**_where(said), "percent": said.number("percent"), "direction": "outgoing"})
+    ],
     "network-corrupt": _share("corruptPercent"),
     "network-duplicate": _share("duplicatePercent"),
     "network-partition": _partition,
     "network-bandwidth": lambda said: [
-        ("network_bandwidth", {**_where(said), "kilobytesPerSecond": rate(said)}),
+        ("network_bandwidth", {**_where(said), "kilobytesPerSecond": rate(said), "direction": "outgoing"}),
     ],
     "network-down": lambda said: [("partition", _where(said))],
     "network-dns": _dns,

@@ -7,11 +7,12 @@ import json
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from raftchaos.imports.chaos_machines import busy, held, on_machines, rate
+from raftchaos.imports.chaos_machines import busy, held, independent, on_machines, rate
 from raftchaos.imports.commands import done_by
-from raftchaos.imports.experiment import DEFAULT_SECONDS, ONCE, Experiment, Fault, direction, often
+from raftchaos.imports.experiment import DEFAULT_SECONDS, ONCE, Experiment, Fault, direction, often, patience
 from raftchaos.imports.foreign import Part
 from raftchaos.imports.http_requests import statuses
+from raftchaos.imports.never_matters import NeverMatters
 from raftchaos.imports.pods import chosen, named, on_port, other_ends
 from raftchaos.imports.units import seconds as interval_of
 from raftchaos.imports.units import whole
@@ -45,7 +46,6 @@ def add(
 def effect(kind: str, spec: Part, namespace: str) -> tuple[list[Fault], dict[str, Any], float | None]:
     """What a resource does, where, and how many seconds; None: until it is deleted."""
     seconds, interval = spec.seconds("duration", "duration_seconds"), short_interval(spec.peek("scheduler"), "cron")
-    spec.ignore("remoteCluster")
     if kind == "PhysicalMachineChaos":
         faults, where = on_machines(spec)
     elif kind in IN_PODS:
@@ -56,7 +56,7 @@ def effect(kind: str, spec: Part, namespace: str) -> tuple[list[Fault], dict[str
         spec.lose(f"{kind} has no equivalent; the nearest is {_NEAREST.get(kind, 'a plug-in of your own (`custom`)')}")
         return [], {}, None
     if interval:
-        spec.ignore("scheduler")
+        spec.part("scheduler").take("cron")  # which is the interval
         return often(faults, interval, seconds or 0), where, None
     return faults, where, seconds
 
@@ -70,11 +70,9 @@ def short_interval(said: object, name: str) -> float:
 
 def network(spec: Part, namespace: str) -> list[Fault]:
     """NetworkChaos."""
-    answers = "target" in spec and spec.peek("direction") in ("from", "both")
+    answers = spec.peek("direction") in ("from", "both")
     ends = other_ends(spec, namespace)
-    spec.ignore("includeHost")
-    if spec.text("scope") == "node":
-        spec.leave_out("only the traffic of the pods, not that of their whole nodes: that is done to `targetNodes`")
+    spec.only("scope", "pod", otherwise="only the traffic of the pods; that of whole nodes is done to `targetNodes`")
     done = _network(spec)
     if answers and any(type_ == "network_delay" for type_, _ in done):
         spec.leave_out("network_delay touches packets that leave a pod, not those that arrive")
@@ -83,15 +81,18 @@ def network(spec: Part, namespace: str) -> list[Fault]:
 
 def _network(spec: Part) -> list[Fault]:
     """What is done, wherever the other end is."""
-    way = direction(spec.text("direction", default="to"))
-    device = spec.text("device", "targetDevice")
+    way = direction(spec, "to")
+    device = spec.text("device")
     where = {"interface": device} if device else {}
     faults: list[Fault] = []
-    if spec.take("action") == "partition":
+    action = spec.choice("action", _NETWORK_ACTIONS)
+    if action == "bandwidth":
+        return [("network_bandwidth", {**where, "kilobytesPerSecond": rate(spec.part(action)), "direction": way})]
+    if action == "partition":
         share = spec.part("partition").number("dropPercent")
         if share is not None and share < 100:
             return [("packet_loss", {**where, "percent": share, "direction": way})]
-        type_ = "packet_reject" if spec.text("partitionBehavior").lower() == "reject" else "partition"
+        type_ = "packet_reject" if spec.choice("partitionBehavior", ("drop", "reject")) == "reject" else "partition"
         return [(type_, {**where, "direction": way})]
     delay = network_delay(spec)
     if delay:
@@ -99,17 +100,16 @@ def _network(spec: Part) -> list[Fault]:
     loss = spec.part("loss")
     if "loss" in loss:
         faults.append(("packet_loss", {**where, "percent": loss.number("loss"), "direction": way}))
-    for name in ("bandwidth", "rate"):
-        limit = spec.part(name)
-        if "rate" in limit:
-            faults.append(("network_bandwidth", {**where, "kilobytesPerSecond": rate(limit), "direction": way}))
-    _independent(loss)
+    if "rate" in (limit := spec.part("rate")):
+        faults.append(("network_bandwidth", {**where, "kilobytesPerSecond": rate(limit), "direction": way}))
+    independent(loss)
     return faults
 
 
 def network_delay(spec: Part) -> dict[str, Any]:
     """The parameters of network_delay for all that netem does to packets but dropping them."""
     delay, found = spec.part("delay"), dict[str, Any]()
+    independent(delay)
     if "latency" in delay:
         found["delayMs"] = whole(1000 * (delay.seconds("latency") or 0))
         if jitter := delay.seconds("jitter"):
@@ -118,31 +118,26 @@ def network_delay(spec: Part) -> dict[str, Any]:
     for part, name in ((spec.part("duplicate"), "duplicate"), (spec.part("corrupt"), "corrupt"), (reorder, "reorder")):
         if name in part:
             found[f"{name}Percent"] = part.number(name)
-        part.ignore("gap")
-        _independent(part)
-    _independent(delay)
+        part.only("gap", 0, otherwise="any packet may be reordered, without a gap")
+        independent(part)
     return {"delayMs": 0, **found} if found else {}
 
 
-def _independent(part: Part) -> None:
-    if part.number("correlation"):
-        part.leave_out("packets are touched independently of each other, without `correlation`")
-
-
 def _pods(spec: Part, _: str) -> list[Fault]:
-    action, grace = spec.take("action"), spec.number("gracePeriod")
+    action = spec.choice("action", ("pod-kill", "pod-failure", "container-kill"))
     if action == "pod-kill":
-        return [("pod_kill", {} if grace is None else {"graceSeconds": grace})]
-    return [("pod_failure" if action == "pod-failure" else "process_kill", {})]
+        return [("pod_kill", {"graceSeconds": spec.number("gracePeriod") or 0})]
+    spec.only("gracePeriod", 0, otherwise="only pod-kill has a grace period, there and here")
+    return [("pod_failure" if action == "pod-failure" else "process_kill", {})] if action else []
 
 
 def _stress(spec: Part, _: str) -> list[Fault]:
     if free := spec.text("stressngStressors"):  # takes the place of the others
-        spec.ignore("stressors")
+        spec.approximate("`stressngStressors` takes its place, there and here", "stressors")
         done = done_by(["stress-ng", *free.split()])
         if done is None:
             spec.leave_out(f"{free!r} has no equivalent; the nearest are cpu_load, memory_pressure and disk_io_load")
-        return done.faults if done else []
+        return done.reported(spec).faults if done else []
     faults: list[Fault] = []
     stressors = spec.part("stressors")
     cpu, memory = stressors.part("cpu"), stressors.part("memory")
@@ -150,18 +145,17 @@ def _stress(spec: Part, _: str) -> list[Fault]:
         faults += busy(cpu)
     if "size" in memory or "workers" in memory:
         faults.append(("memory_pressure", held(memory)))
-    cpu.ignore("options")
-    memory.ignore("options", "workers", "oomScoreAdj")
+    memory.only("oomScoreAdj", 0, otherwise="which process the kernel kills first is not changed")
     return faults
 
 
 def _http(spec: Part, _: str) -> list[Fault]:
     port = int(spec.number("port") or 80)
     match: dict[str, Any] = {"path": spec.text("path"), "method": spec.text("method").upper()}
-    direction = "upstream" if spec.text("target", default="Request") == "Request" else "downstream"
-    if (code := spec.number("code")) is not None and direction == "downstream":  # a request has no status yet
+    direction = "upstream" if spec.choice("target", ("Request", "Response"), "Request") == "Request" else "downstream"
+    if (code := _code(spec, direction)) is not None:
         match["status"] = int(code)
-    headers = spec.take("request_headers")
+    headers = spec.mapping("request_headers")
     common: dict[str, Any] = {"port": port}
     match = {name: value for name, value in match.items() if value and value != "*"}
     if match or headers:
@@ -169,7 +163,7 @@ def _http(spec: Part, _: str) -> list[Fault]:
     if share := spec.number("percent", "percentage"):  # which others think of, too
         common["probability"] = share / 100
     faults: list[Fault] = []
-    if spec.take("abort"):
+    if spec.flag("abort"):
         faults.append(("http_abort", common))
         if direction == "upstream":
             spec.decide("the service gets the request, and the connection breaks in its answer", "abort")
@@ -177,28 +171,32 @@ def _http(spec: Part, _: str) -> list[Fault]:
         faults.append(("latency", {**common, "latencyMs": whole(1000 * delay), "direction": direction}))
     for part in (spec.part("replace"), spec.part("patch")):
         faults += _rewritten(part, common, direction)
-    if "response_headers" in spec:
-        spec.lose("requests are chosen by their own headers or by the status of the answer", "response_headers")
-    if "tls" in spec:
-        spec.lose("only a proxy that ends TLS can do this: `raftchaos proxy add`", "tls")
+    spec.lose("requests are chosen by their own headers or by the status of the answer", "response_headers")
+    spec.lose("only a proxy that ends TLS can do this: `raftchaos proxy add`", "tls")
     return faults
+
+
+def _code(part: Part, direction: str) -> float | None:
+    if direction == "upstream":
+        part.approximate("a request has no status, there or here", "code")
+    return part.number("code")
 
 
 def _rewritten(part: Part, common: dict[str, Any], direction: str) -> list[Fault]:
     change: dict[str, Any] = {}
-    for name in ("path", "method", "queries"):
-        if name in part:
-            part.lose("requests are not sent elsewhere; the nearest is http_modify, upstream", name)
-    code = part.number("code")
-    if code is not None and direction == "downstream":
+    part.lose("requests are not sent elsewhere; the nearest is http_modify, upstream", "path", "method", "queries")
+    if (code := _code(part, direction)) is not None:
         change["statusCode"] = code
     if "headers" in part:
-        change["setHeaders"] = _headers(part.take("headers"))
-    body = part.take("body")
-    if isinstance(body, dict):
-        body = body.get("value")
-        part.leave_out("the whole body is replaced, not merged with that of the service")
-    elif isinstance(body, str):
+        if part.path[-1] == "patch":
+            part.decide("headers of the same name are replaced, not added to", "headers")
+        change["setHeaders"] = _headers(part)
+    if isinstance(part.peek("body"), dict):
+        patch = part.part("body")
+        patch.only("type", "JSON", otherwise="a patch is JSON")
+        body = patch.take("value")
+        patch.leave_out("the whole body is replaced, not merged with that of the service")
+    elif isinstance(body := part.take("body"), str):
         try:
             body = base64.b64decode(body, validate=True).decode()
         except ValueError:  # also of base64 itself
@@ -208,22 +206,23 @@ def _rewritten(part: Part, common: dict[str, Any], direction: str) -> list[Fault
     return [("http_modify", {**common, **change, "direction": direction})] if change else []
 
 
-def _headers(said: object) -> dict[str, str]:
+def _headers(part: Part) -> dict[str, str]:
     """Headers by name, from a mapping, whose values may be lists, or from pairs."""
-    pairs = said.items() if isinstance(said, Mapping) else said if isinstance(said, list) else ()
+    said = part.take("headers") if isinstance(part.peek("headers"), list) else part.mapping("headers")
+    pairs = said.items() if isinstance(said, Mapping) else said or ()
     found = [pair for pair in pairs if isinstance(pair, list | tuple) and len(pair) == 2]
-    return {str(name): str(value[0] if isinstance(value, list) and value else value) for name, value in found}
+    return {str(name): ", ".join(map(str, value)) if isinstance(value, list) else str(value) for name, value in found}
 
 
 def _dns(spec: Part, _: str) -> list[Fault]:
-    action = spec.take("action")
+    action = spec.choice("action", ("error", "random", "static"))
     if action == "static":
         pairs = [text.partition("=") for text in spec.texts("domainIpMapping")]
         return [("dns_answer", {"names": name, "addresses": address}) for name, _, address in pairs]
     patterns = spec.texts("patterns", "domainNamePatterns") or ["*"]
     names = [name for name in patterns if "*" not in name.lstrip("*") and "?" not in name]
     if names != patterns:
-        spec.leave_out(f"names are whole, or *.example.com: without {', '.join({*patterns} - {*names})}")
+        spec.leave_out(f"names are whole, or *.example.com: without {', '.join(sorted({*patterns} - {*names}))}")
     if not names:
         return []
     if action == "random":
@@ -231,6 +230,8 @@ def _dns(spec: Part, _: str) -> list[Fault]:
         return [("dns_answer", {"names": names, "addresses": "203.0.113.1"})]
     return [("dns_answer", {"names": names, "error": "servfail"})]
 
+
+_NETWORK_ACTIONS: Final = ("netem", "delay", "loss", "duplicate", "corrupt", "reorder", "partition", "bandwidth")
 
 IN_PODS: Final[dict[str, Callable[[Part, str], list[Fault]]]] = {
     "NetworkChaos": network,
@@ -273,7 +274,7 @@ def status_check(spec: Part, name: str) -> dict[str, Any] | None:
         return None
     criteria = http.part("criteria")
     parameters: dict[str, Any] = {"url": http.text("url"), "method": http.text("method", default="GET").upper()}
-    if headers := _headers(http.take("headers")):
+    if headers := _headers(http):
         parameters["headers"] = headers
     if body := http.take("body"):
         parameters["body"] = body
@@ -284,11 +285,16 @@ def status_check(spec: Part, name: str) -> dict[str, Any] | None:
     else:
         wanted = int(code) if code.isdecimal() else code
     probe = {"name": name, "type": "http", "parameters": parameters, "expect": {"status": wanted}}
-    times = {
-        "intervalSeconds": spec.seconds("intervalSeconds"),
-        "timeoutSeconds": spec.seconds("timeoutSeconds"),
-        "failureThreshold": spec.number("failureThreshold"),
-        "successThreshold": spec.number("successThreshold"),
+    interval = spec.seconds("intervalSeconds") or 10
+    times = {"timeoutSeconds": spec.seconds("timeoutSeconds"), "successThreshold": spec.number("successThreshold")}
+    spec.only("type", "HTTP", otherwise="only checks by HTTP can be asked here")
+    spec.approximate("a probe is asked as long as its phases last", "duration")
+    spec.ignore(NeverMatters.HISTORY)
+    once = spec.choice("mode", ("Synchronous", "Continuous")) == "Synchronous"
+    return {
+        **probe,
+        "intervalSeconds": interval,
+        **patience(spec.number("failureThreshold") or 3, interval),
+        **{name: value for name, value in times.items() if value},
+        **({"during": ["before"]} if once else {}),
     }
-    spec.ignore("type", "mode", "duration", "recordsHistoryLimit")
-    return {**probe, **{name: value for name, value in times.items() if value}}

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
-from itertools import pairwise
+from dataclasses import dataclass, field, replace
+from itertools import pairwise, takewhile
 from signal import Signals
 from typing import Any, Final
 
 from raftchaos.api.toxiproxy.errors import node_name
 from raftchaos.errors import UsageError
 from raftchaos.imports.experiment import Fault, hosts, ports
-from raftchaos.imports.pods import selected
+from raftchaos.imports.foreign import Part
+from raftchaos.imports.pods import labels_of, selected
 from raftchaos.imports.shell import SHELLS
 from raftchaos.imports.toxiproxy import closed, fault_of
 from raftchaos.imports.units import bandwidth, number, seconds, size, whole
@@ -25,8 +26,14 @@ _URL: Final = re.compile(r"https?://[^\s\"'|]+")
 _RATE: Final = re.compile(r"\s--?(?:rate|qps|q|R)[= ]?(\d+)")
 
 _SIGNAL: Final = re.compile(r"-(?:\d+|[A-Z][A-Z\d]+)")
-_KILL_FLAGS: Final = ("-f", "--full", "-x", "--exact", "-e", "--echo", "-q", "-v", "-w")
+_KILL_FLAGS: Final = ("-f", "--full", "-x", "--exact", "-e", "--echo", "-q", "-w")
 """Options of pkill and killall that select no other processes."""
+
+_NEXT: Final = re.compile(r"[;&|]+|\d?>.*")
+"""Where a shell ends the first command."""
+
+_STRESS_FLAGS: Final = ("--metrics", "--metrics-brief", "--verify", "-v", "--verbose", "-q", "--quiet", "--vm-keep")
+"""Options of stress that change no load."""
 
 _RULE_ADDED: Final = ("-A", "-I", "--append", "--insert")
 _RULE_GONE: Final = ("-D", "-F", "--delete", "--flush")
@@ -57,6 +64,16 @@ class Action:
     """Requests that it sends again and again, as `load` says them."""
     told: str = ""
     """What the reader should know about it."""
+    unread: Sequence[str] = ()
+    """Words of its command line that nothing here stands for."""
+
+    def reported(self, part: Part) -> Action:
+        """The same, after its remarks are made about this part."""
+        if self.told:
+            part.decide(self.told)
+        if self.unread:
+            part.leave_out(f"of the command, {' '.join(self.unread)[:80]!r} is not carried over")
+        return self
 
     def stops(self, key: str) -> bool:
         """Whether it ends what has this key, or a key that begins with the same words."""
@@ -68,16 +85,20 @@ def done_by(words: Sequence[str]) -> Action | None:
     text = " ".join(words)
     if _SENDER.search(text) and (url := _URL.search(text)):
         rate = _RATE.search(text)
-        return Action(load={"url": url[0], "requestsPerSecond": int(rate[1]) if rate else USUAL_RATE})
-    while words and (words[0] in ("sudo", "nsenter", "time") or "=" in words[0]):
+        load = {"url": url[0], "requestsPerSecond": int(rate[1]) if rate else USUAL_RATE}
+        return Action(load=load, told="of the command only the URL and the rate are carried over")
+    while words and (words[0] in ("sudo", "time") or "=" in words[0]):
         words = words[1:]
     if len(words) >= 3 and words[0].rpartition("/")[2] in SHELLS and words[1].endswith("c"):
         words = words[2].split()
     if not words:
         return None
     read = _COMMANDS.get(words[0].rpartition("/")[2])
+    words = re.sub(r"(?<=\S);(?=\0|$)", "\0;", "\0".join(words)).split("\0")
+    first = list(takewhile(lambda word: not _NEXT.fullmatch(word), words[1:]))
     try:
-        return read(list(words[1:])) if read is not None else None
+        done = read(first[:]) if read is not None else None
+        return done and replace(done, unread=[*done.unread, *words[1 + len(first) :]])
     except (LookupError, StopIteration, ValueError, UsageError):  # a word is missing or unknown, or is no number
         return None
 
@@ -98,17 +119,23 @@ def _options(words: list[str], *flags: str) -> tuple[dict[str, str], list[str]]:
     return options, rest
 
 
+def _unread(options: Mapping[str, str], *read: str) -> list[str]:
+    """All other options, with their values."""
+    return [f"{name} {value}".strip() for name, value in options.items() if name not in read]
+
+
 def _sleep(words: list[str]) -> Action | None:
-    return Action(wait=seconds(words[0]) or 0)
+    time = seconds(words[0])
+    return None if time is None else Action(wait=time, unread=words[1:])
 
 
 def _stress(words: list[str], *, workers_share: bool = True) -> Action | None:
     """stress-ng, whose workers share the memory that is said; each worker of the older `stress` takes all of it."""
-    options, _ = _options(words, "--metrics", "--metrics-brief", "--verify", "-v", "--vm-keep")
+    options, rest = _options(words, *_STRESS_FLAGS)
     faults: list[Fault] = []
     for short, long in (("-c", "--cpu"), ("-m", "--vm"), ("-t", "--timeout"), ("-d", "--hdd"), ("-l", "--cpu-load")):
         if short in options:
-            options[long] = options[short]
+            options[long] = options.pop(short)
     if "--cpu" in options:
         load = number(options.get("--cpu-load", "100")) or 100
         workers = number(options["--cpu"])
@@ -119,7 +146,11 @@ def _stress(words: list[str], *, workers_share: bool = True) -> Action | None:
         faults.append(("memory_pressure", {"percent": number(said[:-1])} if said.endswith("%") else {"bytes": held}))
     if "--hdd" in options:
         faults.append(("disk_io_load", {"path": "/tmp", "workers": number(options["--hdd"]) or 1}))
-    return Action(faults, seconds=seconds(options.get("--timeout")), key="stress") if faults else None
+    unread = [
+        *_unread(options, *_STRESS_FLAGS, "--cpu", "--cpu-load", "--vm", "--vm-bytes", "--hdd", "--timeout"),
+        *rest,
+    ]
+    return Action(faults, seconds=seconds(options.get("--timeout")), key="stress", unread=unread) if faults else None
 
 
 def _kill(words: list[str]) -> Action | None:
@@ -167,35 +198,39 @@ def _toxiproxy(words: list[str]) -> Action | None:
         return Action(ends=f"{proxy}/{name}")
     toxic = {"type": type_, "stream": stream, "attributes": {name: value for name, _, value in said}}
     share = number(options.get("--tox") or options.get("--toxicity"))
-    return Action(fault_of({**toxic, "toxicity": 1 if share is None else share}, proxy), key=f"{proxy}/{name}")
+    faults = fault_of({**toxic, "toxicity": 1 if share is None else share}, proxy)
+    read = "-u --upstream -d --downstream -t --type -n --toxicName --tox --toxicity -a --attribute"
+    return Action(faults, key=f"{proxy}/{name}", unread=_unread(options, *read.split()))
 
 
 def _systemctl(words: list[str]) -> Action | None:
     verb, unit = [word for word in words if not word.startswith("-")][:2]
+    unread = [word for word in words if word not in (verb, unit)]
     unit = unit if "." in unit else f"{unit}.service"
     if verb == "restart":
-        return Action([("process_restart", {"unit": unit})], seconds=1)
+        return Action([("process_restart", {"unit": unit})], seconds=1, unread=unread)
     name, key = unit.removesuffix(".service"), f"unit {unit}"
     if verb in ("stop", "kill"):
         told = f"the processes called {name} stand still, and go on afterwards"
-        return Action([("process_pause", {"name": name})], key=key, told=told)
+        return Action([("process_pause", {"name": name})], key=key, told=told, unread=unread)
     return Action(ends=key) if verb == "start" else None
 
 
 def _service(words: list[str]) -> Action | None:
-    return _systemctl([words[1], words[0]])
+    return _systemctl([words[1], words[0], *words[2:]])
 
 
 def _docker(words: list[str]) -> Action | None:
-    _, rest = _options(words, "-d", "--detach")
+    options, rest = _options(words, "-d", "--detach")
+    unread = _unread(options)
     verb, *names = rest[1:] if rest[0] in ("compose", "container") else rest
     key = f"docker {names[0]}"
     if verb == "restart":
         killed: list[Fault] = [("process_kill", {"container": name, "signal": "SIGTERM"}) for name in names]
-        return Action(killed, seconds=1, told="its restart policy must start it again")
+        return Action(killed, seconds=1, told="its restart policy must start it again", unread=unread)
     if verb in ("pause", "stop", "kill"):  # what has ended could not continue afterwards
         told = "" if verb == "pause" else "the container stands still, and goes on afterwards"
-        return Action([("process_pause", {"container": name}) for name in names], key=key, told=told)
+        return Action([("process_pause", {"container": name}) for name in names], key=key, told=told, unread=unread)
     return Action(ends=key) if verb in ("unpause", "start", "up") else None
 
 
@@ -203,11 +238,18 @@ def _kubectl(words: list[str]) -> Action | None:
     options, rest = _options(words, "--force", "--all", "--ignore-daemonsets", "--delete-emptydir-data")
     namespace = options.get("-n") or options.get("--namespace") or "default"
     labels = options.get("-l") or options.get("--selector") or ""
-    if rest[:1] == ["delete"] and rest[1] in ("pod", "pods", "po") and labels:
-        return Action([("pod_kill", {})], selected(None, labels, namespace, percent=100), seconds=1)
+    if rest[:1] == ["delete"] and rest[1] in ("pod", "pods", "po") and (labels_of(labels) or rest[2:]):
+        grace = number(options.get("--grace-period", "0" if "--force" in options else ""))
+        killed: list[Fault] = [("pod_kill", {} if grace is None or grace < 0 else {"graceSeconds": grace})]
+        unread = _unread(options, "-n", "--namespace", "-l", "--selector", "--grace-period", "--force")
+        by_name = {"targetPods": {"namespace": namespace, "names": rest[2:]}}
+        where = by_name if rest[2:] else selected(None, labels, namespace, percent=100)
+        return Action(killed, where, seconds=1, unread=unread)
     node = {"targetNodes": {"names": rest[1:2]}}
     if rest[:1] in (["drain"], ["cordon"]):
-        return Action([(f"node_{rest[0]}", {})], node, key=f"node {rest[1]}")
+        return Action(
+            [(f"node_{rest[0]}", {})], node, key=f"node {rest[1]}", unread=_unread(options, "--ignore-daemonsets")
+        )
     return Action(ends=f"node {rest[1]}") if rest[:1] == ["uncordon"] else None
 
 
@@ -220,23 +262,27 @@ def _tc(words: list[str]) -> Action | None:
     said = words[words.index("tbf" if "tbf" in words else "netem") + 1 :]
     delay: dict[str, Any] = {}
     faults: list[Fault] = []
-    for index, word in enumerate(said):
-        value = said[index + 1] if index + 1 < len(said) else ""
+    unread: list[str] = []
+    while said:
+        word = said.pop(0)
         if word == "delay":
-            delay["delayMs"] = whole(1000 * (seconds(value) or 0))
-            jitter = seconds(said[index + 2]) if index + 2 < len(said) else None
-            delay |= {"jitterMs": whole(1000 * jitter)} if jitter else {}
+            delay["delayMs"] = whole(1000 * (seconds(said.pop(0)) or 0))
+            if said and seconds(said[0]) is not None:
+                delay["jitterMs"] = whole(1000 * (seconds(said.pop(0)) or 0))
         elif word in ("duplicate", "corrupt", "reorder"):
-            delay[f"{word}Percent"] = number(value.removesuffix("%"))
+            delay[f"{word}Percent"] = number(said.pop(0).removesuffix("%"))
         elif word == "rate":
-            limit = {"interface": device, "kilobytesPerSecond": bandwidth(value), "direction": "outgoing"}
+            limit = {"interface": device, "kilobytesPerSecond": bandwidth(said.pop(0)), "direction": "outgoing"}
             faults.append(("network_bandwidth", limit))
         elif word == "loss":
-            share = number((said[index + 2] if value == "random" else value).removesuffix("%"))
+            said = said[said[0] == "random" :]
+            share = number(said.pop(0).removesuffix("%"))
             faults.append(("packet_loss", {"interface": device, "percent": share, "direction": "outgoing"}))
+        else:
+            unread.append(word)
     if delay:
         faults.insert(0, ("network_delay", {"interface": device, "delayMs": 0, **delay}))
-    return Action(faults, key=f"tc {device}") if faults else None
+    return Action(faults, key=f"tc {device}", unread=unread) if faults else None
 
 
 def _iptables(words: list[str]) -> Action | None:

@@ -21,11 +21,15 @@ from raftchaos.model.variables import Given, with_given
 DEFAULT_SECONDS: Final = 60.0
 """How long a fault lasts that has no end elsewhere: here everything ends."""
 
+POLICIES: Final = ("Forbid", "Allow", "Replace")
+
 _ONE_SHOT: Final = 1.0  # seconds that a step of a fault takes that only happens once
 _SPARE: Final = 3600  # seconds: the usual deadline of an experiment
 _RECOVERS: Final = 60  # seconds that a service has for it, and at least one answer comes in them
 _IN_A_ROW: Final = 100  # answers that a probe may count at most
-_IN_LIST: Final = re.compile(r"spec\.(steps|steadyState|hooks|load)\[(\d+)\]")
+_HICCUP: Final = 600  # seconds that a probe may tolerate at most
+_DIRECTIONS: Final = {"to": "outgoing", "from": "incoming", "both": "both"}
+_IN_LIST: Final = re.compile(r"spec\.(steps|steadyState|hooks|load|assertions)\[(\d+)\]")
 
 ONCE: Final = [name for name, fault in FAULTS.items() if fault.kind == "oneShot"]
 
@@ -58,6 +62,8 @@ class Experiment:
     description: str = ""
     effects: list[Effect] = field(default_factory=list)
     steady_state: list[dict[str, Any]] = field(default_factory=list)
+    deadlines: list[tuple[dict[str, Any], float]] = field(default_factory=list)
+    """Probes of the steady state, each with the seconds after the last fault within which it must hold again."""
     hooks: list[dict[str, Any]] = field(default_factory=list)
     spec: dict[str, Any] = field(default_factory=dict)
     """Further fields."""
@@ -71,7 +77,7 @@ class Experiment:
 
     def repeat(self, source: Part, name: str = "schedule") -> None:
         """Takes over the cron line in this field, and what is said about its times."""
-        line, policy = source.text(name), source.text("concurrencyPolicy")
+        line = source.text(name)
         zone, _, rest = line.partition(" ") if "TZ=" in line else ("", "", line)
         if not rest:
             return
@@ -83,12 +89,12 @@ class Experiment:
             "cron": found,
             "timeZone": zone.rpartition("=")[2] or source.text("timezone"),
             "startingDeadlineSeconds": deadline,
-            "suspend": source.take("suspend") is True,
+            "suspend": source.flag("suspend"),
             "historyLimit": min(int(history or 0), limits.FIRINGS),
         }
         said = {field_: value for field_, value in said.items() if value}
         self.spec["schedule"] = found if len(said) == 1 else said
-        if policy in ("Allow", "Replace"):
+        if (policy := source.choice("concurrencyPolicy", POLICIES, "Forbid")) != "Forbid":
             self.spec["concurrencyPolicy"] = policy
 
     def documents(self, source: Part) -> list[dict[str, Any]]:
@@ -130,11 +136,19 @@ class Experiment:
         times = [step["durationSeconds"] + step.get("delayBeforeSeconds", 0) for step in steps["steps"]]
         lasts = (max if "stepsInParallel" in steps else sum)(times) * self.spec.get("maxIterations", 1)
         late = {"deadlineSeconds": whole(min(lasts + _SPARE, limits.DEADLINE))} if lasts + _RECOVERS > _SPARE else {}
+        probes = _named(_in_time(_without_empty(self.steady_state), sum(times), source))
+        claims = [
+            {"probe": named["name"], "recoversWithinSeconds": seconds}
+            for named, probe in zip(probes, self.steady_state, strict=True)
+            for which, seconds in self.deadlines
+            if which is probe
+        ]
         spec = {
             "description": self.description[: limits.REASON],
             "targetNodes": nodes,
             **self.spec,
-            "steadyState": _named(_in_time(_without_empty(self.steady_state), sum(times))),
+            "steadyState": probes,
+            "assertions": claims,
             "hooks": _named(_without_empty(self.hooks)),
             "safety": late,
             **steps,
@@ -191,13 +205,14 @@ def _listed(value: Any) -> list[Any]:
     return value if isinstance(value, list) else [value]
 
 
-def _in_time(probes: list[dict[str, Any]], lasts: float) -> list[dict[str, Any]]:
+def _in_time(probes: list[dict[str, Any]], lasts: float, source: Part) -> list[dict[str, Any]]:
     """The probes with thresholds that they can reach while the steps run, for this many seconds."""
     for probe in probes:
         most = _IN_A_ROW
         if "chaos" in probe.get("during", ["chaos"]):
             most = min(most, 1 + int(lasts / probe.get("intervalSeconds", 1)))
         if probe.get("intervalSeconds", 1) > _RECOVERS:
+            source.decide(f"{probe['name']!r} is asked every {_RECOVERS} s, and so more often than there")
             probe["intervalSeconds"] = _RECOVERS
         if probe.get("failureThreshold", 3) > most:
             probe["failureThreshold"] = most
@@ -234,9 +249,14 @@ def hosts(names: list[str]) -> dict[str, Any]:
     return {} if not names else {"hosts": names[0] if len(names) == 1 else names}
 
 
-def direction(said: str) -> str:
-    """Which packets are meant by those `to` or `from` the other end; else both."""
-    return {"to": "outgoing", "from": "incoming"}.get(said, "both")
+def direction(said: Part, default: str = "both") -> str:
+    """Which packets are meant by the `direction` to or from the other end."""
+    return _DIRECTIONS[said.choice("direction", _DIRECTIONS, default)]
+
+
+def patience(tries: float, between: float) -> dict[str, float]:
+    """The fields of a probe that has failed after this many bad answers in a row, `between` seconds apart."""
+    return {"failureThreshold": tries, "hiccupSeconds": whole(min((tries - 1) * between, _HICCUP))}
 
 
 def ports(said: list[str]) -> object:

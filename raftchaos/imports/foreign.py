@@ -1,27 +1,31 @@
 """Documents of other tools as plain data that remembers its lines, and which of their fields were read.
 
-Whatever a translator does not read is told as lost, also fields that nobody has heard of: nothing vanishes unseen.
+Whatever a translator does not take is reported as lost, also fields that nobody has heard of: see DESIGN.md.
 """
 
 from __future__ import annotations
 
 import datetime
 import json
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import yaml
 
 from raftchaos import limits
 from raftchaos.errors import InvalidDocument
-from raftchaos.imports.units import percentage, seconds
+from raftchaos.imports.never_matters import ALL, NeverMatters
+from raftchaos.imports.units import number, percentage, seconds, size
 from raftchaos.model.problems import WHOLE, Path, Problem, invalid, path_text, shown
 
 _VALUES: Final = 50_000
 """Of one file, aliases written out: a few lines of them can stand for billions."""
 _CHARACTERS: Final = 16 * limits.DOCUMENT
 """Of all these values together."""
+
+_FLAGS: Final = {"true": True, "false": False}
+T = TypeVar("T")
 
 _LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
@@ -41,10 +45,11 @@ class Remark:
 
 @dataclass(slots=True)
 class Remarks:
-    """What could not be carried over, and what was decided for the reader: each once, in the order in which it came."""
+    """What could not be carried over, what was decided for the reader, and what never matters: each once."""
 
     lost: dict[Remark, None] = field(default_factory=dict)
     decided: dict[Remark, None] = field(default_factory=dict)
+    ignored: dict[Remark, None] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,11 +80,15 @@ class Place:
         """Something was decided about the value at this path."""
         self.remarks.decided.setdefault(self._remark(path, text))
 
+    def ignored(self, path: Path, text: str) -> None:
+        """The value at this path never matters."""
+        self.remarks.ignored.setdefault(self._remark(path, text))
+
     def at(self, path: Path) -> yaml.Node:
         """The node at this path, or the last one on the way there."""
         node = self.node
         for part in path:
-            node = next((inner for name, inner in _inside(node) if name == part), node)
+            node = next((inner for name, inner in _inside(node) if part in (name, _called(inner, name))), node)
         return node
 
     def _remark(self, path: Path, text: str) -> Remark:
@@ -109,39 +118,62 @@ class Part:
         return self._left.get(name)
 
     def take(self, *names: str) -> Any:
-        """The value of the first of these fields that has one, else None."""
-        found = [self._left.pop(name, None) for name in names]
-        return next((value for value in found if value is not None), None)
+        """The value of the first of these fields that has one, else None. Others that differ from it are left."""
+        value = next((self._left[name] for name in names if name in self), None)
+        for name in [name for name in names if name not in self or self._left[name] == value]:
+            self._left.pop(name, None)
+        return value
+
+    def _read(self, names: tuple[str, ...], read: Callable[[Any], T | None], expected: str) -> T | None:
+        """Takes a field; a value that cannot be read is reported."""
+        name = next((name for name in names if name in self), "")
+        value = self.take(*names)
+        found = None if value is None else read(value)
+        if found is None and value is not None:
+            self._place.lost((*self.path, name), f"found {shown(value)}, expected {expected}")
+        return found
 
     def text(self, *names: str, default: str = "") -> str:
         """The same as text; numbers are often written without quotes, or with them where others have none."""
-        value = self.take(*names)
-        if isinstance(value, bool):
-            return "true" if value else "false"
-        return str(value) if isinstance(value, str | int | float) else default
+        return self._read(names, _text, "text") or default
 
     def texts(self, *names: str) -> list[str]:
         """A list of texts, also if only one stands there, or several with commas."""
-        value = self.take(*names)
-        if isinstance(value, str):
-            return [word.strip() for word in value.split(",") if word.strip()]
-        return [str(item) for item in value] if isinstance(value, list) else [] if value is None else [str(value)]
+        return self._read(names, _texts, "a list of texts") or []
 
     def number(self, *names: str) -> float | None:
         """A number, also as text or with a percent sign."""
-        value = self.take(*names)
-        found = percentage(value)
-        if found is None and value not in (None, ""):
-            self.lose(f"found {shown(value)}, expected a number", names[0])
-        return found
+        return self._read(names, percentage, "a number")
 
     def seconds(self, *names: str) -> float | None:
         """A time in seconds, written as 90, 1m30s or 500ms."""
-        value = self.take(*names)
-        found = seconds(value)
-        if found is None and value not in (None, ""):
-            self.lose(f"found {shown(value)}, expected a time such as 30s", names[0])
-        return found
+        return self._read(names, seconds, "a time such as 30s")
+
+    def size(self, *names: str) -> int | None:
+        """Bytes, as dd counts them: 1KB are 1000, 1K and 1KiB are 1024."""
+        return self._read(
+            names, lambda value: size(value, binary=not str(value).lower().endswith("b")), "a size such as 256MB"
+        )
+
+    def flag(self, *names: str, default: bool = False) -> bool:
+        """True or false, also as text."""
+        found = self._read(names, lambda value: _FLAGS.get(str(value).lower()), "true or false")
+        return default if found is None else found
+
+    def choice(self, name: str, words: Collection[str], default: str = "") -> str:
+        """One of these words, in any case of letters; else the default."""
+        known = {word.lower(): word for word in words}
+        return self._read((name,), lambda value: known.get(str(value).lower()), " or ".join(words)) or default
+
+    def only(self, name: str, *values: object, otherwise: str) -> None:
+        """Takes a field that has one of these values, which say what is done here anyway; any other is lost."""
+        if _plain(self.peek(name)) in map(_plain, values):
+            self.take(name)
+        self.lose(otherwise, name)
+
+    def mapping(self, *names: str) -> dict[str, Any]:
+        """A mapping that is carried over whole, such as headers."""
+        return self._read(names, lambda value: dict(value) if isinstance(value, Mapping) else None, "a mapping") or {}
 
     def part(self, name: str) -> Part:
         """The mapping in a field, empty if there is none."""
@@ -149,11 +181,25 @@ class Part:
 
     def parts(self, *names: str) -> list[Part]:
         """The mappings of a list."""
-        value = self.take(*names)
-        if not isinstance(value, list):
-            return []
-        path = (*self.path, names[0]) if names[0] else self.path
-        return [self._part(item, (*path, index)) for index, item in enumerate(value)]
+        name = next((name for name in names if name in self), "")
+        items = self._read(names, lambda value: value if isinstance(value, list) else None, "a list") or []
+        path = (*self.path, name) if name else self.path
+        return [self._part(item, (*path, index)) for index, item in enumerate(items)]
+
+    def groups(self, name: str) -> list[list[Part]]:
+        """The mappings of a list of lists."""
+        outer = self._read((name,), lambda value: value if isinstance(value, list) else None, "a list") or []
+        lists = [inner if isinstance(inner, list) else [inner] for inner in outer]
+        return [
+            [self._part(item, (*self.path, name, first, second)) for second, item in enumerate(inner)]
+            for first, inner in enumerate(lists)
+        ]
+
+    def pairs(self, name: str) -> Part:
+        """A list of `{name, value}` as a mapping; of two with one name the last counts."""
+        return self._part(
+            {one.text("name"): one.take("value", "default") for one in self.parts(name)}, (*self.path, name)
+        )
 
     def inner(self, name: str) -> list[Part]:
         """The documents that a text holds, as workflows carry others."""
@@ -161,10 +207,12 @@ class Part:
         block = isinstance(node, yaml.ScalarNode) and node.style in ("|", ">")  # which begins in the next line
         try:
             above = self._place.above + node.start_mark.line + block
-            return read(self.text(name), self._place.file, self._place.remarks, above)
+            found = read(self.text(name), self._place.file, self._place.remarks, above)
         except InvalidDocument as error:
             self.leave_out(error.message.splitlines()[-1].strip())
             return []
+        self._inner += found
+        return found
 
     def fill(self, change: Callable[[str, str], Any]) -> None:
         """Puts another value in the place of each text; `change` gets it with the name of its field."""
@@ -177,23 +225,31 @@ class Part:
         self._inner.append(part)
         return part
 
-    def renew(self) -> None:
-        """Begins anew, for what is used several times."""
-        self._left = dict(self._all)
-        self._inner.clear()
+    def again(self) -> Part:
+        """The same with all its fields, for one of several uses. They are no longer this part's to report."""
+        self._left.clear()
+        return self._part(self._all, self.path)
 
     def put(self, name: str, value: object) -> None:
         """Sets a field that follows from others."""
         self._left[name] = value
 
     def lose(self, text: str, *names: str) -> None:
-        """Tells that these fields, or all that is here, could not be carried over."""
-        for name in names:
-            self._left.pop(name, None)
+        """Reports that those of these fields that have a value, or all that is here, could not be carried over."""
+        self._report(self._place.lost, text, names)
+
+    def approximate(self, text: str, *names: str) -> None:
+        """The same for what has a near equivalent, or no effect there either: the reader should check it."""
+        self._report(self._place.decided, text, names)
+
+    def _report(self, tell: Callable[[Path, str], None], text: str, names: tuple[str, ...]) -> None:
+        for name in [name for name in names if name in self]:
+            del self._left[name]
+            tell((*self.path, name), text)
         if not names:
             self._left.clear()
             self._inner.clear()
-        self._place.lost((*self.path, *names[:1]), text)
+            tell(self.path, text)
 
     def leave_out(self, text: str, about: str = "") -> None:
         """Tells that a part of what is here could not be carried over; `about`: the name that it has."""
@@ -203,14 +259,15 @@ class Part:
         """Tells something that the reader should know, or decide otherwise."""
         self._place.decided((*self.path, *names[:1]), text)
 
-    def ignore(self, *names: str) -> None:
-        """These fields say nothing about an experiment."""
-        for name in names:
-            self._left.pop(name, None)
+    def ignore(self, *rows: NeverMatters) -> None:
+        """Leaves out the fields that these rows of the table name."""
+        for row in rows:
+            if names := tuple(self.names if ALL in row.names else row.names):
+                self._report(self._place.ignored, row.reason, names)
 
     def finish(self) -> None:
-        """Tells as lost what nobody took, here and in all parts of it."""
-        for name in [name for name in self._left if name in self]:
+        """Reports as lost what nobody took, here and in all parts of it."""
+        for name in self.names:
             self.lose("there is no such thing here", name)
         for part in self._inner:
             part.finish()
@@ -287,6 +344,29 @@ class _Budget:
 
     def _refuse(self, found: str, line: int) -> None:
         raise invalid([Problem(self.file, WHOLE, line, found, "an experiment")])
+
+
+def _text(value: object) -> str | None:
+    if isinstance(value, bool):
+        return str(value).lower()
+    return str(value) if isinstance(value, str | int | float) else None
+
+
+def _texts(value: object) -> list[str] | None:
+    if isinstance(value, str):
+        return [word.strip() for word in value.split(",") if word.strip()]
+    found = [_text(item) for item in (value if isinstance(value, list) else [value])]
+    return None if None in found else [text for text in found if text]
+
+
+def _plain(value: object) -> str:
+    """A value as it is compared: `"0"` is 0, `"True"` is true."""
+    return str(value if number(value) is None else number(value)).lower()
+
+
+def _called(node: yaml.Node, index: str | int) -> object:
+    """The `name` of an item of a list."""
+    return next((inner.value for name, inner in _inside(node) if name == "name" and isinstance(index, int)), None)
 
 
 def _each_text(value: Any, change: Callable[[str, str], Any], field_: str = "") -> Any:

@@ -8,6 +8,7 @@ from typing import Any, Final
 from urllib.parse import urlencode
 
 from raftchaos.imports.foreign import Part
+from raftchaos.imports.never_matters import NeverMatters
 from raftchaos.imports.units import number
 
 Expected = dict[str, Any]
@@ -17,15 +18,14 @@ _TYPE_NAMES: Final = ("Content-Type", "content-type")
 
 
 def request(provider: Part, tolerance: object = None) -> dict[str, Any]:
-    """An HTTP request, as a probe or a hook says it."""
+    """An HTTP request, as a probe or a hook says it. A tolerance that is a mapping comes as a `Part`."""
     url = provider.text("url")
     parameters: dict[str, Any] = {"url": url}
     method = provider.text("method", default="GET").upper()
     if method != "GET":
         parameters["method"] = method
-    said = provider.take("headers")
-    headers = {str(name): str(value) for name, value in said.items()} if isinstance(said, Mapping) else {}
-    if provider.take("verify_tls") is False:
+    headers = {name: str(value) for name, value in provider.mapping("headers").items()}
+    if not provider.flag("verify_tls", default=True):
         parameters["verify"] = False
     arguments = provider.take("arguments")
     if arguments and method == "GET" and isinstance(arguments, Mapping):
@@ -38,44 +38,58 @@ def request(provider: Part, tolerance: object = None) -> dict[str, Any]:
     if headers:
         parameters["headers"] = headers
     found: dict[str, Any] = {"type": "http", "parameters": parameters, "expect": _answer(provider, tolerance)}
-    timeout = provider.take("timeout")
-    if seconds := number(timeout[-1] if isinstance(timeout, list) and timeout else timeout):
+    if isinstance(timeout := provider.peek("timeout"), list):  # to connect, and to read
+        provider.put("timeout", sum(number(one) or 0 for one in timeout))
+    if seconds := provider.seconds("timeout"):
         found["timeoutSeconds"] = seconds
-    provider.ignore("expected_status", "max_retries", "secrets")
+    provider.only("max_retries", 0, otherwise="a request is sent once; `hiccupSeconds` tolerates single failures")
+    provider.ignore(NeverMatters.TOOLKIT_PROVIDER)
     return found
 
 
 def _answer(provider: Part, tolerance: object) -> Expected:
     """What a tolerance asks of an HTTP answer. Two numbers in a list are a choice of two statuses there."""
-    if isinstance(tolerance, bool) or tolerance is None:
+    if tolerance is None:
         return {}
+    if isinstance(tolerance, Part):
+        return _described(tolerance)
     if (status := number(tolerance)) is not None:
         return {"status": int(status)}
     if isinstance(tolerance, list):
         return {"status": [int(number(value) or 0) for value in tolerance]}
-    if not isinstance(tolerance, Mapping):
-        return {"body": {"contains": str(tolerance)}}
-    kind, target = tolerance.get("type"), tolerance.get("target", "body")
-    if kind == "regex":
-        pattern = str(tolerance.get("pattern", ""))
-        if target == "body":
-            return {"body": {"matches": pattern}}
-        if target == "status":
-            try:
-                return {"status": statuses(lambda code: re.match(pattern, str(code)))}
-            except re.error:
-                provider.leave_out(f"the pattern {pattern!r} cannot be read")
-                return {}
-    if kind == "jsonpath":
-        return _json(provider, tolerance)
-    bounds = tolerance.get("range")
-    if kind == "range" and target == "status" and isinstance(bounds, list) and len(bounds) == 2:
-        low, high = (number(bound) or 0 for bound in bounds)
-        return {"status": statuses(lambda code: low <= code <= high)}
+    if isinstance(tolerance, bool):
+        provider.decide(f"no answer equals the tolerance {str(tolerance).lower()} there; here any of 2xx is right")
+        return {}
+    provider.decide(f"no answer equals the tolerance {tolerance!r} there; here the body must contain it")
+    return {"body": {"contains": str(tolerance)}}
+
+
+def _described(tolerance: Part) -> Expected:
+    kind, target = tolerance.text("type"), tolerance.text("target")
+    if kind == "regex" and target in ("", "body"):
+        return {"body": {"matches": tolerance.text("pattern")}}
+    if kind == "regex" and target == "status":
+        pattern = tolerance.text("pattern")
+        try:
+            return {"status": statuses(lambda code: re.search(pattern, str(code)))}
+        except re.error:
+            tolerance.leave_out(f"the pattern {pattern!r} cannot be read")
+            return {}
+    if kind == "jsonpath" and target in ("", "body"):
+        return _json(tolerance, target)
+    if kind == "range" and target == "status" and (bounds := range_of(tolerance)):
+        return {"status": statuses(lambda code: bounds[0] <= code <= bounds[1])}
     if "status" in tolerance:
-        return {"status": tolerance["status"]}
-    provider.leave_out(f"a tolerance of the type {kind}: any status of 2xx is right here")
+        return {"status": tolerance.take("status")}
+    tolerance.lose(f"a tolerance of the type {kind} for {target or 'the answer'}: any status of 2xx is right here")
     return {}
+
+
+def range_of(tolerance: object) -> tuple[float, float] | None:
+    """The least and the greatest number that a tolerance allows; None if it is no range."""
+    said = tolerance.take("range") if isinstance(tolerance, Part) else tolerance
+    low, high = map(number, said) if isinstance(said, list) and len(said) == 2 else (None, None)
+    return None if low is None or high is None else (low, high)
 
 
 def statuses(right: Callable[[int], object]) -> list[int | str]:
@@ -85,9 +99,12 @@ def statuses(right: Callable[[int], object]) -> list[int | str]:
     return [*(f"{first}xx" for first in hundreds), *(code for code in codes if code // 100 not in hundreds)]
 
 
-def _json(provider: Part, tolerance: Mapping[str, Any]) -> Expected:
-    path, wanted, count = str(tolerance.get("path", "$")), tolerance.get("expect"), tolerance.get("count")
-    if "target" not in tolerance:  # then the path begins above the body
+def _json(tolerance: Part, target: str) -> Expected:
+    path, wanted = tolerance.text("path", default="$"), tolerance.take("expect")
+    if wanted is not None:
+        tolerance.approximate("`expect` takes its place, there and here", "count")
+    count = tolerance.number("count")
+    if not target:  # then the path begins above the body
         if path == "$.status" and wanted:
             return {"status": wanted}
         path = re.sub(r"^\$\.body\b", "$", path)
@@ -98,5 +115,5 @@ def _json(provider: Part, tolerance: Mapping[str, Any]) -> Expected:
     if isinstance(wanted, str | int | float):
         return {"body": {"jsonPath": path, "equals": wanted}}
     if wanted is not None or count is not None:
-        provider.leave_out("the JSONPath must find something; how much, or one of several values, is not asked")
+        tolerance.leave_out("the JSONPath must find something; how much, or one of several values, is not asked")
     return {"body": {"jsonPath": path}}

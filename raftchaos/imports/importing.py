@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Final
 
-from raftchaos.imports import chaos_mesh, chaos_toolkit, chaos_workflow, litmus, orchestrations, toxiproxy
+from raftchaos.imports import argo, chaos_mesh, chaos_toolkit, chaos_workflow, litmus, orchestrations, toxiproxy
 from raftchaos.imports.foreign import Part, Remarks, read
+from raftchaos.imports.never_matters import NeverMatters
 from raftchaos.model.documents import API_VERSION
 from raftchaos.model.problems import WHOLE, Problem, invalid
 
@@ -18,7 +20,7 @@ _CHAOS_MESH: Final[dict[str, Translate]] = {
     "Schedule": chaos_workflow.schedule,
     "StatusCheck": chaos_mesh.status_check_alone,
 }
-_LITMUS: Final[dict[str, Translate]] = {"ChaosEngine": litmus.translate, "ChaosSchedule": litmus.schedule}
+_LITMUS: Final = {"ChaosEngine": litmus.translate, "ChaosSchedule": litmus.schedule}
 _KNOWN: Final = (
     "an experiment of the Chaos Toolkit, Chaos Mesh, Litmus or mockforge.io, or a configuration of toxiproxy"
 )
@@ -36,22 +38,26 @@ def import_text(text: str, file: str) -> Imported:
     """The documents of a file of another tool as ours. Raises InvalidDocument if it holds none that is known."""
     found = Imported()
     sources = read(text, file, found.remarks)
-    translators = [(source, _translator(source)) for source in sources]
+    definitions: dict[str, Mapping[str, Any]] = {}
+    translators = [(source, _translator(source, definitions)) for source in sources]
     if not any(translate for _, translate in translators):
         kind = sources[0].peek("kind") if sources else None
         said = f"the kind {kind}" if isinstance(kind, str) else ", ".join((sources[0].names if sources else [])[:8])
         raise invalid([Problem(file, WHOLE, 1, f"a document with {said or 'nothing'}", _KNOWN)])
-    for source, translate in translators:
-        if translate is None:
+    for source, translate in sorted(translators, key=lambda pair: pair[0].peek("kind") != "ChaosExperiment"):
+        if source.peek("kind") == "ChaosExperiment":
+            definitions |= litmus.define(source)
+        elif translate is None:
             source.lose(f"{source.text('kind') or 'this document'} is no experiment")
-            continue
-        found.documents += translate(source)
-        source.ignore("kind", "metadata", "status")
+        else:
+            found.documents += translate(source)
+        source.take("kind")  # it has chosen the translator
+        source.ignore(NeverMatters.RESOURCE)
         source.finish()
     return found
 
 
-def _translator(source: Part) -> Translate | None:
+def _translator(source: Part, definitions: litmus.Definitions) -> Translate | None:
     version, kind = source.text("apiVersion"), str(source.peek("kind"))
     if version == API_VERSION:
         source.lose("this is a document of raftchaos already: `raftchaos run` takes it as it is")
@@ -60,13 +66,13 @@ def _translator(source: Part) -> Translate | None:
         translate: Translate = _CHAOS_MESH.get(kind, chaos_mesh.translate)
         return translate
     if version.startswith("litmuschaos.io/"):
-        return _LITMUS.get(kind)
+        return partial(_LITMUS[kind], definitions=definitions) if kind in _LITMUS else None
     if version.startswith("argoproj.io/"):
-        return litmus.workflow
+        return argo.translate
     if version.startswith("mockforge.io/") or (not version and "steps" in source):
         return orchestrations.translate
     if isinstance(said := source.peek("experiment"), Mapping) and "method" in said:  # a journal of a run
-        return lambda journal: chaos_toolkit.translate(journal.part("experiment"))
+        return chaos_toolkit.journal
     if "method" in source.names or "steady-state-hypothesis" in source:
         return chaos_toolkit.translate
     return toxiproxy.translate if not version and toxiproxy.is_configuration(source) else None

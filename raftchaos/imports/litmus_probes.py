@@ -8,8 +8,10 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from raftchaos import limits
+from raftchaos.imports.experiment import patience
 from raftchaos.imports.foreign import Part
 from raftchaos.imports.http_requests import request, statuses
+from raftchaos.imports.never_matters import NeverMatters
 from raftchaos.imports.pods import labels_of
 from raftchaos.imports.shell import allowed, curl
 from raftchaos.imports.units import beyond, number, whole
@@ -17,11 +19,11 @@ from raftchaos.imports.units import beyond, number, whole
 _LONGEST: Final = 60  # seconds that a probe may wait
 
 _DURING: Final = {
-    "sot": ["before"],
-    "eot": ["after"],
-    "edge": ["before", "after"],
-    "onchaos": ["chaos"],
-    "continuous": ["before", "chaos", "after"],
+    "SOT": ["before"],
+    "EOT": ["after"],
+    "Edge": ["before", "after"],
+    "OnChaos": ["chaos"],
+    "Continuous": ["before", "chaos", "after"],
 }
 
 
@@ -46,7 +48,7 @@ _PATTERNS: Final[dict[str, Callable[[str], str]]] = {
 def probe(part: Part) -> dict[str, Any] | None:
     """The same as a probe of ours; None, with a remark, if there is none."""
     name, type_ = part.text("name", default="probe"), part.text("type")
-    during = _DURING.get(part.text("mode").lower(), _DURING["continuous"])
+    during = _DURING[part.choice("mode", _DURING, "Continuous")]
     times = part.part("runProperties")
     make = {
         "httpProbe": _http,
@@ -59,14 +61,23 @@ def probe(part: Part) -> dict[str, Any] | None:
         return None
     inputs = part.part(f"{type_}/inputs")
     made = make(inputs)
-    interval, timeout = (_seconds(times.seconds(name)) for name in ("interval", "probeTimeout"))
-    tries = times.number("attempt", "retry")
-    times.ignore("probePollingInterval", "initialDelay", "initialDelaySeconds", "evaluationTimeout", "stopOnFailure")
     if made is None:
+        times.lose("its probe is not carried over")
         return None
-    longest = min(timeout or 0, _LONGEST)
-    found = {"intervalSeconds": interval, "timeoutSeconds": longest, "failureThreshold": tries}
-    return {"name": name, **made, "during": during, **{key: value for key, value in found.items() if value}}
+    between, timeout = (_seconds(times.seconds(name)) for name in ("interval", "probeTimeout"))
+    tries = times.number("attempt") or times.number("retry") or 1
+    times.approximate("`attempt` takes its place, there and here", "retry")
+    for delay in ("initialDelay", "initialDelaySeconds"):
+        times.only(delay, 0, "0s", otherwise="the probe is asked from the begin of its phases on")
+    times.ignore(NeverMatters.AFTER_FAILURE, NeverMatters.LITMUS_PROBE)
+    if timeout > _LONGEST:
+        times.decide(f"a probe waits {_LONGEST} s at most", "probeTimeout")
+    if "after" in during and "chaos" not in during:
+        part.decide("afterwards the service has `recoverWithinSeconds`; there only the attempts of the probe", "mode")
+    polling = _seconds(times.seconds("probePollingInterval"))
+    found = {"intervalSeconds": polling or between, "timeoutSeconds": min(timeout, _LONGEST)}
+    timed = {key: value for key, value in found.items() if value}
+    return {"name": name, **made, "during": during, **timed, **patience(tries, between)}
 
 
 def _seconds(said: float | None) -> float:
@@ -76,9 +87,9 @@ def _seconds(said: float | None) -> float:
 
 def _http(inputs: Part) -> dict[str, Any] | None:
     parameters: dict[str, Any] = {"url": inputs.text("url")}
-    if inputs.take("insecureSkipVerify") is True:
+    if inputs.flag("insecureSkipVerify"):
         parameters["verify"] = False
-    inputs.ignore("responseTimeout")
+    inputs.approximate("`probeTimeout` says how long an answer may take", "responseTimeout")
     methods = inputs.part("method")
     method = next((name for name in methods.names if name.lower() in ("get", "post")), "get")
     said = methods.part(method)
@@ -88,7 +99,11 @@ def _http(inputs: Part) -> dict[str, Any] | None:
             parameters["headers"] = {"Content-Type": type_}
         if body := said.text("body"):
             parameters["body"] = body
-    expect = _status(said, said.text("criteria", default="=="), said.text("responseCode") or "200")
+    expect = _status(
+        said,
+        said.text("criteria", default="=="),
+        said.text("responseCode") or inputs.text("expectedResponseCode") or "200",
+    )
     return {"type": "http", "parameters": parameters, "expect": expect}
 
 
@@ -115,7 +130,10 @@ def _pods(inputs: Part) -> dict[str, Any] | None:
     if resource != "pods" or operation != "present" or not labels:
         inputs.lose("only pods that are there can be asked for, by their labels: a probe of type kubernetes")
         return None
-    inputs.ignore("group", "version")
+    inputs.ignore(NeverMatters.API_PATH)
+    inputs.only(
+        "fieldSelector", "status.phase=Running", otherwise="pods are selected by their labels, and must be ready"
+    )
     return {
         "type": "kubernetes",
         "parameters": {"namespace": inputs.text("namespace") or "default", "selector": labels},
@@ -126,7 +144,7 @@ def _prometheus(inputs: Part) -> dict[str, Any] | None:
     parameters = {"url": inputs.text("endpoint"), "query": inputs.text("query")}
     comparator = inputs.part("comparator")
     value, criteria = number(comparator.text("value")), comparator.text("criteria", default="==")
-    comparator.ignore("type")
+    comparator.ignore(NeverMatters.LITMUS_COMPARATOR)
     names = {">": "above", ">=": "above", "<": "below", "<=": "below", "==": "equals"}
     if value is None or criteria not in names:
         inputs.lose(f"a value that is {criteria} cannot be asked for; write it into the query")
@@ -156,11 +174,10 @@ def _command(inputs: Part, name: str) -> dict[str, Any] | None:
     if not words:
         inputs.lose("no command that can be read")
         return None
-    if "source" in inputs:
-        inputs.lose("the command runs on a peer, in no container of its own", "source")
+    inputs.only("source", "inline", otherwise="the command runs on a peer, in no container of its own")
     judged, comparator = "comparator" in inputs, inputs.part("comparator")
     value, criteria = comparator.text("value"), comparator.text("criteria", default="equal")
-    comparator.ignore("type")
+    comparator.ignore(NeverMatters.LITMUS_COMPARATOR)
     if sent := curl(words):
         for field, said in sent.items():
             inputs.put(field, said)

@@ -9,11 +9,13 @@ from raftchaos.imports.experiment import Fault
 from raftchaos.imports.foreign import Part
 from raftchaos.imports.units import number, whole
 
+_OFF: Final = "switched off, there and here"
+
 
 def configured(config: Part) -> list[Fault]:
     """The faults of a whole configuration; none if it is switched off."""
-    if config.take("enabled") is False:
-        config.ignore(*config.names)
+    if not config.flag("enabled", default=True):
+        config.approximate(_OFF)
         return []
     for name in ("circuit_breaker", "bulkhead"):
         if name in config:
@@ -21,8 +23,8 @@ def configured(config: Part) -> list[Fault]:
     found: list[Fault] = []
     for name, make in _SECTIONS.items():
         section = config.part(name)
-        if section.take("enabled") is False:
-            section.ignore(*section.names)
+        if not section.flag("enabled", default=True):
+            section.approximate(_OFF)
         elif section.names:
             found += make(section)
     return found
@@ -32,7 +34,7 @@ def _latency(said: Part) -> list[Fault]:
     bounds = [found for one in said.texts("random_delay_range_ms") if (found := number(one)) is not None]
     low, high = bounds if len(bounds) == 2 else [said.number("fixed_delay_ms") or 0] * 2
     jitter = (high - low) / 2 or low * (said.number("jitter_percent") or 0) / 100
-    said.ignore("jitter_percent")
+    said.approximate("the range says the delay", "jitter_percent", "fixed_delay_ms")
     parameters = {"latencyMs": whole((low + high) / 2), "jitterMs": whole(jitter)}
     return [("latency", {**parameters, **_share(said, "probability", 1)})]
 
@@ -50,14 +52,16 @@ def _errors(said: Part) -> list[Fault]:
         ("partial_responses", "http_modify", {"keepBytes": 1}, "partial_response_probability"),
     ):
         probability = _share(said, share, 0.05)
-        if said.take(flag) is True:
+        if said.flag(flag):
             found.append((type_, {**parameters, **probability}))
     return found
 
 
 def _limited(said: Part) -> list[Fault]:
     limit = {"requestsPerSecond": said.number("requests_per_second") or 100, "burst": said.number("burst_size") or 10}
-    single, route = said.take("per_ip") is True, said.take("per_endpoint") is True
+    single, route = said.flag("per_ip"), said.flag("per_endpoint")
+    if single and route:
+        said.leave_out("the limit is for each client, not also for each endpoint")
     return [("rate_limit", {**limit, "per": "clientAddress" if single else "route" if route else "proxy"})]
 
 
@@ -70,7 +74,6 @@ def _shaped(said: Part) -> list[Fault]:
         found.append(("bandwidth", {"kilobytesPerSecond": whole(much / 1000), "sharedBy": "proxy"}))
     if most := said.number("max_connections"):
         found.append(("connection_limit", {"maxConnections": most}))
-    said.ignore("connection_timeout_ms")
     return found
 
 

@@ -10,6 +10,7 @@ from raftchaos.imports.experiment import DEFAULT_SECONDS, Experiment, Fault, dir
 from raftchaos.imports.foreign import Part
 from raftchaos.imports.http_requests import request
 from raftchaos.imports.mock_servers import KNOWN, configured
+from raftchaos.imports.never_matters import NeverMatters
 from raftchaos.imports.pods import labels_of, named, selected
 from raftchaos.imports.units import whole
 
@@ -22,12 +23,10 @@ def translate(source: Part) -> list[dict[str, Any]]:
     """An orchestration as one experiment; a scenario as one of a single step."""
     name, namespace = named(source, "")
     spec = source.part("spec") if "spec" in source else source
-    variables = spec.take("variables")
-    values = dict(variables) if isinstance(variables, Mapping) else {}
-    spec.fill(lambda text, _: _VARIABLE.sub(lambda found: str(values.get(found[1], found[0])), text))
-    spec.ignore("enableReporting", "enable_reporting", "version", "tags")
-    title = spec.text("name")
+    _fill(spec)
+    title = "" if name and "description" in spec and "type" not in spec else spec.text("name")
     experiment = Experiment(name or title or "orchestration", spec.text("description") or title)
+    spec.ignore(NeverMatters.HISTORY, NeverMatters.DESCRIPTION, NeverMatters.LABEL)
     if "type" in spec:
         lasts = spec.take("durationSeconds", "duration_seconds")
         only = {"name": title, "scenario": spec.take("type"), "parameters": spec.take("config"), "duration": lasts}
@@ -37,15 +36,28 @@ def translate(source: Part) -> list[dict[str, Any]]:
     _hooks(experiment, spec)
     if "assertions" in spec:
         spec.lose("not carried over; `steadyState` says what must be true", "assertions")
-    if spec.take("loop_orchestration", "loopOrchestration") is True:
+    if spec.flag("loop_orchestration", "loopOrchestration"):
         times = spec.number("max_iterations", "maxIterations") or _MOST
         experiment.spec["maxIterations"] = min(int(times), _MOST)
-    spec.ignore("max_iterations", "maxIterations")
-    together, now, places = spec.take("parallel") is True, 0.0, _Places(services, namespace)
+    spec.approximate("without `loopOrchestration` it runs once, there and here", "max_iterations", "maxIterations")
+    together, now, places = spec.flag("parallel"), 0.0, _Places(services, namespace)
     for step in spec.parts("steps"):
         end = _step(experiment, step, now, places)
         now = now if together else end
     return experiment.documents(source)
+
+
+def _fill(spec: Part) -> None:
+    """Puts the values of the variables in their places."""
+    variables = spec.part("variables")
+    values = {name: variables.peek(name) for name in variables.names}
+
+    def value(found: re.Match[str]) -> str:
+        variables.take(found[1])
+        return str(values.get(found[1], found[0]))
+
+    spec.fill(lambda text, _: _VARIABLE.sub(value, text))
+    variables.ignore(NeverMatters.VARIABLE)
 
 
 def _hooks(experiment: Experiment, spec: Part) -> None:
@@ -77,10 +89,9 @@ class _Places:
         return {"targetServices": [self._service(name, many) for name in known]} if known else {}
 
     def _service(self, name: str, many: Mapping[str, int]) -> dict[str, Any]:
-        part = self._services[name]
-        part.renew()
+        part = self._services[name].again()
         labels, namespace = labels_of(part.take("selector")), part.text("namespace")
-        part.ignore("name")
+        part.take("name")  # by which it was found
         part.decide(f"one pod of {name} each time; `percent: 100` takes all")
         more = {**({"selector": labels} if labels else {}), **many}
         return {"name": name, "namespace": namespace or self._namespace, **more}
@@ -90,9 +101,9 @@ def _step(experiment: Experiment, step: Part, now: float, places: _Places) -> fl
     name, scenario = step.text("name", default="step"), step.peek("scenario")
     now += step.seconds("delayBeforeSeconds", "delay_before_seconds") or 0
     length = step.seconds("durationSeconds", "duration_seconds", "duration") or DEFAULT_SECONDS
-    going_on = {"continueOnFailure": True} if step.take("continueOnFailure", "continue_on_failure") is True else {}
+    going_on = {"continueOnFailure": True} if step.flag("continueOnFailure", "continue_on_failure") else {}
     whole_ = step.part("scenario") if isinstance(scenario, Mapping) else None
-    called = re.sub(r"[^a-z]", "", (whole_.text("name") if whole_ else step.text("scenario")).lower())
+    called = re.sub(r"[^a-z]", "", str(whole_.peek("name") if whole_ else step.text("scenario")).lower())
     parameters = step.part("parameters")
     many = {"count": int(count)} if (count := parameters.number("killCount", "kill_count")) and count > 1 else {}
     where = places.of(parameters, many)
@@ -100,13 +111,14 @@ def _step(experiment: Experiment, step: Part, now: float, places: _Places) -> fl
     if not config.names and not parameters.names and called in KNOWN:
         step.put("config", KNOWN[called])
         config = step.part("config")
+    if whole_:
+        whole_.ignore(NeverMatters.DESCRIPTION, NeverMatters.LABEL)
     if whole_ or config.names:
         faults = configured(config)
     elif make := _SCENARIOS.get(called):
         faults = make(parameters)
     else:
-        step.leave_out(f"the scenario {scenario!r} is not known here; `raftchaos fault types` lists what there is")
-        parameters.ignore(*parameters.names)
+        step.lose(f"the scenario {scenario!r} is not known here; `raftchaos fault types` lists what there is")
         return now + length
     if faults and faults[0][0] in _IN_PODS_ONLY and not where:
         step.leave_out("no pods are named: set their labels in `targetPods`")
@@ -149,15 +161,14 @@ def _paths(said: Part) -> dict[str, Any]:
 
 
 def _network(said: Part) -> list[Fault]:
-    action = said.text("action", default="delay")
+    action = said.choice("action", ("delay", "loss", "partition"), "delay")
     names = said.texts("hosts", "targetHosts")
     for label in labels_of(said.take("targetSelector")).values():
         names.append(label)
         said.leave_out(f"the other end is a host here: is {label} the service of these pods?")
     there = hosts(names)
-    said.ignore("partitionType")
     if action == "partition":
-        return [("partition", {**there, "direction": direction(said.text("direction"))})]
+        return [("partition", {**there, "direction": direction(said)})]
     lost = said.peek("packetLoss") or said.peek("packet_loss")
     found: list[Fault] = [("packet_loss", {**there, **_lost(said)})] if lost or action == "loss" else []
     delay = said.number("delayMs", "delay_ms", "latencyMs", "latency_ms")
@@ -181,7 +192,12 @@ def _corrupted(said: Part) -> list[Fault]:
 
 def _stress(said: Part) -> list[Fault]:
     percent = said.number("stressLevel", "stress_level", "percent", "load") or 80
-    return [("memory_pressure" if said.text("resource") == "memory" else "cpu_load", {"percent": percent})]
+    return [
+        (
+            "memory_pressure" if said.choice("resource", ("cpu", "memory")) == "memory" else "cpu_load",
+            {"percent": percent},
+        )
+    ]
 
 
 def _as(field: str, value: str, make: Callable[[Part], list[Fault]]) -> Callable[[Part], list[Fault]]:
@@ -195,7 +211,7 @@ def _as(field: str, value: str, make: Callable[[Part], list[Fault]]) -> Callable
 
 
 def _kill(said: Part) -> list[Fault]:
-    said.ignore("action")
+    said.only("action", "kill", "pod-kill", "delete", "restart", otherwise="the pods are deleted")
     interval = said.number("intervalSeconds", "interval_seconds")
     return [("pod_kill", {"every": {"seconds": interval}} if interval else {})]
 

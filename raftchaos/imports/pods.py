@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from raftchaos.imports.experiment import Fault, hosts
 from raftchaos.imports.foreign import Part
+from raftchaos.imports.never_matters import NeverMatters
 
 NOBODY: Final = {"app": "set-the-label"}
 """Selects no pods: whoever selects by other means gets no fault, not one on every pod."""
@@ -19,12 +20,20 @@ _NODE: Final = "kubernetes.io/hostname"
 """The label that every node of Kubernetes has."""
 
 
-def named(source: Part, default: str) -> tuple[str, str]:
-    """Name and namespace of a resource; what else its metadata says is about the resource itself."""
+def named(source: Part, default: str, around: str = "default") -> tuple[str, str]:
+    """Name and namespace of a resource; without them `default` and `around`."""
     metadata = source.part("metadata")
     name, namespace = metadata.text("name", "generateName", default=default), metadata.text("namespace")
-    metadata.ignore(*metadata.names)
-    return name, namespace or "default"
+    notes = metadata.part("annotations")
+    notes.only(
+        "experiment.chaos-mesh.org/pause", False, otherwise="it is paused there; here it runs when it is submitted"
+    )
+    notes.lose(
+        "these probes are kept by a server of Litmus, not in this file: write them into `steadyState`", "probeRef"
+    )
+    notes.ignore(NeverMatters.METADATA)
+    metadata.ignore(NeverMatters.METADATA)
+    return name, namespace or around
 
 
 def selected(part: Part | None, labels: object, spaces: str | list[str], **how_many: int) -> dict[str, Any]:
@@ -67,15 +76,16 @@ def chosen(spec: Part, namespace: str) -> dict[str, Any]:
         selector.put("labelSelectors", spec.take("labelSelectors"))
     fields = selector.part("fieldSelectors")
     if name := fields.text("metadata.name"):
-        selector.put("pods", {(selector.texts("namespaces", "namespace") or [namespace])[0]: [name]})
+        selector.put("pods", dict.fromkeys(selector.texts("namespaces", "namespace") or [namespace], name))
     if node := fields.text("spec.nodeName"):
         selector.put("nodes", [node])
-    how_many, by_name = _how_many(spec), selector.take("pods")
-    if isinstance(by_name, Mapping) and by_name:
-        selector.ignore(*selector.names)  # as there
-        found = _by_name(selector, by_name, how_many)
+    many, by_name = how_many(spec, "one"), selector.mapping("pods")
+    if by_name:
+        for other in selector.names:
+            selector.approximate("the pods are named, so this selects nothing", other)
+        found = _by_name(selector, by_name, many)
     else:
-        found = _by_labels(selector, namespace, how_many, complete=not fields.names)
+        found = _by_labels(selector, namespace, many, complete=not fields.names)
     if names := spec.texts("containerNames"):
         found["targetPods"]["container"] = names[0]
         if names[1:]:
@@ -83,7 +93,7 @@ def chosen(spec: Part, namespace: str) -> dict[str, Any]:
     return found
 
 
-def _by_name(selector: Part, by_name: Mapping[object, object], how_many: Mapping[str, int]) -> dict[str, Any]:
+def _by_name(selector: Part, by_name: Mapping[str, object], how_many: Mapping[str, int]) -> dict[str, Any]:
     """The fields for pods that are named, by their namespace."""
     (namespace, names), *others = by_name.items()
     if others:
@@ -99,7 +109,7 @@ def _by_name(selector: Part, by_name: Mapping[object, object], how_many: Mapping
 def _by_labels(selector: Part, namespace: str, how_many: Mapping[str, int], *, complete: bool) -> dict[str, Any]:
     """The fields for pods that are selected by their labels, and those of their nodes; not `complete`: by more."""
     namespaces = selector.texts("namespaces", "namespace") or [namespace]
-    nodes, names = labels_of(selector.take("nodeSelectors")), selector.texts("nodes")
+    nodes, names = labels_of(selector.mapping("nodeSelectors")), selector.texts("nodes")
     if names:
         nodes[_NODE] = names[0]
     if names[1:]:
@@ -115,21 +125,30 @@ def _by_labels(selector: Part, namespace: str, how_many: Mapping[str, int], *, c
     return found
 
 
-def _how_many(spec: Part) -> dict[str, int]:
-    mode, value = spec.text("mode", default="one"), spec.number("value")
-    count = int(value or 1)
+def how_many(spec: Part, usual: str) -> dict[str, int]:
+    """The field for the `mode` and `value` of Chaos Mesh; none for one."""
+    mode = spec.choice("mode", ("one", "all", "fixed", "fixed-percent", "random-max-percent"), usual)
+    if mode in ("one", "all"):
+        spec.approximate(f"the mode {mode} has no value, there or here", "value")
+        return {"percent": 100} if mode == "all" else {}
+    count = int(spec.number("value") or 1)
     if mode == "random-max-percent":
-        spec.decide(f"always {count} % of the pods, not a part of them that is drawn", "mode")
-    if mode == "all":
-        return {"percent": 100}
-    if mode in ("fixed-percent", "random-max-percent"):
-        return {"percent": count}
-    return {"count": count} if mode == "fixed" else {}
+        spec.decide(f"always {count} % of them, not a part of that which is drawn", "mode")
+    return {"count": count} if mode == "fixed" else share_of(spec, count, "value")
+
+
+def share_of(part: Part, percent: float, name: str) -> dict[str, int]:
+    """The field for a percentage of pods or nodes, which was in the field `name`."""
+    if percent < 100:
+        part.decide(f"{percent:g} % are rounded down there, and up here: this may be one more", name)
+    return {"percent": int(percent)}
 
 
 def _labels(selector: Part) -> tuple[dict[str, str], bool]:
     """The labels that select the pods, and whether nothing else did."""
-    labels, complete = labels_of(selector.take("labelSelectors")), True
+    said = selector.take("labelSelectors")
+    labels = labels_of(said)
+    complete = bool(labels or not said)
     for rule in selector.parts("expressionSelectors"):
         values = rule.texts("values")
         if (operator := rule.text("operator")) == "In" and values:
@@ -137,8 +156,7 @@ def _labels(selector: Part) -> tuple[dict[str, str], bool]:
         else:
             rule.lose(f"pods are selected by the values of labels, not by {operator}; without it, more are selected")
             complete = False
-    if selector.take("podPhaseSelectors") not in (None, [], ["Running"]):
-        selector.leave_out("only running pods are selected")
+    selector.only("podPhaseSelectors", ["Running"], otherwise="only running pods are selected")
     if "annotationSelectors" in selector:
         selector.lose("pods are selected by labels and names only; this selects more", "annotationSelectors")
         complete = False
@@ -163,14 +181,14 @@ def other_ends(spec: Part, namespace: str) -> list[dict[str, Any]]:
     if "target" in spec:
         found = by_port.setdefault(0, [])
         target = spec.part("target")
-        target.ignore("mode", "value")
+        target.only("mode", "all", otherwise="the other end is all of these pods")
         selector = target.part("selector")
-        where = (selector.texts("namespaces", "namespace") or [namespace])[0]
+        spaces = selector.texts("namespaces", "namespace") or [namespace]
         words = list(labels_of(selector.take("labelSelectors")).values())
-        selector.ignore(*selector.names)
         if words:
-            found.append(f"{words[0]}.{where}")
-            selector.leave_out(f"the other end is a host here: is {found[-1]} the service of these pods?")
+            names = [f"{words[0]}.{space}" for space in spaces]
+            found += names
+            selector.leave_out(f"the other end is a host here: is {', '.join(names)} the service of these pods?")
         else:
             found += [] if found else ["set-the-hosts.invalid"]
             selector.leave_out("which hosts these pods have is not known here: set `hosts`")

@@ -18,8 +18,11 @@ _OPERATOR: Final = re.compile(r"\d?[|;&<>]+.*|.*;|.*(?:\$[\w({]|`|\n).*", re.DOT
 _CURL: Final = {"X": "method", "H": "headers", "d": "arguments", "m": "timeout"}
 _CURL_LONG: Final = {
     **{"request": "X", "header": "H", "data": "d", "data-raw": "d", "json": "d", "max-time": "m", "insecure": "k"},
-    **dict.fromkeys(("output", "write-out", "user", "user-agent", "connect-timeout", "retry", "cacert"), "o"),
+    **{"output": "o", "write-out": "w", "silent": "s", "show-error": "S", "fail": "f", "verbose": "v"},
+    **dict.fromkeys(("user", "user-agent", "connect-timeout", "retry", "cacert"), "u"),
 }
+_CURL_OUTPUT: Final = "owsSfv"
+"""Options that say what curl writes, and that a bad status is a failure."""
 _CURL_VALUE: Final = re.compile(r"([XHdmowuAbcexrT])(.*)", re.DOTALL)
 """The first short option that has a value, which may follow at once."""
 
@@ -43,7 +46,8 @@ def allowed(part: Part, words: Sequence[str], name: str) -> list[str]:
 
 
 def curl(words: Sequence[str]) -> dict[str, Any]:
-    """The request that this command sends, in the fields of the Chaos Toolkit; empty if it is no curl."""
+    """The request that this command sends, in the fields of the Chaos Toolkit; empty if it is no curl. An option that
+    has no such field becomes one of its own, which nobody takes."""
     if not words or words[0].rpartition("/")[2] != "curl" or needs_shell(words):
         return {}
     found: dict[str, Any] = {"headers": {}}
@@ -54,12 +58,14 @@ def curl(words: Sequence[str]) -> dict[str, Any]:
             found["url"] = word if "://" in word else f"http://{word}"
             continue
         long, _, value = word[2:].partition("=")
-        flags = _CURL_LONG.get(long, "") if word.startswith("--") else word[1:]
+        flags = _CURL_LONG.get(long, "?") if word.startswith("--") else word[1:]
         if found_option := _CURL_VALUE.search(flags):  # as in -sfo FILE or -XPOST
             flags, option, value = flags[: found_option.start()], found_option[1], found_option[2] or value
             value = value or (left.pop(0) if left else "")
         else:
             option = ""
+        if set(flags + option) - {*_CURL, *_CURL_OUTPUT, "k"}:
+            found[f"curl {word.partition('=')[0] if word.startswith('--') else '-' + flags + option}"] = True
         if "k" in flags:
             found["verify_tls"] = False
         if option == "H":

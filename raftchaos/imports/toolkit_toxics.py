@@ -9,6 +9,7 @@ from typing import Final
 from raftchaos.api.toxiproxy.errors import node_name
 from raftchaos.imports.commands import Action
 from raftchaos.imports.foreign import Part
+from raftchaos.imports.never_matters import NeverMatters
 from raftchaos.imports.toxiproxy import closed, toxic_fault
 
 _API: Final = re.compile(
@@ -22,9 +23,9 @@ def toxic(arguments: Part, proxy: str, name: str = "") -> Action:
     return Action(toxic_fault(arguments, proxy), key=f"{proxy}/{name}")
 
 
-def changed(proxy: str, enabled: object) -> Action:
+def changed(proxy: str, enabled: bool) -> Action:
     """Disables a proxy, or enables it again."""
-    return Action(closed(proxy), key=proxy) if enabled is False else Action(ends=proxy)
+    return Action(ends=proxy) if enabled else Action(closed(proxy), key=proxy)
 
 
 def by_api(provider: Part) -> Action | None:
@@ -33,14 +34,16 @@ def by_api(provider: Part) -> Action | None:
     method = str(provider.peek("method") or "GET").upper()
     if found is None or method == "GET":
         return None
-    provider.ignore("url", "method", "headers", "timeout", "expected_status")
+    provider.take("url")
+    provider.take("method")
+    provider.ignore(NeverMatters.TOXIPROXY_REQUEST)
     said = provider.part("arguments")
     if not found["proxy"]:
         return Action(ends="*")
     proxy = node_name(found["proxy"])
     if found["toxics"]:
         return Action(ends=f"{proxy}/{found['toxic']}") if method == "DELETE" else toxic(said, proxy)
-    return changed(proxy, said.take("enabled") if method != "DELETE" else False)
+    return changed(proxy, said.flag("enabled", default=True) if method != "DELETE" else False)
 
 
 def _toxic(type_: str = "", **attributes: str) -> Callable[[Part], Action]:
@@ -69,7 +72,7 @@ def _proxy(enabled: bool) -> Callable[[Part], Action]:
 def _new_proxy(arguments: Part) -> Action:
     name, there = arguments.text("proxy_name"), f"{arguments.text('upstream_host')}:{arguments.text('upstream_port')}"
     here = f"{arguments.text('listen_host', default='0.0.0.0')}:{arguments.text('listen_port', default='0')}"
-    arguments.ignore("enabled")
+    arguments.only("enabled", True, otherwise="a proxy relays as soon as it is added")
     arguments.decide(f"needed on the nodes: `raftchaos proxy add {node_name(name)} {here} {there}`")
     return Action()
 
@@ -90,7 +93,7 @@ TOXICS: Final[Mapping[str, Callable[[Part], Action]]] = {
     "chaostoxi.delete_proxy": _proxy(False),
     "chaostoxi.enable_proxy": _proxy(True),
     "chaostoxi.modify_proxy": lambda arguments: changed(
-        node_name(arguments.text("proxy_name")), arguments.take("enabled")
+        node_name(arguments.text("proxy_name")), arguments.flag("enabled", default=True)
     ),
     "chaostoxi.reset": lambda _: Action(ends="*"),
 }

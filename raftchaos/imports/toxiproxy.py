@@ -6,10 +6,11 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from raftchaos.api.toxiproxy.errors import node_name
-from raftchaos.api.toxiproxy.toxics import DISABLED, read_toxic, with_attributes
+from raftchaos.api.toxiproxy.toxics import ATTRIBUTES, DISABLED, read_toxic, with_attributes
 from raftchaos.errors import UsageError
 from raftchaos.imports.experiment import DEFAULT_SECONDS, Experiment, Fault
 from raftchaos.imports.foreign import Part
+from raftchaos.imports.never_matters import NeverMatters
 from raftchaos.imports.units import number
 
 _INTERNAL: Final = ("order", "data")  # that only toxics have: in experiments their order is that of the faults
@@ -17,14 +18,15 @@ _INTERNAL: Final = ("order", "data")  # that only toxics have: in experiments th
 
 def translate(source: Part) -> list[dict[str, Any]]:
     """The proxies for the config file of a peer or, if they have toxics, an experiment with the same faults."""
-    source.ignore("version")
+    source.ignore(NeverMatters.TOXIPROXY)
     by_name = source.part("proxies") if isinstance(source.peek("proxies"), dict) else source
     listed = source.parts("proxies") or source.parts("") or [_named(by_name, name) for name in by_name.names]
     proxies, faults = [], []
     for proxy in listed:
         name = node_name(proxy.text("name"))
         found = {"name": name, "listen": proxy.text("listen"), "upstream": proxy.text("upstream")}
-        if proxy.take("enabled") is False:
+        proxy.ignore(NeverMatters.TOXIPROXY)
+        if not proxy.flag("enabled", default=True):
             faults += closed(name)
         for toxic in proxy.parts("toxics"):
             faults += toxic_fault(toxic, name)
@@ -56,7 +58,11 @@ def closed(proxy: str) -> list[Fault]:
 
 def toxic_fault(toxic: Part, proxy: str) -> list[Fault]:
     """The fault that does what a toxic does; none, with a remark, if there is no such toxic."""
-    said = {name: toxic.take(name) for name in toxic.names}
+    toxic.ignore(NeverMatters.LABEL)
+    said = {name: toxic.take(name) for name in ("type", "stream", "toxicity") if name in toxic}
+    attributes = toxic.part("attributes")
+    known = ATTRIBUTES.get(str(said.get("type")), attributes.names)
+    said["attributes"] = {name: attributes.take(name) for name in known if name in attributes}
     try:
         return fault_of(said, proxy)
     except UsageError as error:

@@ -262,6 +262,17 @@ def test_safeguards_are_probes_that_end_the_experiment() -> None:
     assert (once["during"], again["during"], again["intervalSeconds"]) == (["before"], ["before", "chaos"], 5)
 
 
+def test_what_the_method_ends_at_once_is_short() -> None:
+    text = _experiment(_runs("docker", "stop db"), _runs("docker", "start db"))
+    assert spec_of(text)["steps"][0]["durationSeconds"] == 10
+
+
+def test_the_pause_of_an_action_in_the_background_delays_no_other() -> None:
+    first = {**_runs("pkill", "nginx"), "background": True, "pauses": {"after": 20}}
+    [step] = spec_of(_experiment(first, _runs("pkill", "redis")))["steps"]
+    assert len(step["faults"]) == 2
+
+
 def test_what_a_rollback_ends_is_short_without_pauses() -> None:
     hypothesis = {"title": "", "probes": [_probe(200, url="http://shop/")]}
     rollback = _runs("docker", "start db")
@@ -287,11 +298,13 @@ def test_pods_that_must_be_ready(function: str, arguments: dict[str, Any], expec
     ("arguments", "where"),
     [
         ({"name": "one"}, {"targetNodes": {"names": ["one"]}}),
-        ({"label_selector": "role=web"}, {"targetNodes": {"selector": {"role": "web"}, "count": 1}}),
-        ({"label_selector": "${UNKNOWN}"}, {"targetNodes": {"selector": {"app": "set-the-label"}, "count": 1}}),
+        ({"label_selector": "role=web"}, {"targetNodes": {"selector": {"role": "web"}}}),
+        ({"label_selector": "${UNKNOWN}"}, {"targetNodes": {"selector": {"app": "set-the-label"}}}),
+        ({"label_selector": "role=web", "count": 2}, {"targetNodes": {"selector": {"role": "web"}, "count": 2}}),
+        ({}, {"targetNodes": {"count": 1}}),
         (
             {"pod_label_selector": "app=web", "pod_namespace": "shop"},
-            {"targetPods": {"namespace": "shop", "selector": {"app": "web"}, "count": 1}},
+            {"targetPods": {"namespace": "shop", "selector": {"app": "web"}, "percent": 100}},
         ),
     ],
 )
@@ -355,12 +368,13 @@ def test_all_probes_of_a_hypothesis_are_asked() -> None:
     assert {"before", "after"} <= set(found[0]["during"])
 
 
-def test_a_service_has_hardly_more_time_than_there() -> None:
+def test_a_service_has_no_more_time_than_there() -> None:
     hypothesis = {"steady-state-hypothesis": {"probes": [_probe(200, url="http://shop/")]}}
     for pause, within in (2, 10), (30, 30):
         text = _experiment({**_runs("pkill", "-f worker"), "pauses": {"after": pause}}, **hypothesis)
         spec, told = spec_of(text), " ".join(remark.text for remark in imported(text).remarks.decided)
-        assert (spec["recoverWithinSeconds"], "to recover" in told) == (within, pause < within)
+        bounds = [claim["recoversWithinSeconds"] for claim in spec.get("assertions", [])]
+        assert (spec["recoverWithinSeconds"], min([within, *bounds])) == (within, pause)
         assert (spec["steadyState"][0]["timeoutSeconds"], "waits as long as it takes there" in told) == (10, True)
 
 

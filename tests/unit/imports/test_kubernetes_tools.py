@@ -102,9 +102,7 @@ def test_pods_keep_their_names_and_nodes() -> None:
     found = pods("one", namespaces=["shop"], nodeSelectors={"zone": "eu-1"}, nodes=["worker-1"])
     assert found == {"namespace": "shop", "nodeSelector": there}
     found = spec_of(_litmus("pod-delete", TARGET_PODS="db-0,db-1", PODS_AFFECTED_PERC="50", NODE_LABEL="zone=eu-1"))
-    assert found["steps"][0]["targetPods"] == {
-        "namespace": "shop", "names": two["shop"], "nodeSelector": {"zone": "eu-1"}
-    }  # fmt: skip
+    assert found["steps"][0]["targetPods"] == {"namespace": "shop", "names": two["shop"]}
 
 
 def test_labels_without_their_field_still_select() -> None:
@@ -264,7 +262,14 @@ def _litmus(name: str, probes: list[Any] | None = None, **variables: str) -> str
     [
         ("pod-delete", {"CHAOS_INTERVAL": "60", "FORCE": "false"}, ("pod_kill", {})),
         ("pod-delete", {}, ("pod_kill", {"graceSeconds": 0, "every": {"seconds": 5}})),
-        ("pod-network-loss", {"NETWORK_PACKET_LOSS_PERCENTAGE": "30"}, ("packet_loss", {"percent": 30})),
+        (
+            "pod-network-loss",
+            {"NETWORK_PACKET_LOSS_PERCENTAGE": "30"},
+            ("packet_loss", {"percent": 30, "direction": "outgoing"}),
+        ),
+        ("pod-memory-hog", {}, ("memory_pressure", {"bytes": 500 * 2**20})),  # as there, not all of it
+        ("pod-cpu-hog", {}, ("cpu_load", {"workers": 1})),
+        ("kafka-broker-pod-failure", {"CHAOS_INTERVAL": "60"}, ("pod_kill", {"graceSeconds": 0})),
         ("pod-http-status-code", {"STATUS_CODE": "503"}, ("http_error", {"statusCode": 503})),
         ("pod-dns-error", {"TARGET_HOSTNAMES": "db.shop"}, ("dns_answer", {"names": ["db.shop"], "error": "nxdomain"})),
         (
@@ -362,8 +367,62 @@ def test_what_curl_writes(command: str, comparator: dict[str, str], expect: dict
 def test_one_of_several_statuses_may_be_right() -> None:
     method = {"get": {"criteria": "oneOf", "responseCode": "[200,301]"}}
     check = {"name": "shop", "type": "httpProbe", "httpProbe/inputs": {"url": "http://shop/", "method": method}}
-    [found] = spec_of(_litmus("pod-delete", [check]))["steadyState"]
+    [found] = spec_of(_litmus("container-kill", [check]))["steadyState"]
     assert found["expect"] == {"status": [200, 301]}
+
+
+def test_deleted_pods_must_come_back_as_in_litmus() -> None:
+    spec = spec_of(_litmus("pod-delete"))
+    [found] = spec["steadyState"]
+    assert (found["parameters"]["selector"], found["during"]) == ({"app": "web"}, ["before", "after"])
+    assert (spec["recoverWithinSeconds"], spec["steps"][0]["durationSeconds"]) == (180, 15)
+
+
+def test_chaos_mesh_kills_without_grace() -> None:
+    assert faults_of(_mesh("PodChaos", action="pod-kill", selector=SHOP)) == [("pod_kill", {"graceSeconds": 0})]
+
+
+def test_an_engine_has_the_settings_of_its_experiment() -> None:
+    env = [{"name": "NETWORK_LATENCY", "value": "7"}, {"name": "JITTER", "value": "3"}]
+    definition = {
+        "apiVersion": "litmuschaos.io/v1alpha1", "kind": "ChaosExperiment",
+        "metadata": {"name": "pod-network-latency"}, "spec": {"definition": {"image": "a", "env": env}},
+    }  # fmt: skip
+    text = f"{_litmus('pod-network-latency', JITTER='1')}---\n{yaml.safe_dump(definition)}"
+    assert (faults_of(text), _lost(text)) == ([("network_delay", {"delayMs": 7, "jitterMs": 1})], "")
+
+
+def test_the_tasks_of_a_graph_begin_when_those_before_have_ended() -> None:
+    def applies(name: str) -> dict[str, Any]:
+        return {"name": name, "resource": {"manifest": _litmus(name, TOTAL_CHAOS_DURATION="10")}}
+
+    tasks = [
+        {"name": "c", "template": "pod-dns-error", "dependencies": ["a", "b"]},
+        {"name": "a", "template": "pod-cpu-hog"},
+        {"name": "b", "template": "rest"},
+    ]
+    templates = [
+        {"name": "all", "dag": {"tasks": tasks}},
+        {"name": "rest", "suspend": {"duration": "25s"}},
+        *map(applies, ("pod-dns-error", "pod-cpu-hog", "pod-network-loss")),
+    ]
+    spec = {"entrypoint": "all", "templates": templates}
+    steps = spec_of(yaml.safe_dump({"apiVersion": "argoproj.io/v1alpha1", "kind": "Workflow", "spec": spec}))["steps"]
+    assert [(step["scenario"], step.get("delayBeforeSeconds")) for step in steps] == [
+        ("cpu_load", None), ("dns_answer", 15)
+    ]  # fmt: skip
+
+
+def test_a_check_at_the_end_of_a_workflow_is_asked_afterwards() -> None:
+    check = {"mode": "Synchronous", "http": {"url": "http://web.shop/"}}
+    templates = [
+        {"name": "all", "templateType": "Serial", "children": ["fail", "check"]},
+        {"name": "fail", "templateType": "PodChaos", "deadline": "9s", "podChaos": {"action": "pod-failure"}},
+        {"name": "check", "templateType": "StatusCheck", "statusCheck": check},
+    ]
+    spec = {"entry": "all", "templates": templates}
+    text = yaml.safe_dump({"apiVersion": "chaos-mesh.org/v1alpha1", "kind": "Workflow", "spec": spec})
+    assert spec_of(text)["steadyState"][0]["during"] == ["after"]
 
 
 def test_an_engine_that_a_workflow_applies() -> None:
