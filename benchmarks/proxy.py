@@ -13,7 +13,7 @@ round. Injected latency is that of 256 connections that ask 2000 times a second 
 a processor; the error is what comes on top of it and of an untouched round trip. `HTTPS` is TLS on both sides.
 `workers` are four proxies spread over one, two and four processes, each held to a twentieth of a core (as root). At
 last three real peers are watched while 1000 connections ask through the proxy of their leader. Takes eight minutes;
-`--only` measures what has these words in its name.
+`--only` measures what has these words in its name. `followed` is what the followers of Redis and Kafka take.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ import uvloop
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
+from benchmarks.followed import by_protocol
 from benchmarks.proxied_cluster import beside_raft
 from benchmarks.proxies import BANDWIDTH, LATENCY, Way, encrypted, started, ways
 from benchmarks.proxy_workers import by_workers
@@ -61,6 +62,7 @@ LATENCIES = (5, 50, 500)  # ms
 BANDWIDTHS = (100, 1000, 10_000)  # kB/s
 RAFT_SECONDS = 15.0
 WORKERS = "workers"
+FOLLOWED = "followed"
 Figures = dict[str, float]
 Measurements = dict[str, tuple[list[Way], Callable[[Way], Awaitable[Figures]]]]
 """By name: which ways are measured, and how."""
@@ -255,6 +257,10 @@ async def run(arguments: argparse.Namespace) -> None:
         rates = [cell(spread(rounds)["per_second"]) for rounds in workers.values()]
         tables.append(table([WORKERS, *workers], [["requests/s", *rates]]))
         found[WORKERS] = workers
+    if not arguments.only or any(words in FOLLOWED for words in arguments.only):
+        found[FOLLOWED] = by_protocol(arguments.rounds)
+        costs = [[name, *map(cell, spread(rounds).values())] for name, rounds in found[FOLLOWED].items()]
+        tables.append(table([FOLLOWED, "us", "us more in a cluster"], costs))
     text = "\n\n".join(tables)
     if raft is None:
         show({"machine": facts, "after": machine(), **found}, text)

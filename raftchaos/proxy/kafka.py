@@ -136,11 +136,16 @@ class Kafka(Spoken):
 
     def overhear(self, direction: int, data: bytes) -> None:
         if direction == UPSTREAM:
-            self.follow_requests(data)
-            return
-        for piece, first in self._answers.feed(data):
-            self._hear(piece, first=first)
-        self._told = len(self._answers.part)
+            if self._frames.single(data):
+                self.take((kafka.request_of(data), data))
+            else:
+                self.follow_requests(data)
+        elif self._answers.single(data):
+            self._hear(data, first=True)
+        else:
+            for piece, first in self._answers.feed(data):
+                self._hear(piece, first=first)
+            self._told = len(self._answers.part)
 
     def take(self, request: tuple[Request | None, bytes]) -> None:
         if request[0] is not None and request[0].answered:

@@ -156,6 +156,8 @@ _NAMES: Final = {
     **{key: api.name for key, api in APIS.items()},
 }
 # fmt: on
+_NO_OFFSETS: Final = b"\xff" * 16
+"""What a partition has behind its error in an answer to Fetch."""
 _USUAL: Final = (0, 35, 79)
 """No error, and those that are a step of a handshake: UNSUPPORTED_VERSION, MEMBER_ID_REQUIRED."""
 
@@ -210,6 +212,8 @@ class Request(NamedTuple):
             return False
         if api is PRODUCE and _written(self.version).fullmatch(answer):
             return False
+        if api is FETCH and _NO_OFFSETS not in answer:
+            return self.version >= 7 and not answer.startswith(b"\0\0", 12 + (self.version >= FETCH.flexible))
         try:
             return _has_error(self.read_answer(answer, api.answer).fields)
         except Unreadable:

@@ -153,6 +153,10 @@ class Frames:
         self.left = 0
         """Bytes of the present frame that are still to come."""
 
+    def single(self, data: bytes) -> bool:
+        """Whether this is one whole frame, and nothing before it is open: then it need not be fed."""
+        return not (self.left or self.part) and int.from_bytes(data[:4]) == len(data) - 4
+
     def feed(self, data: bytes) -> Iterator[tuple[bytes, bool]]:
         """Each piece, and whether it is the first of its frame; `left` is 0 at the last. Raises Unreadable."""
         data, self.part, at = self.part + data, b"", 0

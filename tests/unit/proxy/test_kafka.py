@@ -168,20 +168,22 @@ def test_what_cannot_be_read_passes_and_is_counted() -> None:
     assert made.effect.report() == {"touched": 0, "unfollowed_kafka": 2}
 
 
-def test_requests_are_counted_by_name_with_their_errors() -> None:
+@pytest.mark.parametrize("kind", ["Produce", "Fetch"])
+def test_requests_are_counted_by_name_with_their_errors(kind: str) -> None:
     """Those of brokers and those of faults."""
     one = Connection()
-    for version in versions("Produce"):
+    for version in versions(kind):
         for error, only in ((0, ["orders"]), (7, ["orders"]), (0, ["orders", "clicks"])):
-            one.driver.client(request("Produce", version))
-            one.driver.service(answer("Produce", version, error_code=error, only=only))
+            one.driver.client(request(kind, version))
+            offsets = dict.fromkeys(("high_watermark", "last_stable_offset", "log_start_offset"), -1 if error else 9)
+            one.driver.service(answer(kind, version, error_code=error, only=only, **offsets))
     one.driver.sent[UPSTREAM] = b""
     one.driver.set_faults(fault("kafka_error"))
-    one.ask("Produce", 9)
-    ends = one.driver.stats.counts.operations["Produce"]
-    kinds = sorted({key // STATUS for key in ends})
-    count = len(versions("Produce"))
-    assert [sum(n for key, n in ends.items() if key // STATUS == kind) for kind in kinds] == [2 * count, count + 1]
+    one.ask(kind, 9)
+    ends = one.driver.stats.counts.operations[kind]
+    statuses = sorted({key // STATUS for key in ends})
+    count = len(versions(kind))
+    assert [sum(n for key, n in ends.items() if key // STATUS == each) for each in statuses] == [2 * count, count + 1]
 
 
 @pytest.mark.parametrize("seed", range(15))
