@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 _TAKEN: Final = frozenset({"name", "label", "listen", "raft-listen", "proxies"})
 """Settings that give nobody more rights, as long as their addresses are loopback."""
-_OF_PROXY: Final = frozenset({"name", "listen", "upstream", "certificate", "key", "ca", "cluster"})
+_OF_PROXY: Final = frozenset({"name", "listen", "upstream", "certificate", "key", "ca", "tls", "cluster"})
 """The same for the settings of a proxy."""
 _SAID: Final = 2_000  # characters of the log in an error
 _POLL: Final = 0.05

@@ -58,6 +58,12 @@ def list_(peers: str, output: str) -> None:
     "--client-certificate", default="", metavar="FILE", help="Client certificate and key (PEM) for an https:// service."
 )
 @click.option(
+    "--tls",
+    default="",
+    metavar="starttls|refuse",
+    help="For PostgreSQL and MySQL: terminate their TLS with --certificate, or tell clients that there is none.",
+)
+@click.option(
     "--cluster",
     default="",
     metavar="HOST:FIRST-LAST",

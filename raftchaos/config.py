@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from raftchaos.model.notifiers import NotifierSettings
     from raftchaos.model.problems import Origin, Problems
 
-_OPTIONAL: Final = "certificate", "key", "ca", "clientCertificate", "cluster"
+_OPTIONAL: Final = "certificate", "key", "ca", "clientCertificate", "tls", "cluster"
 _CERTIFICATE: Final = 7 * 24 * 3600.0  # renewed when half of it is over: a cluster may be down for three days
 _CERTIFICATE_LONGEST: Final = 30 * 24 * 3600.0  # callers take that of a removed node until it ends
 

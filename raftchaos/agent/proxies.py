@@ -19,7 +19,7 @@ from raftchaos import limits
 from raftchaos.address import HTTPS, format_address, is_address, is_loopback, parse_address, parse_ports, parse_service
 from raftchaos.agent.listening import address_of, at_address, listen_on, place_of, shown
 from raftchaos.core.interfaces import HasFileno, ProxyControl
-from raftchaos.core.proxied import OWN, Announced, ClusterSpec, ProxySpec, TlsFiles
+from raftchaos.core.proxied import INNER_TLS, OWN, Announced, ClusterSpec, ProxySpec, TlsFiles
 from raftchaos.core.service_records import ProxyRecord
 from raftchaos.errors import Conflict, MachineUnusable, NotFound, RaftchaosError, Refused, UsageError
 from raftchaos.identity.stand_in import stand_in
@@ -45,10 +45,11 @@ class KeptProxy:
     """The address that it listens on."""
     upstream: str
     certificate: str = ""
-    """This and the next three: see `TlsFiles`."""
+    """This and the next four: see `TlsFiles`."""
     key: str = ""
     ca: str = ""
     client_certificate: str = ""
+    tls: str = ""
     called: str = ""
     """Its name for the caller of the toxiproxy API who made or moved it; empty if none did."""
     own_certificate: str = ""
@@ -66,7 +67,7 @@ class KeptProxy:
     @property
     def files(self) -> TlsFiles:
         """What it needs for TLS."""
-        return TlsFiles(self.certificate, self.key, self.ca, self.client_certificate)
+        return TlsFiles(self.certificate, self.key, self.ca, self.client_certificate, self.tls)
 
     def record(self) -> ProxyRecord:
         """As the peer's API has it, without counters."""
@@ -133,7 +134,7 @@ class NodeProxies:
             taken = await self._control.take_sockets()
             try:
                 for name, listen, upstream, *more in configured:
-                    wanted = KeptProxy(name, listen, listen, upstream, *TlsFiles(*more[:4]), cluster="".join(more[4:]))
+                    wanted = KeptProxy(name, listen, listen, upstream, *TlsFiles(*more[:5]), cluster="".join(more[5:]))
                     await asyncio.to_thread(_check, wanted)
                     wanted_here.add(name)
                     await self._configure(wanted, taken)
@@ -401,6 +402,13 @@ def _check(wanted: KeptProxy) -> None:
     if port == same and _HERE.get(ours, ours) == _HERE.get(theirs, theirs):
         raise UsageError(
             f"found {listen} as the address of both the proxy and its service, expected two different ones"
+        )
+    if files.tls and files.tls not in INNER_TLS:
+        raise UsageError(f"found {files.tls[:40]!r} for tls, expected {' or '.join(INNER_TLS)}")
+    if files.tls and (https or wanted.cluster or bool(files.certificate) != (files.tls == "starttls")):
+        raise UsageError(
+            f"found tls {files.tls} with other settings than it needs, expected a certificate for starttls, none for "
+            "refuse, and neither https:// nor a cluster"
         )
     if files.certificate != OWN:
         check_certificate(files.certificate, files.key)

@@ -182,7 +182,7 @@ async def add_proxy(context: Context, request: web.Request) -> web.StreamRespons
     """Start a proxy; with `certificate` (a path on the node, or `auto`) and `key` it terminates TLS. `upstream` may be
     `https://…`. With `cluster` each server that it announces gets a proxy, too."""
     body = await body_of(request, ProxyBody)
-    files = body.certificate, body.key, body.ca, body.client_certificate
+    files = body.certificate, body.key, body.ca, body.client_certificate, body.tls
     added = await context.services.add_proxy(body.name, body.listen, body.upstream, *files, cluster=body.cluster)
     return answer(proxy_view(context.services.name, added, context.index), status=201)
 

@@ -20,6 +20,9 @@ LEASES: Final = (NODE_LEASE, MAIN_LEASE)
 OWN: Final = "auto"
 """In place of a certificate's path: the peer makes one for the host of an `https://` service."""
 
+INNER_TLS: Final = ("starttls", "refuse")
+"""A proxy ends the TLS of PostgreSQL and MySQL with its certificate, or tells clients that there is none."""
+
 Text = Annotated[str, Meta(min_length=1, max_length=1024)]
 Instant = Annotated[float, Meta(ge=0, lt=1e12)]
 """CLOCK_BOOTTIME seconds."""
@@ -37,6 +40,8 @@ class TlsFiles(NamedTuple):
     """The CAs that the certificate of an `https://` service is verified with, in place of the system's."""
     client_certificate: str = ""
     """Shown to such a service, with its key in the same file."""
+    tls: str = ""
+    """No file, but one of `INNER_TLS`: what becomes of TLS that begins within a protocol; empty: it is relayed."""
 
 
 class ClusterSpec(Record, frozen=True, forbid_unknown_fields=False):
@@ -75,10 +80,11 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
     listen: Text
     upstream: Text
     certificate: str = ""
-    """This and the next three: see `TlsFiles`."""
+    """This and the next four: see `TlsFiles`."""
     key: str = ""
     ca: str = ""
     client_certificate: str = ""
+    tls: str = ""
     through: bool = False
     """It is in the way of connections that are meant for another, and passes each on to where its client wanted to go,
     in the network namespace of its listening socket."""

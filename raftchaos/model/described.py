@@ -56,6 +56,14 @@ _UNFOLLOWED: Final = {
 """Counts of requests that went by unseen on connections that had been HTTP, and what came before them."""
 
 
+_UNREAD: Final = {
+    "unread_tls": "with TLS (add the proxy with --tls refuse, or with --tls starttls and a certificate)",
+    "unread_compressed": "with compression (turn it off in the client)",
+    "unread_other": "with bytes that the proxy does not understand",
+}
+"""Counts of connections that a fault of their protocol could not touch, though their clients may ask for what it
+refuses. Those that only listen are counted as `unread_subscribed`."""
+
 _TOLD_DEFAULT: Final = re.compile(r"[;,] default:? (?:[^.;]|\.(?=\d))+")
 
 
@@ -83,6 +91,8 @@ def grouped(faults: Iterable[FaultType]) -> list[FaultType]:
 def nothing_touched(fault: FaultType | None, target: str, effect: Mapping[str, int]) -> str:
     """In a sentence, that a fault touched nothing at its target (`<what>:<name>`). None is a fault of a plug-in."""
     where = target.replace(":", " ", 1)
+    if unread(effect):
+        return unfollowed(effect)
     for count, protocol in _UNSEEN.items():
         if fault is not None and effect.get(count):
             return no_requests_in(protocol, fault.type, where)
@@ -103,9 +113,18 @@ def nothing_touched(fault: FaultType | None, target: str, effect: Mapping[str, i
     return f"no {what} reached {where} {deed}" if what else f"nothing was touched at {where} {deed}"
 
 
+def unread(effect: Mapping[str, int]) -> str:
+    """Which connections a fault of a database could not touch: "could not touch 3 connections with TLS"; or ""."""
+    found = [(effect[count], what) for count, what in _UNREAD.items() if effect.get(count)]
+    told = ", ".join(f"{count} connection{'s' * (count > 1)} {what}" for count, what in found)
+    return f"could not touch {told}" if told else ""
+
+
 def unfollowed(effect: Mapping[str, int]) -> str:
     """In a sentence, which clients did not reach the proxy since they refused its certificate or were connected before,
     or how many requests a fault of HTTP could not see on connections that it saw; "" if it saw all."""
+    if told := unread(effect):
+        return f"the fault {told}"
     if refused := effect.get("distrusted"):
         return f"clients refused the certificate of the proxy {refused} time{'s' * (refused > 1)}"
     if escaped := effect.get("escaped"):

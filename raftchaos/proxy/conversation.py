@@ -25,12 +25,11 @@ _CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
 class Conversation(Tracker):
     """Requests and responses of one connection under faults."""
 
-    __slots__ = ("_client_over", "_on_bytes", "_responders", "_watching", "closing", "ending", "service_over", "toxics")
+    __slots__ = ("_client_over", "_on_bytes", "_responders", "closing", "ending", "service_over", "toxics")
 
     def __init__(self, stats: Stats, pipes: Pipes, changed: Callable[[], None]) -> None:
         super().__init__(stats, pipes, changed)
         self._responders: list[Toxic] = []
-        self._watching: Sequence[Toxic] = ()  # all of this connection
         self._on_bytes = False  # one of them touches all data of the connection
         self._client_over = False  # the client has ended its direction while some of its requests still wait
         self.toxics: list[Toxic] = []

@@ -27,6 +27,7 @@ from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.faults.connection_refused import ConnectionRefused
 from raftchaos.proxy.faults.http_modify import HttpModify
 from raftchaos.proxy.faults.tls_handshake import TlsHandshake
+from raftchaos.proxy.inner_tls import InnerTls, Layer
 from raftchaos.proxy.outgoing import Unread, named
 from raftchaos.proxy.passing import Passed
 from raftchaos.proxy.readdressed import Readdressed
@@ -75,7 +76,8 @@ class Proxy:
         self._known, self._refused = 0, Refused()  # connections up to the last second
         self._begun = (0, 0, 0)  # requests, connections, and bytes from clients up to the last second
         tls = Termination(spec.certificate, spec.key, self._distrusted) if spec.certificate else None
-        self._acceptor = Acceptor(sock, self._accept, tls, self._greet if spec.calls_of else None)
+        self._inner = tls if spec.tls else None
+        self._acceptor = Acceptor(sock, self._accept, None if spec.tls else tls, self._greet if spec.calls_of else None)
         self._greetings: dict[TlsHandshake, Greeting] = {}
 
     async def start(self) -> None:
@@ -101,13 +103,19 @@ class Proxy:
             self.passed.look()
             self.stats.counts.unserved(http=self.stats.requests > 0)
             return _Refused()
-        return Relay(self, Engine(self.stats, self._plane.budget)).client
+        relay = Relay(self, Engine(self.stats, self._plane.budget))
+        if not self.spec.tls:
+            return relay.client
+        if self._inner is not None:
+            self._inner.refresh()
+        context = None if self._inner is None else self._inner.context
+        return Layer(relay.client, InnerTls(context, relay.engine.remark))
 
     def set_faults(self, faults: list[Fault]) -> None:
         """Apply these faults from now on, to open connections too."""
         self.faults = faults = [*self._named, *faults]
         now = self.now()
-        ends_tls = bool(self.spec.certificate)
+        ends_tls = bool(self.spec.certificate) and not self.spec.tls
         handshakes = [one for one in faults if isinstance(one, TlsHandshake) and (ends_tls or not one.certificate)]
         self._greetings = {fault: self._greetings.get(fault) or self._greeting(fault) for fault in handshakes}
         self._set_door()

@@ -9,15 +9,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import ClassVar, Final, NamedTuple
 
-from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command, Ending
 from raftchaos.proxy.pipes import Pipes
 from raftchaos.proxy.spoken import Piece, Spoken, Unreadable
 from raftchaos.proxy.statement_names import name_of
 
 _TEXT: Final = 4 * 1024  # bytes that are read of a command: the beginning of a statement
 _STATEMENTS: Final = 1_000  # prepared ones whose text is known; then the oldest is forgotten
-_TLS, _COMPRESS = 0x800, 0x20  # capabilities that a client asks for
-_QUERY, _PREPARE, _EXECUTE = 0x03, 0x16, 0x17
+_TLS, _COMPRESS, _ZSTD = 0x800, 0x20, 1 << 26  # capabilities that a client asks for
+_QUERY, _PREPARE, _EXECUTE, _CLOSE = 0x03, 0x16, 0x17, 0x19
 _ROLLBACK: Final = b"\x09\0\0\0\x03ROLLBACK"
 
 
@@ -59,7 +59,7 @@ class PacketReader:
 class MySql(Spoken):
     """Both directions of one connection."""
 
-    __slots__ = ("_greeted", "_instead", "_packets", "_prepares", "_statements")
+    __slots__ = ("_greeted", "_instead", "_logs_in", "_packets", "_prepares", "_statements")
 
     protocol: ClassVar[str] = "mysql"
 
@@ -67,6 +67,7 @@ class MySql(Spoken):
         self._packets = PacketReader()
         super().__init__(pipes, self._packets)
         self._greeted = False  # the client has answered the greeting
+        self._logs_in = False  # and the server has not accepted it yet
         self._prepares: bytes | None = None  # the statement that the server prepares now
         self._statements: dict[bytes, bytes] = {}  # prepared ones by their ids
         self._instead: bytes | None = None  # of the next answer
@@ -85,6 +86,7 @@ class MySql(Spoken):
         if direction == UPSTREAM:
             self.follow_requests(data)
             return
+        self._logs_in = self._logs_in and data[4:5] != b"\0"
         if self.timed.open:  # an answer lasts until it begins: rows are not read
             self.timed.answered(failed=self._instead is not None or data[4:5] == b"\xff")
         if self._prepares is not None:
@@ -101,8 +103,11 @@ class MySql(Spoken):
     def take(self, request: Packet) -> None:
         if not self._greeted:
             self._greeted = True
-            if int.from_bytes(request.text[:4], "little") & (_TLS | _COMPRESS):
-                raise Unreadable
+            if asked := int.from_bytes(request.text[:4], "little") & (_TLS | _COMPRESS | _ZSTD):
+                raise Unreadable("unread_tls" if asked & _TLS else "unread_compressed")
+            self._logs_in = True
+        elif request.number == 0 and request.text[:1] == bytes([_CLOSE]):
+            self._statements.pop(request.text[1:5], None)
         elif request.number == 0 and request.text[:1] == bytes([_PREPARE]):
             self._prepares = request.text[1:]
         elif text := self._statement(request):
@@ -118,7 +123,11 @@ class MySql(Spoken):
 
     def exchange(self, request: Packet, now: float, out: list[Command]) -> bytes | None:
         text = self._statement(request)
-        if not text or (error := self.refused(text.decode(errors="replace"))) is None:
+        statement = text.decode(errors="replace")
+        if request.text[:1] == bytes([_QUERY]) and text and (other := self.amended(statement)) is not None:
+            self.take(request)
+            return (1 + len(other)).to_bytes(3, "little") + bytes([0, _QUERY]) + bytes(other)
+        if not text or (error := self.refused(statement)) is None:
             return None
         self.timed.asked(name_of(text, mysql=True))
         if error[5:7] == b"\xbd\x04":  # 1213: a deadlock ends the transaction, which the server must know
@@ -129,6 +138,9 @@ class MySql(Spoken):
         return b""
 
     def say(self, data: bytes, now: float, out: list[Command]) -> None:
+        # A login fails only once it has succeeded: a server bans hosts that leave too many unfinished.
+        if self._logs_in and data[4:5] == b"\0" and (error := self.refused("")) is not None:
+            self._instead, self.ending = error[:3] + data[3:4] + error[4:], Ending.CLOSE
         self.overhear(DOWNSTREAM, data)
         instead, self._instead = self._instead, None
         self.pass_on(DOWNSTREAM, data if instead is None else instead, now, out, length=len(data))

@@ -97,6 +97,11 @@ class SaidReader:
         self.part = b""
         """What has come of the beginning of a message, or of an error."""
 
+    @property
+    def rests(self) -> bool:
+        """Whether the next byte begins a message."""
+        return not (self._left or self.part)
+
     def feed(self, data: bytes) -> Iterator[SaidPiece]:
         """Raises Unreadable."""
         data, self.part = self.part + data, b""
@@ -141,6 +146,21 @@ def error(severity: str, code: str, words: str) -> bytes:
     """A whole ErrorResponse."""
     body = f"S{severity}\0V{severity}\0C{code}\0M{words}\0\0".encode()
     return b"E" + (4 + len(body)).to_bytes(4, "big") + body
+
+
+def status(name: bytes, value: bytes) -> bytes:
+    """A whole ParameterStatus."""
+    return b"S" + (6 + len(name) + len(value)).to_bytes(4, "big") + name + b"\0" + value + b"\0"
+
+
+def parse(rest: bytes, text: bytes) -> bytes:
+    """A whole Parse of the unnamed statement with this text; `rest` is what follows the text."""
+    return b"P" + (6 + len(text) + len(rest)).to_bytes(4, "big") + b"\0" + text + b"\0" + rest
+
+
+def is_whole(message: Message) -> bool:
+    """Whether nothing is missing of its text."""
+    return len(message.text) < _TEXT
 
 
 def query(text: bytes) -> bytes:

@@ -17,7 +17,7 @@ from raftchaos.proxy import pgwire
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command, Ending
 from raftchaos.proxy.pgwire import AskedReader, Message, SaidReader
 from raftchaos.proxy.pipes import Pipes
-from raftchaos.proxy.spoken import Spoken
+from raftchaos.proxy.spoken import Spoken, Unreadable
 from raftchaos.proxy.statement_names import name_of
 from raftchaos.proxy.toxic import Toxic
 
@@ -27,6 +27,7 @@ _FATAL: Final = b"\0VFATAL\0"
 _ERROR: Final = b"\0VERROR\0C"
 _LAST: Final = len(_ERROR) - 1  # bytes that are kept, as a read may end in the midst of these
 _TAIL: Final = 8 * 1024  # bytes at the end of an answer in which an error is looked for
+_READY: Final = len(pgwire.READY) + 1
 _CONNECT: Final = "connect"
 
 
@@ -54,6 +55,7 @@ class PostgreSql(Spoken):
         "_number",
         "_said",
         "_skipped",
+        "_standby",
         "_statements",
     )
 
@@ -70,17 +72,18 @@ class PostgreSql(Spoken):
         self._failed = False  # the present answer has an error
         self._errors: dict[int, bytes] = {}  # what to say in place of the errors with these marks
         self._number = 0
+        self._standby = False  # the client was told that its server is a replica
         self._skipped = False  # the server skips what comes, until the client synchronizes
 
     @property
     def unfinished(self) -> bool:
-        return super().unfinished or bool(self._errors)
+        return super().unfinished or bool(self._errors) or self._standby
 
     def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
         known = self.toxics
         super().set_toxics(toxics, now, out)
         if not self.toxics:
-            if not self._errors:
+            if not (self._errors or self._standby):
                 self._read_on(now, out, read=False)
         elif self._said is None and self._waits:
             self._read_on(now, out, read=True)
@@ -124,7 +127,9 @@ class PostgreSql(Spoken):
     def _hear(self, data: bytes) -> None:
         """The server says this."""
         if self._encrypts:
-            self._encrypts, self.broken = False, data[:1] in (b"S", b"G")
+            self._encrypts = False
+            if data[:1] in (b"S", b"G"):
+                raise Unreadable("unread_tls")
         before = self._last
         self._last = (before + data[-_LAST:])[-_LAST:]
         if len(self.timed.open) > 1:  # a pipeline: answers end in the midst of the data
@@ -187,7 +192,12 @@ class PostgreSql(Spoken):
                 self.timed.answered(failed=True)
                 self._tell(error, now, out)
                 return b""
+            if self.toxics and self._said is None:
+                self._said = SaidReader()  # the server has said no message yet
             return None
+        if (other := self._other(request)) is not None:
+            self._note(*request)
+            return other
         if request.kind == b"Q":
             text = request.text.partition(b"\0")[0]
         elif request.kind == b"B":
@@ -200,6 +210,7 @@ class PostgreSql(Spoken):
             or self._skipped
             or len(self._errors) >= limits.PROXY_PIPELINE  # a server that skips statements answers none of them
             or not text
+            or (request.kind == b"B" and name_of(text) == "commit")  # it would stay open; a failed commit ends it
             or (error := self.refused(Asked(text.decode(errors="replace")))) is None
         ):
             return None
@@ -208,7 +219,29 @@ class PostgreSql(Spoken):
         self._number += 1
         self._errors[self._number] = error
         mark = b"raftchaos_fault_%d" % self._number
+        if name_of(text) == "commit":
+            return pgwire.query(b"ROLLBACK; SELECT " + mark)
         return pgwire.query(mark) if request.kind == b"Q" else pgwire.bind(portal, mark)
+
+    def _other(self, request: Message) -> bytes | None:
+        """What the server gets for a question about its state. A statement that is prepared under a name stays as it
+        is, as it would lie after the fault too."""
+        if request.kind not in (b"Q", b"P") or not pgwire.is_whole(request):
+            return None
+        if request.kind == b"P" and not request.text.startswith(b"\0"):
+            return None
+        text, _, rest = request.text[request.kind == b"P" :].partition(b"\0")
+        if not text.isascii() or (other := self.amended(Asked(text.decode()))) is None:
+            return None
+        return pgwire.query(other) if request.kind == b"Q" else pgwire.parse(rest, other)
+
+    def _status(self) -> bytes:
+        """What a server says, before it is ready, if it has become a replica or is none any more."""
+        self._standby = not self._standby
+        return pgwire.status(b"in_hot_standby", b"on" if self._standby else b"off")
+
+    def _is_replica(self) -> bool:
+        return self.amended(Asked("", rests=True)) is not None
 
     def say(self, data: bytes, now: float, out: list[Command]) -> None:
         self._hear(data)
@@ -217,14 +250,21 @@ class PostgreSql(Spoken):
             if self._waits and self.toxics:
                 self._said = SaidReader()
             return
-        for piece in self._said.feed(data):
+        if len(data) >= _READY and self._waits and self._standby != self._is_replica():
+            self._reword(self._said, data[:-_READY], now, out)
+            self.pipes.emit(DOWNSTREAM, None, self._status() if self._said.rests else b"", now, out)
+            data = data[-_READY:]
+        self._reword(self._said, data, now, out)
+        if not (self._errors or self.toxics or self._standby):
+            self._read_on(now, out, read=False)
+
+    def _reword(self, reader: SaidReader, data: bytes, now: float, out: list[Command]) -> None:
+        for piece in reader.feed(data):
             mark = _MARK.search(piece.data) if piece.is_error else None
             error = self._errors.pop(int(mark[1]), None) if mark else None
             self.pass_on(DOWNSTREAM, piece.data if error is None else b"", now, out, length=len(piece.data))
             if error is not None:
                 self._tell(error, now, out)
-        if not (self._errors or self.toxics):
-            self._read_on(now, out, read=False)
 
     def _tell(self, error: bytes, now: float, out: list[Command]) -> None:
         """The client gets an error; a fatal one ends the session."""

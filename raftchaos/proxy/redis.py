@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import deque
+from collections.abc import Callable
 from functools import lru_cache
 from typing import ClassVar, Final, NamedTuple
 
@@ -20,10 +21,15 @@ from raftchaos.proxy.spoken import Spoken, Unreadable
 
 _DISCARD: Final = b"*1\r\n$7\r\nDISCARD\r\n"
 _REFUSED: Final = b"-EXECABORT Transaction discarded because of previous errors.\r\n"
+_BECAUSE: Final = b"-EXECABORT Transaction discarded because of: "
+_QUEUED: Final = 100  # commands of a transaction that a fault which begins in it can refuse
+_AMENDED: Final = 256 * 1024  # bytes of an answer about the state of the server; INFO has 5 KB
 _ENDS: Final = ("exec", "discard", "reset")
 _SUBSCRIBES: Final = ("subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe")
 _UNCOUNTED: Final = ("monitor", "sync", "psync", "client")
 """After them answers cannot be told apart by their number; of `client` only with `reply`."""
+
+_LISTENS: Final = "unread_subscribed"
 
 _NOTABLE: Final = frozenset(name.encode() for name in ("multi", *_ENDS, *_SUBSCRIBES, *_UNCOUNTED))
 """Commands after which something is different."""
@@ -36,20 +42,14 @@ class Own(NamedTuple):
     data: bytes
     instead: bool = False
     """The server answers, too: this takes the place of that."""
-    of: bytes = b""
-    """If set, only of these bytes in it."""
-
-    def said(self, data: bytes, *, ends: bool) -> bytes:
-        """What the client gets for a piece of the server's answer."""
-        if self.of:
-            return data.replace(self.of, self.data)
-        return self.data if ends else b""
+    amend: Callable[[bytes], bytes] | None = None
+    """If set, it is made of the server's whole answer."""
 
 
 class Redis(Spoken):
     """Both directions of one connection."""
 
-    __slots__ = ("_answers", "_commands", "_due", "_spoilt")
+    __slots__ = ("_answers", "_commands", "_due", "_held", "_queued", "_spoilt")
 
     protocol: ClassVar[str] = "redis"
 
@@ -58,6 +58,8 @@ class Redis(Spoken):
         super().__init__(pipes, self._commands)
         self._due: deque[int | Own] = deque()  # what the client still gets: so many answers of the server, or ours
         self._spoilt: bool | None = None  # in a transaction: whether a command of it was refused; None: in none
+        self._queued: list[RedisCommand] = []  # of the transaction, before a fault began
+        self._held = b""  # of an answer that is to be amended
 
     @property
     def unfinished(self) -> bool:
@@ -80,7 +82,7 @@ class Redis(Spoken):
             for answer in self._answers.feed(data):
                 if answer.ends and not answer.pushed:
                     self._answered(failed=answer.failed)
-        elif (name := self._commands.single(data)) and name not in _NOTABLE:
+        elif (name := self._commands.single(data)) and name not in _NOTABLE and self._spoilt is None:
             self.timed.asked(_shown(name))
             self._owe()
         else:
@@ -89,9 +91,9 @@ class Redis(Spoken):
     # ---- under faults
 
     def exchange(self, request: RedisCommand, now: float, out: list[Command]) -> bytes | None:
-        if request.name == "exec" and self._spoilt:
-            self._spoilt = None
-            self._due.append(Own(_REFUSED, instead=True))
+        if request.name == "exec" and (aborted := self._aborted()):
+            self._spoilt, self._queued = None, []
+            self._due.append(Own(aborted, instead=True))
             self.timed.asked("EXEC")
             return _DISCARD
         if request.name in ("multi", *_ENDS) or (error := self.refused(request)) is None:
@@ -100,6 +102,26 @@ class Redis(Spoken):
         self._due.append(Own(error))
         self.timed.asked(_shown(request.name.encode()))
         return b""
+
+    def _aborted(self) -> bytes:
+        """The error with which the transaction ends; b"" if it succeeds. A server asks again whether it can do what it
+        has queued."""
+        if self._spoilt:
+            return _REFUSED
+        error = next(filter(None, map(self.refused, self._queued)), None)
+        return b"" if error is None else _BECAUSE + error[1:]
+
+    def _instead(self, own: Own, data: bytes, *, ends: bool) -> bytes:
+        """What the client gets for a piece of the server's answer."""
+        if own.amend is None:
+            return own.data if ends else b""
+        self._held += data
+        if len(self._held) > _AMENDED:
+            raise Unreadable
+        if not ends:
+            return b""
+        whole, self._held = self._held, b""
+        return own.amend(whole)
 
     def settled(self, now: float, out: list[Command]) -> None:
         self.pipes.emit(DOWNSTREAM, None, b"".join(self._own()), now, out)
@@ -110,10 +132,10 @@ class Redis(Spoken):
             for piece in self._answers.feed(data):
                 due = self._due[0] if self._due else 0
                 own = due if type(due) is Own and not piece.pushed else None
-                said.append(piece.data if own is None else own.said(piece.data, ends=piece.ends))
+                said.append(piece.data if own is None else self._instead(own, piece.data, ends=piece.ends))
                 length += len(piece.data)
                 if piece.ends and not piece.pushed:
-                    self._answered(failed=piece.failed or (own is not None and own.data == _REFUSED))
+                    self._answered(failed=piece.failed or (own is not None and own.amend is None))
                     said += self._own()
         finally:
             self.pass_on(DOWNSTREAM, b"".join(said), now, out, length=length)
@@ -132,18 +154,19 @@ class Redis(Spoken):
     def take(self, request: RedisCommand) -> None:
         name = request.name
         if name in _UNCOUNTED and (name != "client" or request.argument.lower() == "reply"):
-            raise Unreadable
+            raise Unreadable if name == "client" else Unreadable(_LISTENS)
         if name in _SUBSCRIBES:  # in RESP2 messages come like answers; in RESP3 nothing answers it
-            raise Unreadable
+            raise Unreadable(_LISTENS)
         if name == "multi":
             self._spoilt = False
         elif name in _ENDS:
-            self._spoilt = None
+            self._spoilt, self._queued = None, []
+        elif self._spoilt is not None and not self.toxics and len(self._queued) < _QUEUED:
+            self._queued.append(RedisCommand(name[:33], request.argument[:1024]))
         if name:
             self.timed.asked(_shown(name.encode()))
-        amended = next((found for toxic in self.toxics if (found := toxic.amend(request)) is not None), None)
-        if amended is not None:
-            self._due.append(Own(amended[1], instead=True, of=amended[0]))
+        if self.toxics and (amended := self.amended(request)) is not None:
+            self._due.append(Own(b"", instead=True, amend=amended))
         elif name:  # else it was an empty line
             self._owe()
 

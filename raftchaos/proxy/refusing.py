@@ -33,8 +33,8 @@ class RefusingToxic(Toxic):
         fault.effect.touch(fault.kind(request))
         return answer
 
-    def amend(self, request: Any) -> tuple[bytes, bytes] | None:
-        return self._fault.amend(request)
+    def amend(self, request: Any) -> Any:
+        return self._fault.amend(request) if self._fault.probability == 1 else None  # else it is in no such state
 
 
 class RefusingFault(Fault):
@@ -51,7 +51,7 @@ class RefusingFault(Fault):
     def kind(self, request: Any) -> str:
         """The count of its effect to which this belongs."""
 
-    def amend(self, request: Any) -> tuple[bytes, bytes] | None:
+    def amend(self, request: Any) -> Any:
         """See `Toxic`."""
         return None
 

@@ -19,6 +19,10 @@ from raftchaos.proxy.toxic import Toxic
 class Unreadable(Exception):
     """These bytes are of another protocol, or of a part of it in which requests cannot be told apart."""
 
+    def __init__(self, count: str = "unread_other") -> None:
+        """`count` is the name under which faults count the connection, see `model.described`."""
+        self.count = count
+
 
 class Piece(NamedTuple):
     """Bytes from a client that belong to one request."""
@@ -42,7 +46,19 @@ class Requests(Protocol):
 class Spoken(Followed, ABC):
     """Both directions of one connection."""
 
-    __slots__ = ("_released", "_requests", "_seen", "_swallows", "broken", "ending", "lost", "pipes", "timed", "toxics")
+    __slots__ = (
+        "_released",
+        "_requests",
+        "_seen",
+        "_swallows",
+        "broken",
+        "ending",
+        "lost",
+        "pipes",
+        "timed",
+        "toxics",
+        "unread",
+    )
 
     protocol: ClassVar[str]
     """As toxics name it."""
@@ -58,6 +74,8 @@ class Spoken(Followed, ABC):
         self.toxics: list[Toxic] = []
         """Those that refuse requests."""
         self.broken = self.lost = False
+        self.unread = "unread_other"
+        """Why it is broken; see `Unreadable`."""
         self.ending: Ending | None = None
 
     # ---- what differs
@@ -92,6 +110,10 @@ class Spoken(Followed, ABC):
         """The error that a fault gives for this; None if none does."""
         return next((error for toxic in self.toxics if (error := toxic.refuse(request)) is not None), None)
 
+    def amended(self, request: Any) -> Any:
+        """See `Toxic.amend`."""
+        return next((found for toxic in self.toxics if (found := toxic.amend(request)) is not None), None)
+
     @property
     def unfinished(self) -> bool:
         return self._swallows
@@ -113,8 +135,8 @@ class Spoken(Followed, ABC):
     def _overhear(self, direction: int, data: bytes) -> None:
         try:
             self.overhear(direction, data)
-        except Unreadable:
-            self.broken = True
+        except Unreadable as error:
+            self.broken, self.unread = True, error.count
 
     def follow_requests(self, data: bytes) -> None:
         """Let the server take them. Raises Unreadable."""
@@ -135,7 +157,8 @@ class Spoken(Followed, ABC):
         self._seen = 0
         try:
             (self._ask if direction == UPSTREAM else self.say)(data, now, out)
-        except Unreadable:
+        except Unreadable as error:
+            self.unread = error.count
             self.broken, self.lost = True, self.unfinished  # what follows from a fault would go wrong
             self.pipes.emit(direction, None, (held + data)[self._seen :], now, out)
 

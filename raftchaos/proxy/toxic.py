@@ -158,9 +158,9 @@ class Toxic:
         """What to answer a request of its protocol in place of the service; None: the service answers."""
         return None
 
-    def amend(self, request: Any) -> tuple[bytes, bytes] | None:
-        """Bytes in the service's answer to a request of its protocol, and as many to put in their place: what a client
-        asks about the state of its server has to agree with what `refuse` says."""
+    def amend(self, request: Any) -> Any:
+        """What a client asks about the state of its server has to agree with what `refuse` says. None if the truth
+        does; else what the follower of its protocol needs to give another answer."""
         return None
 
     @property

@@ -18,6 +18,7 @@ import msgspec
 from raftchaos.address import parse_address
 from raftchaos.client import Client
 from raftchaos.errors import InjectionFailed, RaftchaosError
+from raftchaos.model.described import unread
 from raftchaos.model.problems import nearest
 from raftchaos.model.proxy_faults import PROXY_FAULTS, declared
 from raftchaos.model.statuses import FINAL
@@ -92,6 +93,7 @@ class Chaos:
             fault.end(self.ask(lambda client: _revert(client, fault.task)))
         if not fault.touched:
             why = ": does your program connect to the address of the proxy?" if type_ in PROXY_FAULTS else ""
+            why = f": it {fault.unread}" if fault.unread else why
             warnings.warn(f"the fault {type_} touched nothing{why}", UntouchedFault, stacklevel=3)
 
     def ask(self, question: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
@@ -157,6 +159,9 @@ class Fault:
         self._chaos = chaos
         self._touched: int | None = None
 
+    unread = ""
+    """Once it has ended: which connections it could not touch, as they have TLS, say; empty if none."""
+
     @property
     def touched(self) -> int:
         """How many connections, requests, processes and so on it has touched until now."""
@@ -169,6 +174,7 @@ class Fault:
         """Keeps what its task has come to. Raises InjectionFailed if it was not active until the end."""
         step = view.steps[0]
         self._touched = sum(effect.get("touched", 0) for effect in step.effects or ())
+        self.unread = next(filter(None, map(unread, step.effects or ())), "")
         held = view.reason == _OVER and len(step.runs) == 1
         if not (held or step.faults[0].one_shot):
             why = _reason(view) if view.reason == _OVER else view.reason

@@ -103,7 +103,8 @@ class ProxyBody(Body, frozen=True):
     certificate `auto` is made by the peer, for the host of an `https://` service. To an `https://` service
     it speaks TLS, and verifies its name by the system's CAs, or those of the file `ca`; `clientCertificate` is a file
     with a certificate to show and its key. `cluster` has ports for the servers that the service announces to its
-    clients: each gets a proxy, NAME-1, NAME-2 and so on."""
+    clients: each gets a proxy, NAME-1, NAME-2 and so on. `tls` is for PostgreSQL and MySQL, which begin TLS within
+    their protocol: `starttls` ends it there, `refuse` says that there is none."""
 
     name: Annotated[
         str,
@@ -119,6 +120,7 @@ class ProxyBody(Body, frozen=True):
     key: _FILE = ""
     ca: _FILE = ""
     client_certificate: _FILE = ""
+    tls: Annotated[str, Meta(max_length=16, description="starttls or refuse")] = ""
     cluster: Annotated[str, Meta(max_length=300, description="HOST:FIRST-LAST")] = ""
 
     def __post_init__(self) -> None:

@@ -11,8 +11,10 @@ from raftchaos.model.values import Globs, Probability
 class StatementMatch(ConnectionMatch):
     """Which statements: all fields must match, of a list any value. * stands for any characters."""
 
-    statement: Annotated[
-        Globs | None, "Its text in small letters, with single spaces, such as update orders*, or a list."
+    query: Annotated[
+        Globs | None,
+        "Its text with single spaces, in capitals or not, such as update orders*, or a list. Commits fail only if "
+        "`commit` is named.",
     ] = None
 
 
@@ -24,5 +26,5 @@ class StatementFaultParameters(ConnectionFaultParameters):
     ] = 1.0
     match: Annotated[
         StatementMatch | None,
-        "Only statements for which all fields match: {clientAddress, host, statement}; absent: all that write.",
+        "Only statements for which all fields match: {clientAddress, host, query}; absent: all that write.",
     ] = None

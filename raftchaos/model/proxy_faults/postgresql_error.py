@@ -2,10 +2,31 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Final, Literal
 
 from raftchaos.model.parameters.proxied import ProxyFaultType
 from raftchaos.model.parameters.statements import StatementFaultParameters
+from raftchaos.model.part import Written
+
+CODES: Final = {
+    "read_only_sql_transaction": "25006",
+    "serialization_failure": "40001",
+    "deadlock_detected": "40P01",
+    "lock_not_available": "55P03",
+    "query_canceled": "57014",
+    "disk_full": "53100",
+    "admin_shutdown": "57P01",
+    "cannot_connect_now": "57P03",
+    "too_many_connections": "53300",
+}
+_NAMES: Final = {code: name for name, code in CODES.items()}
+
+
+def _named(said: object) -> object:
+    if str(said).startswith("08"):
+        raise ValueError("an error that a server sends; a client makes this one of a broken connection: use reset_peer")
+    return _NAMES.get(str(said).upper(), said)
+
 
 PostgreSqlErrorName = Literal[
     "read_only_sql_transaction",
@@ -22,15 +43,18 @@ PostgreSqlErrorName = Literal[
 
 
 class PostgreSqlErrorParameters(StatementFaultParameters):
-    """Lets the server refuse statements. Transactions and pipelines fail as with any other error. Connections with TLS
-    that the proxy does not end pass as they are."""
+    """Lets the server refuse statements. Transactions and pipelines fail as with any other error. A replica says that it is one:
+    `in_hot_standby`, `transaction_read_only`, `pg_is_in_recovery()`. Connections with TLS that the proxy does not end
+    (`proxy add --tls`) pass as they are, and make the verdict inconclusive."""
 
     error: Annotated[
         PostgreSqlErrorName,
+        Written(_named),
         "read_only_sql_transaction (the default): a replica refuses to write; serialization_failure, "
         "deadlock_detected, lock_not_available, query_canceled, disk_full: a statement fails; admin_shutdown: the "
         "server ends all sessions, also idle ones; cannot_connect_now, too_many_connections: it refuses new ones. Only "
-        "statements that write fail, unless `match` names others.",
+        "statements that write fail, unless `match` names others. "
+        "The code does as well as the name: 25006, 57P01.",
     ] = "read_only_sql_transaction"
 
 

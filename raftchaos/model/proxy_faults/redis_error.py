@@ -9,20 +9,27 @@ from raftchaos.model.parameters.proxied import (
     ConnectionMatch,
     ProxyFaultType,
 )
+from raftchaos.model.part import Written
 from raftchaos.model.values import Globs, Probability
 
-RedisErrorName = Literal["readonly", "loading", "oom", "clusterdown", "masterdown", "noreplicas", "busy", "tryagain"]
+RedisErrorName = Annotated[
+    Literal["readonly", "loading", "oom", "clusterdown", "masterdown", "noreplicas", "busy", "tryagain"],
+    Written(lambda name: name.lower() if isinstance(name, str) else name),
+]
+"""The first word of the error, in capitals or not."""
 
 
 class CommandMatch(ConnectionMatch):
     """Which commands: all fields must match, of a list any value. * stands for any characters."""
 
-    command: Annotated[Globs | None, "Name of the command, in small letters, such as get or incr*, or a list."] = None
+    command: Annotated[Globs | None, "Name of the command, such as get or incr*, or a list."] = None
     key: Annotated[Globs | None, "Its first argument, which is a key for nearly all, such as cart:*, or a list."] = None
 
 
 class RedisErrorParameters(ConnectionFaultParameters):
-    """Refuses commands as a server does that is in this state. The server never sees them."""
+    """Refuses commands as a server does that is in this state. The server never sees them. Unless `match`
+    or `probability` chooses commands, INFO, ROLE, HELLO and CLUSTER INFO tell of that state too. What a script writes
+    is not seen: name EVAL and EVALSHA in `match`."""
 
     error: Annotated[
         RedisErrorName,

@@ -2,24 +2,27 @@
 
 from __future__ import annotations
 
+import re
 from typing import ClassVar, Final
 
-from raftchaos.model.proxy_faults.mysql_error import MySqlErrorParameters
+from raftchaos.model.proxy_faults.mysql_error import NUMBERS, MySqlErrorParameters
 from raftchaos.proxy.mysql import error_packet
 from raftchaos.proxy.statement_fault import StatementFault
 
 _ERRORS: Final = {
     "read_only": (
-        1290,
         "HY000",
         "The MariaDB server is running with the --read-only option so it cannot execute this statement",
     ),
-    "deadlock": (1213, "40001", "Deadlock found when trying to get lock; try restarting transaction"),
-    "lock_wait_timeout": (1205, "HY000", "Lock wait timeout exceeded; try restarting transaction"),
-    "interrupted": (1317, "70100", "Query execution was interrupted"),
-    "disk_full": (1021, "HY000", "Disk full; waiting for someone to free some space..."),
+    "deadlock": ("40001", "Deadlock found when trying to get lock; try restarting transaction"),
+    "lock_wait_timeout": ("HY000", "Lock wait timeout exceeded; try restarting transaction"),
+    "interrupted": ("70100", "Query execution was interrupted"),
+    "disk_full": ("HY000", "Disk full; waiting for someone to free some space..."),
+    "too_many_connections": ("08004", "Too many connections"),
 }
-"""Number, SQLSTATE and words of MariaDB 10.11."""
+"""SQLSTATE and words of MariaDB 10.11."""
+_SHOWS: Final = re.compile(r"\s*show\s+(global\s+)?variables\s+like\s+'read_only'[\s;]*", re.IGNORECASE)
+_SELECTS: Final = re.compile(r"\s*select\s+(@@(?:global\.)?read_only)[\s;]*", re.IGNORECASE)
 
 
 class MySqlError(StatementFault):
@@ -30,7 +33,21 @@ class MySqlError(StatementFault):
 
     def __init__(self, parameters: MySqlErrorParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self._error = error_packet(*_ERRORS[parameters.error])
+        self._error = error_packet(NUMBERS[parameters.error], *_ERRORS[parameters.error])
+        self._logins = parameters.error == "too_many_connections"
+        self._replica = parameters.error == "read_only" and not self.chooses
 
     def answer(self, request: str) -> bytes | None:
-        return self._error if self.command(request) else None
+        """For a statement, or for "", which is a login."""
+        refused = not request if self._logins else request and self.command(request)
+        return self._error if refused else None
+
+    def amend(self, request: str) -> bytes | None:
+        """The statement that the server gets instead."""
+        if self._replica and _SHOWS.fullmatch(request):
+            return b"SELECT 'read_only' AS Variable_name, 'ON' AS Value"
+        found = _SELECTS.fullmatch(request) if self._replica else None
+        return None if found is None else f"SELECT 1 AS `{found[1]}`".encode()
+
+    def kind(self, request: str) -> str:
+        return "statements" if request else "connections"

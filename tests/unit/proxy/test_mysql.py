@@ -6,7 +6,9 @@ import random
 
 import pytest
 
+from raftchaos.errors import InvalidDocument
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
+from tests.unit.model.model_documents import one
 from tests.unit.proxy.engine_driver import Driver, fault
 
 GREETING = b"\x0a10.11.19-MariaDB\0" + bytes(40)
@@ -98,3 +100,20 @@ def test_no_bytes_do_harm(seed: int) -> None:
         data = b"".join(chance.choices(words, k=chance.randint(1, 9)))
         (driver.client if chance.random() < 0.5 else driver.service)(data)
     assert driver.over in (None, Reset, Close)
+
+
+@pytest.mark.parametrize(
+    ("type_", "error", "told"),
+    [
+        ("mysql_error", 2013, "use the fault reset_peer"),
+        ("mysql_error", "deadlok", "did you mean .?deadlock"),
+        ("postgresql_error", "08006", "use reset_peer"),
+        ("postgresql_error", "deadlock_detectd", "did you mean .?deadlock_detected"),
+        ("redis_error", "READ_ONLY", "did you mean .?readonly"),
+    ],
+)
+def test_an_error_that_no_server_sends_is_refused_with_what_is_meant(type_: str, error: object, told: str) -> None:
+    head = "apiVersion: raftchaos.io/v1, kind: ChaosOrchestration, metadata: {name: a}"
+    step = f"{{name: a, scenario: {type_}, parameters: {{error: {error!r}}}}}"
+    with pytest.raises(InvalidDocument, match=told):
+        one(f"{{{head}, spec: {{steps: [{step}]}}}}")

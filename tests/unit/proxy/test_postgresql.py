@@ -139,7 +139,7 @@ def test_only_what_a_matcher_names_is_refused() -> None:
     driver = Driver()
     driver.client(START)
     driver.service(READY)
-    match = {"statement": ["update orders*", "select pg_sleep*"]}
+    match = {"query": ["update orders*", "select pg_sleep*"]}
     driver.set_faults(fault("postgresql_error", error="deadlock_detected", match=match))
     for text, refused in {
         "UPDATE /* by cart */ orders\n SET a = 1": True,

@@ -1,0 +1,242 @@
+"""A client reports the same for an injected error as for the true one, and hears the same of its server's state."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import shutil
+import subprocess
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import asyncpg
+import psycopg
+import psycopg_pool
+import pymysql
+import pytest
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+from raftchaos.subprocesses.launch import free_port
+from raftchaos.testing.chaos import Chaos, UntouchedFault
+from tests.system import servers
+from tests.system.harness import wait_until
+from tests.unit.proxy.certificates import write_certificate
+
+
+def outcome(do: Callable[..., Any], *arguments: Any) -> Any:
+    """What a client returns, or the class and the words of its error."""
+    try:
+        return do(*arguments)
+    except (redis.RedisError, psycopg.Error, asyncpg.PostgresError, pymysql.Error) as error:
+        return type(error), str(error).splitlines()[0]
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory, require: Callable[[bool, str], None]) -> Callable[..., str]:
+    """Runs a script with ioredis and node-postgres, and returns what it prints."""
+    folder = tmp_path_factory.mktemp("node")
+    require(shutil.which("npm") is not None, "npm")
+    install = ["npm", "install", "--no-audit", "--no-fund", "--ignore-scripts", "--prefix", folder, "ioredis@6", "pg@8"]
+    done = subprocess.run(install, capture_output=True, text=True, timeout=100)
+    require(done.returncode == 0, f"ioredis and pg from npm: {done.stderr[-500:]}")
+
+    def run(script: str, port: int) -> str:
+        whole = f"(async () => {{ const port = {port}; {script}; process.exit(0) }})()"
+        return subprocess.run(["node", "-e", whole], cwd=folder, capture_output=True, text=True, timeout=60).stdout
+
+    return run
+
+
+@pytest.fixture(scope="module")
+def certificate(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
+    files = write_certificate(tmp_path_factory.mktemp("tls"))
+    os.chmod(files[1], 0o600)
+    return dict(zip(("certificate", "key"), files, strict=True))
+
+
+# ---- Redis
+
+STATES: dict[str, Callable[[redis.Redis], Any]] = {
+    "READONLY": lambda server: server.replicaof("127.0.0.1", free_port()),
+    "OOM": lambda server: server.config_set("maxmemory", 1),
+    "NOREPLICAS": lambda server: server.config_set("min-replicas-to-write", 1),
+    "MASTERDOWN": lambda server: [server.config_set("replica-serve-stale-data", "no"), STATES["READONLY"](server)],
+}
+COMMANDS = ("GET a", "SET a 1", "DEL b", "EXPIRE b 9", "LPOP b", "PING", "ECHO a", "DBSIZE", "SLOWLOG LEN", "SELECT 0")
+IOREDIS = """const client = new (require("ioredis"))({port, enableReadyCheck: false});
+    console.log(await client.pipeline().get("a").set("a", 1).exec()
+        .then((all) => all.map(([e, v]) => e?.message ?? v)));
+    console.log(await client.multi().set("a", 1).exec().catch((error) => error.message))"""
+
+
+@pytest.mark.parametrize("error", STATES)
+def test_redis(raftchaos: Chaos, tmp_path: Path, node: Callable[..., str], error: str) -> None:
+    """The state begins within a transaction."""
+
+    def seen(port: int, begin: Callable[[], Any], protocol: int) -> list[Any]:
+        with redis.Redis(
+            port=port, retry=Retry(NoBackoff(), 0), protocol=protocol, single_connection_client=True
+        ) as one:
+            one.execute_command("MULTI")
+            one.execute_command("SET a 1")
+            begin()
+            found = [outcome(one.execute_command, command) for command in ("EXEC", *COMMANDS)]
+            return [*found, one.info()["role"], one.role()[0], node(IOREDIS, port)]
+
+    with (
+        servers.redis(tmp_path) as port,
+        redis.Redis(port=port) as server,
+        raftchaos.proxy("cache", f"127.0.0.1:{port}") as proxy,
+    ):
+        protocol = 2 + list(STATES).index(error) % 2
+        with contextlib.ExitStack() as fault:
+            injected = seen(proxy.port, lambda: fault.enter_context(proxy.redis_error(error=error)), protocol)
+        assert injected == seen(port, lambda: STATES[error](server), protocol)
+        assert "EXECABORT" in injected[-1]
+
+
+# ---- PostgreSQL
+
+
+@pytest.fixture(scope="module")
+def postgres(certificate: dict[str, str]) -> Iterator[int]:
+    """One that offers TLS, and has a user with a password."""
+    with servers.postgres(logins="host all app all scram-sha-256", tls=[*map(Path, certificate.values())]) as port:
+        wait_until(lambda: not isinstance(outcome(ask, port, "select 1"), tuple), 60, "it takes connections")
+        ask(port, "create table orders (id int); create user app password 'secret'; select 1")
+        yield port
+
+
+def place(port: int, more: str = "") -> str:
+    return f"host=127.0.0.1 port={port} user=shop dbname=postgres connect_timeout=20 {more}"
+
+
+def ask(port: int, text: str, more: str = "") -> Any:
+    with psycopg.connect(place(port, more), autocommit=True) as connection:
+        cursor = connection.execute(text.encode())
+        return cursor.fetchall() if cursor.description else None
+
+
+async def ask_asyncpg(port: int, text: str, **more: Any) -> Any:
+    connection = await asyncpg.connect(host="127.0.0.1", port=port, user="shop", database="postgres", **more)
+    try:
+        async with connection.transaction():
+            return await connection.fetchval(text)
+    finally:
+        await connection.close()
+
+
+NODE_POSTGRES = """const client = new (require("pg").Client)({
+    host: "127.0.0.1", port, user: "shop", database: "postgres"});
+    await client.connect();
+    for (const query of [["insert into orders values ($1)", [1]], ["show transaction_read_only"]])
+        console.log(await client.query(...query).then((found) => found.rows, (error) => [error.code, error.message]))"""
+
+
+def test_a_postgresql_that_only_reads(raftchaos: Chaos, postgres: int, node: Callable[..., str]) -> None:
+    texts = ("update orders set id = 1", "begin; delete from orders; commit", "select 'update' from orders for update")
+    texts += ("select 'delete'", "show transaction_read_only")
+
+    def seen(port: int) -> list[Any]:
+        found = [outcome(ask, port, text) for text in texts]
+        return [*found, outcome(lambda: asyncio.run(ask_asyncpg(port, texts[0]))), node(NODE_POSTGRES, port)]
+
+    with raftchaos.proxy("db", f"127.0.0.1:{postgres}", tls="refuse") as proxy, contextlib.ExitStack() as later:
+        with proxy.postgresql_error(error="25006"):
+            injected = seen(proxy.port)
+            assert ask(proxy.port, "select pg_is_in_recovery()") == [(True,)]
+            with pytest.raises(psycopg.OperationalError, match="server is in hot standby mode"):
+                ask(proxy.port, "select 1", "target_session_attrs=primary")
+            kept = later.enter_context(psycopg.connect(place(proxy.port), autocommit=True))
+            assert kept.info.parameter_status("in_hot_standby") == "on"
+        assert kept.execute("select pg_is_in_recovery()").fetchone() == (False,)
+        assert kept.info.parameter_status("in_hot_standby") == "off"
+        kept.execute("alter user shop set default_transaction_read_only = on")
+        later.callback(kept.execute, "alter user shop reset all")
+        assert injected == seen(postgres)
+        assert "25006" in injected[-1]
+
+
+def test_a_commit_that_fails_leaves_nothing(raftchaos: Chaos, postgres: int) -> None:
+    with (
+        raftchaos.proxy("db", f"127.0.0.1:{postgres}", tls="refuse") as proxy,
+        psycopg.connect(place(proxy.port)) as connection,
+    ):
+        connection.execute("insert into orders values (7)")
+        failing = proxy.postgresql_error(error=40001, match={"query": "COMMIT"})
+        with failing, pytest.raises(psycopg.errors.SerializationFailure):
+            connection.commit()
+        assert connection.info.transaction_status is psycopg.pq.TransactionStatus.IDLE
+        assert connection.execute("select * from orders where id = 7").fetchall() == []
+
+
+def test_a_pool_hands_out_dead_connections_as_after_a_true_shutdown(raftchaos: Chaos, postgres: int) -> None:
+    def seen(port: int, shut_down: Callable[[], Any]) -> list[Any]:
+        def use() -> Any:
+            with pool.connection() as connection:
+                return connection.execute("select 1").fetchall()
+
+        with psycopg_pool.ConnectionPool(place(port, "application_name=pool"), min_size=2, open=True) as pool:
+            pool.wait(30)
+            shut_down()
+            return [outcome(use) for _ in range(3)]
+
+    def inject() -> None:
+        with proxy.postgresql_error(error="57P01"):
+            pass
+
+    end = "select pg_terminate_backend(pid, 20000) from pg_stat_activity where application_name = 'pool'"
+    with raftchaos.proxy("db", f"127.0.0.1:{postgres}", tls="refuse") as proxy:
+        assert seen(proxy.port, inject) == seen(postgres, lambda: ask(postgres, end, "sslmode=disable"))
+
+
+def test_tls_of_postgresql(raftchaos: Chaos, postgres: int, certificate: dict[str, str]) -> None:
+    write, upstream = "update orders set id = 1", f"127.0.0.1:{postgres}"
+    verified = f"user=app password=secret sslmode=verify-ca sslrootcert={certificate['certificate']}"
+    with raftchaos.proxy("ended", upstream, tls="starttls", **certificate) as proxy, proxy.postgresql_error():
+        assert ask(proxy.port, "select length(repeat('a', 999999)), repeat('a', 999999)", verified)[0][0] == 999999
+        assert outcome(ask, proxy.port, write, verified)[0] is psycopg.errors.ReadOnlySqlTransaction
+        with pytest.raises(asyncpg.ReadOnlySQLTransactionError):
+            asyncio.run(ask_asyncpg(proxy.port, write, ssl="require"))
+    with raftchaos.proxy("refused", upstream, tls="refuse") as proxy:
+        assert "does not support SSL" in outcome(ask, proxy.port, write, "sslmode=require")[1]
+    with (
+        raftchaos.proxy("passed", upstream) as proxy,
+        psycopg.connect(place(proxy.port, "sslmode=require"), autocommit=True) as connection,
+        pytest.warns(UntouchedFault, match="could not touch 1 connection with TLS"),
+        proxy.postgresql_error(),
+    ):
+        connection.execute(write)
+
+
+# ---- MariaDB
+
+
+def test_mariadb(raftchaos: Chaos, tmp_path: Path, certificate: dict[str, str]) -> None:
+    """Through TLS that the proxy ends."""
+
+    def seen(port: int, **tls: Any) -> list[Any]:
+        with pymysql.connect(host="127.0.0.1", port=port, user="app", password="secret", **tls) as connection:
+            cursor = connection.cursor()
+            texts = ("insert into shop.orders values (1)", "select @@read_only", "show variables like 'read_only'")
+            return [outcome(lambda text=text: (cursor.execute(text), cursor.fetchall())) for text in texts]
+
+    with (
+        servers.mariadb(tmp_path) as port,
+        pymysql.connect(host="127.0.0.1", port=port, user="root", autocommit=True) as root,
+        raftchaos.proxy("shop", f"127.0.0.1:{port}", tls="starttls", **certificate) as proxy,
+    ):
+        root.query("create database shop")
+        root.query("create table shop.orders (id int)")
+        root.query("grant all on shop.* to app@localhost identified by 'secret'")
+        tls = {"ssl_ca": certificate["certificate"], "ssl_verify_cert": True}
+        with proxy.mysql_error(error=1290):
+            injected = seen(proxy.port, **tls)
+        with proxy.mysql_error(error=1040):
+            assert outcome(lambda: seen(proxy.port, **tls))[1] == "(1040, 'Too many connections')"
+        root.query("set global read_only = on")
+        assert injected == seen(port) == seen(proxy.port, ssl_disabled=True)

@@ -1,0 +1,119 @@
+"""TLS within PostgreSQL and MySQL: however the bytes are cut, the server sees a client that never asked for it."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+import ssl
+
+import pytest
+
+from raftchaos.core.judging.effects import shortfall
+from raftchaos.proxy.inner_tls import InnerTls
+from tests.unit.proxy.certificates import write_certificate
+from tests.unit.proxy.engine_driver import Driver, fault
+from tests.unit.proxy.test_mysql import packet
+from tests.unit.proxy.test_postgresql import READY, START, message
+
+ASKS = b"\0\0\0\x08\x04\xd2\x16\x2f"
+
+
+def greeting(tls: int) -> bytes:
+    return packet(0, b"\x0a10.11.6\0" + b"id.." + b"saltsalt\0" + bytes([0xFE, 0xF7 | tls]) + bytes(20))
+
+
+@pytest.fixture(scope="module")
+def context(tmp_path_factory: pytest.TempPathFactory) -> ssl.SSLContext:
+    made = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    made.load_cert_chain(*write_certificate(tmp_path_factory.mktemp("tls")))
+    return made
+
+
+class Client:
+    """Its bytes come in pieces of any size."""
+
+    def __init__(self, context: ssl.SSLContext | None, seed: int) -> None:
+        self.remarks, self.server, self._chance = list[tuple[str, str]](), b"", random.Random(seed)
+        self._inner = InnerTls(context, lambda *told: self.remarks.append(told))
+        trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
+        self._in, self._out = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = trusting.wrap_bio(self._in, self._out)
+
+    def _pieces(self, data: bytes) -> list[bytes]:
+        size = self._chance.choice([1, 3, 50, 5000])
+        return [data[at : at + size] for at in range(0, len(data), size)]
+
+    def say(self, data: bytes) -> bytes:
+        self.server += b"".join(map(self._inner.from_client, self._pieces(data)))
+        return self._inner.pending()
+
+    def hear(self, data: bytes) -> bytes:
+        return b"".join(map(self._inner.from_server, self._pieces(data)))
+
+    def shake(self, along: bytes = b"") -> None:
+        for _ in range(2):
+            with contextlib.suppress(ssl.SSLWantReadError):
+                self._tls.do_handshake()
+            self._in.write(self.say(along + self._out.read()))
+            along = b""
+
+    def exchange(self, asked: bytes, answer: bytes) -> bytes:
+        self._tls.write(asked)
+        self._in.write(self.say(self._out.read()) + self.hear(answer))
+        found = b""
+        with contextlib.suppress(ssl.SSLWantReadError):
+            while True:
+                found += self._tls.read()
+        return found
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_it_is_ended(context: ssl.SSLContext, seed: int) -> None:
+    one = Client(context, seed)
+    assert one.say(ASKS[:7] + b"\x30") + one.say(ASKS) == b"NS"
+    one.shake()
+    assert (one.exchange(START, READY), one.server) == (READY, START)
+    other = Client(context, seed)
+    assert other.hear(greeting(0)) == greeting(8)
+    other.shake(packet(1, b"\1\x08" + bytes(30)))
+    assert other.exchange(packet(2, b"\1\x08user"), packet(2, b"\xfeswitch")) == packet(3, b"\xfeswitch")
+    assert other.exchange(packet(4, b"\1\x08proof"), packet(4, bytes(7))) == packet(5, bytes(7))
+    assert other.exchange(packet(0, b"\3select"), packet(1, b"\1")) == packet(1, b"\1")
+    assert other.server == packet(1, b"\1\0user") + packet(3, b"\1\x08proof") + packet(0, b"\3select")
+    assert one.remarks + other.remarks == [("postgresql", "tls_ended"), ("mysql", "tls_ended")]
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_it_is_refused(seed: int) -> None:
+    one, other = Client(None, seed), Client(None, seed)
+    assert (one.say(ASKS) + one.say(START), one.server) == (b"N", START)
+    assert other.hear(greeting(8)) == greeting(0)
+    assert one.remarks + other.remarks == [("postgresql", "tls_refused"), ("mysql", "tls_refused")]
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_no_bytes_do_harm(context: ssl.SSLContext, seed: int) -> None:
+    chance, one = random.Random(seed), Client(context if seed % 3 else None, seed)
+    words = [ASKS, ASKS[:5], greeting(8), packet(1, b"\1\x08"), b"\xff" * 4, b"\0", b"\x16\3\1", b"\0\0\x0a"]
+    with contextlib.suppress(ssl.SSLError):
+        for _ in range(30):
+            chance.choice([one.say, one.hear])(b"".join(chance.choices(words, k=chance.randint(1, 3))))
+    assert len(one.remarks) <= 2
+
+
+@pytest.mark.parametrize("before", [True, False])
+def test_a_connection_with_tls_spoils_what_others_prove(before: bool) -> None:
+    """Whether the fault begins before it or later."""
+    refusing, other = fault("postgresql_error"), fault("redis_error")
+    sealed, plain = Driver([refusing, other] * before), Driver([refusing])
+    sealed.client(ASKS)
+    sealed.service(b"S")
+    sealed.set_faults(refusing, other)
+    plain.client(START)
+    plain.service(READY)
+    plain.client(message(b"Q", b"delete from orders\0"))
+    effect = refusing.effect.report()
+    assert effect["touched"] == 1
+    assert shortfall("postgresql_error", effect).startswith("could not touch 1 connection with TLS")
+    assert not shortfall("redis_error", other.effect.report())
