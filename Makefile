@@ -106,6 +106,7 @@ bench: $(READY)
 	$(BIN)/python benchmarks/consensus.py
 	$(BIN)/python benchmarks/console.py
 	$(BIN)/python benchmarks/failover.py
+	$(BIN)/python benchmarks/followers.py
 	$(BIN)/python benchmarks/proxy.py
 	$(BIN)/python benchmarks/rest.py
 	$(BIN)/python benchmarks/scrape.py

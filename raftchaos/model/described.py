@@ -91,7 +91,7 @@ def grouped(faults: Iterable[FaultType]) -> list[FaultType]:
 def nothing_touched(fault: FaultType | None, target: str, effect: Mapping[str, int]) -> str:
     """In a sentence, that a fault touched nothing at its target (`<what>:<name>`). None is a fault of a plug-in."""
     where = target.replace(":", " ", 1)
-    if unread(effect):
+    if untouchable(effect):
         return unfollowed(effect)
     for count, protocol in _UNSEEN.items():
         if fault is not None and effect.get(count):
@@ -113,7 +113,7 @@ def nothing_touched(fault: FaultType | None, target: str, effect: Mapping[str, i
     return f"no {what} reached {where} {deed}" if what else f"nothing was touched at {where} {deed}"
 
 
-def unread(effect: Mapping[str, int]) -> str:
+def untouchable(effect: Mapping[str, int]) -> str:
     """Which connections a fault of a database could not touch: "could not touch 3 connections with TLS"; or ""."""
     found = [(effect[count], what) for count, what in _UNREAD.items() if effect.get(count)]
     told = ", ".join(f"{count} connection{'s' * (count > 1)} {what}" for count, what in found)
@@ -123,8 +123,8 @@ def unread(effect: Mapping[str, int]) -> str:
 def unfollowed(effect: Mapping[str, int]) -> str:
     """In a sentence, which clients did not reach the proxy since they refused its certificate or were connected before,
     or how many requests a fault of HTTP could not see on connections that it saw; "" if it saw all."""
-    if told := unread(effect):
-        return f"the fault {told}"
+    if spared := untouchable(effect):
+        return f"the fault {spared}"
     if refused := effect.get("distrusted"):
         return f"clients refused the certificate of the proxy {refused} time{'s' * (refused > 1)}"
     if escaped := effect.get("escaped"):

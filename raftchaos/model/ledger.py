@@ -24,20 +24,24 @@ _PATHS: Final = {
     "redis+sentinel": r"/[\w.-]{1,128}",
     "postgresql": r"/[^/]{1,63}",
     "postgres": r"/[^/]{1,63}",
+    "kafka": r"/[A-Za-z0-9._-]{1,249}",
 }
 """The stores that a load writes to by itself, with what follows their address."""
-_QUERIES: Final = ("sslmode=disable", "sslmode=require", "sslmode=verify-full")  # of PostgreSQL
+_QUERIES: Final = {
+    "postgresql": ("sslmode=disable", "sslmode=require", "sslmode=verify-full"),
+    "kafka": ("acks=1", "acks=all"),
+}
 
 
 def protocol_of(url: str) -> str:
-    """What is spoken there: http, redis or postgresql; "" if that is no URL that a load can use."""
+    """What is spoken there: http, redis, postgresql or kafka; "" if that is no URL that a load can use."""
     if is_url(url):
         return "http"
     scheme, _, rest = url.partition("://")
     if scheme not in _PATHS or not is_url(f"http://{rest}"):
         return ""
     parts, protocol = urlsplit(url), "postgresql" if scheme == "postgres" else re.sub(r"(?<=redis).*", "", scheme)
-    if parts.query and not (protocol == "postgresql" and parts.query in _QUERIES):
+    if parts.query and parts.query not in _QUERIES.get(protocol, ()):
         return ""
     return protocol if re.fullmatch(_PATHS[scheme], parts.path) else ""
 
@@ -48,7 +52,8 @@ LoadUrl = Annotated[
     Rule(
         protocol_of,
         "a URL, as http://shop.example:8080/checkout; with a ledger also redis://HOST:PORT/0, rediss://, "
-        "redis+sentinel://HOST:PORT/NAME or postgresql://USER:PASSWORD@HOST:PORT/DATABASE?sslmode=require",
+        "redis+sentinel://HOST:PORT/NAME, kafka://HOST:PORT/TOPIC or "
+        "postgresql://USER:PASSWORD@HOST:PORT/DATABASE?sslmode=require",
     ),
     SECRET_URL,
     TO_URL,

@@ -19,7 +19,7 @@ class LoadParameters(Part):
     url: Annotated[
         LoadUrl | None,
         "Where they go, as http://shop.example:8080/checkout; redirects are not followed, and an answer of 400 or "
-        "above is a failure. With a ledger also a Redis or a PostgreSQL.",
+        "above is a failure. With a ledger also Redis, PostgreSQL or Kafka.",
     ] = None
     address: Annotated[Address | None, "HOST:PORT in place of a URL: connections are made and closed."] = None
     requests_per_second: Annotated[

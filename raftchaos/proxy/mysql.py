@@ -84,7 +84,12 @@ class MySql(Spoken):
 
     def overhear(self, direction: int, data: bytes) -> None:
         if direction == UPSTREAM:
-            self.follow_requests(data)
+            reader, size = self._packets, len(data) - 4
+            whole = size < _TEXT and data[:5] == (size & 0xFFFF).to_bytes(4, "little") + b"\3"  # a usual query
+            if whole and self._greeted and not (reader.left or reader.part):
+                self.timed.asked(name_of(data[5:], mysql=True))
+            else:
+                self.follow_requests(data)
             return
         self._logs_in = self._logs_in and data[4:5] != b"\0"
         if self.timed.open:  # an answer lasts until it begins: rows are not read

@@ -22,7 +22,8 @@ from raftchaos.proxy.statement_names import name_of
 from raftchaos.proxy.toxic import Toxic
 
 _STATEMENTS: Final = 1_000  # prepared ones whose text is known; then the oldest is forgotten
-_MARK: Final = re.compile(rb"raftchaos_fault_(\d+)")
+_MARK: Final = re.compile(rb"raftchaos_fault_(\d+)(_commit)?")
+_ROLLED_BACK: Final = b"C\0\0\0\x0dROLLBACK\0"
 _FATAL: Final = b"\0VFATAL\0"
 _ERROR: Final = b"\0VERROR\0C"
 _LAST: Final = len(_ERROR) - 1  # bytes that are kept, as a read may end in the midst of these
@@ -220,7 +221,7 @@ class PostgreSql(Spoken):
         self._errors[self._number] = error
         mark = b"raftchaos_fault_%d" % self._number
         if name_of(text) == "commit":
-            return pgwire.query(b"ROLLBACK; SELECT " + mark)
+            return pgwire.query(b"ROLLBACK; SELECT %s_commit" % mark)
         return pgwire.query(mark) if request.kind == b"Q" else pgwire.bind(portal, mark)
 
     def _other(self, request: Message) -> bytes | None:
@@ -259,10 +260,12 @@ class PostgreSql(Spoken):
             self._read_on(now, out, read=False)
 
     def _reword(self, reader: SaidReader, data: bytes, now: float, out: list[Command]) -> None:
-        for piece in reader.feed(data):
-            mark = _MARK.search(piece.data) if piece.is_error else None
+        pieces = list(reader.feed(data))
+        marks = [_MARK.search(piece.data) if piece.is_error else None for piece in pieces]
+        for piece, mark, following in zip(pieces, marks, [*marks[1:], None], strict=False):
+            said = piece.data.removesuffix(_ROLLED_BACK) if following and following[2] else piece.data  # not its own
             error = self._errors.pop(int(mark[1]), None) if mark else None
-            self.pass_on(DOWNSTREAM, piece.data if error is None else b"", now, out, length=len(piece.data))
+            self.pass_on(DOWNSTREAM, said if error is None else b"", now, out, length=len(piece.data))
             if error is not None:
                 self._tell(error, now, out)
 

@@ -18,7 +18,7 @@ import msgspec
 from raftchaos.address import parse_address
 from raftchaos.client import Client
 from raftchaos.errors import InjectionFailed, RaftchaosError
-from raftchaos.model.described import unread
+from raftchaos.model.described import untouchable
 from raftchaos.model.problems import nearest
 from raftchaos.model.proxy_faults import PROXY_FAULTS, declared
 from raftchaos.model.statuses import FINAL
@@ -174,7 +174,7 @@ class Fault:
         """Keeps what its task has come to. Raises InjectionFailed if it was not active until the end."""
         step = view.steps[0]
         self._touched = sum(effect.get("touched", 0) for effect in step.effects or ())
-        self.unread = next(filter(None, map(unread, step.effects or ())), "")
+        self.unread = next(filter(None, map(untouchable, step.effects or ())), "")
         held = view.reason == _OVER and len(step.runs) == 1
         if not (held or step.faults[0].one_shot):
             why = _reason(view) if view.reason == _OVER else view.reason

@@ -226,7 +226,7 @@ spec:
                   properties:
                     url:
                       description: Where they go, as http://shop.example:8080/checkout; redirects are not followed, and an
-                        answer of 400 or above is a failure. With a ledger also a Redis or a PostgreSQL.
+                        answer of 400 or above is a failure. With a ledger also Redis, PostgreSQL or Kafka.
                       type: string
                       maxLength: 1024
                     address:

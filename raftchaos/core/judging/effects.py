@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from raftchaos.core.judging.words import percent
-from raftchaos.model.described import unread
+from raftchaos.model.described import untouchable
 
 _WHOLE: Final = 0.9
 """Part of an amount that counts as all of it."""
@@ -24,7 +24,7 @@ def shortfall(fault: str, effect: Mapping[str, int]) -> str:
     """What a fault of this type fell short of, by its counts `asked` and `reached` in one run: "reached 41 % of the
     promised memory". Empty if it did enough, or had promised no amount. Connections that it could not read have
     been spared, so it falls short of them too."""
-    if spared := unread(effect):
+    if spared := untouchable(effect):
         return spared
     asked, reached = effect.get("asked", 0), effect.get("reached", 0)
     what, enough = _AMOUNTS.get(fault, ("amount", _WHOLE))

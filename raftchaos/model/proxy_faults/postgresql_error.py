@@ -43,9 +43,9 @@ PostgreSqlErrorName = Literal[
 
 
 class PostgreSqlErrorParameters(StatementFaultParameters):
-    """Lets the server refuse statements. Transactions and pipelines fail as with any other error. A replica says that it is one:
-    `in_hot_standby`, `transaction_read_only`, `pg_is_in_recovery()`. Connections with TLS that the proxy does not end
-    (`proxy add --tls`) pass as they are, and make the verdict inconclusive."""
+    """Lets the server refuse statements. Transactions and pipelines fail as with any other error. A replica says so:
+    `in_hot_standby`, `transaction_read_only`, `pg_is_in_recovery()`. Connections with TLS that the proxy does
+    not end (`proxy add --tls`) pass as they are, and make the verdict inconclusive."""
 
     error: Annotated[
         PostgreSqlErrorName,

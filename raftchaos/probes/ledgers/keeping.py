@@ -16,11 +16,12 @@ from raftchaos.http_client import reason_of, words_of
 from raftchaos.model.ledger import protocol_of
 from raftchaos.probes.asking import Means
 from raftchaos.probes.ledgers.http import Http
+from raftchaos.probes.ledgers.kafka import Kafka
 from raftchaos.probes.ledgers.postgresql import PostgreSql
 from raftchaos.probes.ledgers.redis import Redis
 from raftchaos.probes.ledgers.store import Refusal, Store
 
-_STORES: Final[dict[str, type[Store]]] = {"http": Http, "redis": Redis, "postgresql": PostgreSql}
+_STORES: Final[dict[str, type[Store]]] = {"http": Http, "redis": Redis, "postgresql": PostgreSql, "kafka": Kafka}
 _FAILURES: Final = (Refusal, OSError, ValueError, aiohttp.ClientError)
 _AGAIN: Final = 2.0  # seconds until a store is read again
 _LOOK: Final = 0.05  # seconds between two looks at whether the last writes have ended

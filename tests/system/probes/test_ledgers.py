@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator
 from pathlib import Path
 
+import confluent_kafka
 import psycopg
 import pytest
 import redis
+from msgspec.structs import replace
 
 from raftchaos.model.ledger import Ledger
 from raftchaos.model.load import LoadParameters
 from raftchaos.subprocesses.launch import free_port
+from raftchaos.testing.chaos import Chaos
 from tests.system import servers
+from tests.system.faults.test_kafka import Brokers, consuming, values
 from tests.system.harness import Cluster, orchestration, wait_until
 from tests.unit.probes.test_ledgers import compared, numbers
 from tests.unit.proxy.certificates import write_certificate
+from tests.unit.proxy.proxy_world import spare_ports
 
 LOGINS = ("scram-sha-256", "md5", "password")
 
@@ -65,6 +71,28 @@ async def test_a_redis_behind_a_sentinel(tmp_path: Path) -> None:
             found = await compared(load, between=lambda: client.rpop(client.keys()[0], 2))
         assert numbers(found) == [((9, 10),), (), (), ()]
         assert client.ttl(client.keys()[0]) > 3600
+
+
+async def test_a_producer_of_kafka_writes_twice_after_a_lost_answer(raftchaos: Chaos) -> None:
+    """The broker has written what it says has timed out. A real consumer, which checks sums, finds the same."""
+    with (
+        contextlib.closing(Brokers()) as brokers,
+        raftchaos.proxy("kafka", brokers.addresses[0], cluster=spare_ports(4)[0]) as proxy,
+    ):
+        brokers.do("topic_create", b"ledger", 2, 3)
+        load = replace(load_of(f"kafka://{proxy.address}/ledger"), ledger=Ledger(settle_seconds=0, retries=1))
+        assert numbers(await compared(load, 3)) == [(), (), (), ()]
+        with proxy.kafka_error(error="request_timed_out"):
+            found = await compared(replace(load, timeout_seconds=30), 2)
+        assert (found.failed, found.trouble) == (2, "no write was confirmed: REQUEST_TIMED_OUT")
+        with proxy.kafka_error(error="request_timed_out", probability=0.5) as fault:
+            found = await compared(replace(load, timeout_seconds=30), 40)
+        assert found.findings is not None
+        assert (found.findings.lost.count, found.findings.unconfirmed.count) == (0, found.failed)
+        assert found.findings.doubled.count == fault.touched - found.failed > 0
+        with consuming(proxy, **{"check.crcs": True}) as consumer:
+            consumer.assign([confluent_kafka.TopicPartition("ledger", 0, 0)])
+            assert [value[-2:] for value in values(consumer, 7)] == [b"-1", b"-2", b"-3", b"-1", b"-1", b"-2", b"-2"]
 
 
 def test_a_failover_loses_what_was_confirmed(cluster: Cluster, tmp_path: Path, database: int) -> None:
