@@ -11,7 +11,7 @@ from raftchaos.core.judging.causes import so_far
 from raftchaos.core.judging.effects import shortfall
 from raftchaos.core.progress import FAILING, Progress, SlotState, may_have_happened, slot_of
 from raftchaos.model.judged import Judged
-from raftchaos.model.resolved import Phase
+from raftchaos.model.resolved import Claim, Phase
 from raftchaos.model.runs import Run, RunStatus
 from raftchaos.model.statuses import ASSERTION, NO_EVIDENCE, UNDECIDED, TaskStatus, Verdict
 
@@ -70,6 +70,9 @@ def _verdict(progress: Progress, judged: Judged) -> tuple[Verdict, str]:
     if None in decided:
         return Verdict.INCONCLUSIVE, f"{UNDECIDED}: {decided[None]}"
     if all(probe.during == (Phase.BEFORE,) for probe in task.orchestration.steady_state):
+        claims = zip(task.orchestration.assertions, judged.assertions, strict=False)
+        if kept := [found.told for one, found in claims if one.claim is Claim.LEDGER]:
+            return Verdict.PASSED, kept[0]  # a store that shows all records is alive
         return Verdict.OBSERVED, decided.get(True, judged.clients)  # whoever is dead calls nobody, either
     return Verdict.PASSED, "; ".join(filter(None, (told, judged.survived)))
 

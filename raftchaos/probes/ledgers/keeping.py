@@ -22,7 +22,7 @@ from raftchaos.probes.ledgers.redis import Redis
 from raftchaos.probes.ledgers.store import Refusal, Store
 
 _STORES: Final[dict[str, type[Store]]] = {"http": Http, "redis": Redis, "postgresql": PostgreSql, "kafka": Kafka}
-_FAILURES: Final = (Refusal, OSError, ValueError, aiohttp.ClientError)
+_FAILURES: Final = (Refusal, OSError, ValueError, OverflowError, aiohttp.ClientError)
 _AGAIN: Final = 2.0  # seconds until a store is read again
 _LOOK: Final = 0.05  # seconds between two looks at whether the last writes have ended
 

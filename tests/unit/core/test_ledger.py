@@ -110,7 +110,7 @@ def test_what_is_whole_or_allowed_fails_nothing(findings: Findings, allow: list 
     kept.tell("n1")
     kept.recover()
     kept.tell("n1", findings)
-    assert kept.end()[0] == "observed"
+    assert kept.end()[0] == "passed"
 
 
 @pytest.mark.parametrize("leader_lost", [False, True])
