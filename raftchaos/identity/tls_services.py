@@ -28,7 +28,7 @@ def _context(ca: str, certificate: str, protocol: str) -> ssl.SSLContext:
     except OSError as error:
         said = "not PEM" if isinstance(error, ssl.SSLError) else error.strerror
         raise UsageError(f"the CAs of {ca} cannot be used: {said}", hint="expected certificates in PEM") from None
-    context.set_alpn_protocols([protocol])
+    context.set_alpn_protocols(protocol.split())
     if certificate:
         load_chain(context, certificate, certificate)
     return context
@@ -42,9 +42,12 @@ class ServiceTls:
         self._files = ca, certificate
         self._seen: list[int] = []
         self._contexts: dict[str, ssl.SSLContext] = {}
+        self.declined = False
+        """The service has not agreed to HTTP/1.1 in a handshake: it speaks only HTTP/2, or does not say."""
 
     def context(self, protocol: str) -> ssl.SSLContext:
-        """For a connection that speaks `http/1.1` or `h2`. Raises OSError, UsageError or MachineUnusable."""
+        """For a connection that offers `http/1.1`, `h2`, or both with a blank between. Raises OSError, UsageError
+        or MachineUnusable."""
         seen = [os.stat(path).st_mtime_ns for path in self._files if path]
         if seen != self._seen:
             self._contexts, self._seen = {}, seen

@@ -6,6 +6,7 @@ as they arrive, so that a large frame is never held.
 
 from __future__ import annotations
 
+import logging
 import struct
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
@@ -18,7 +19,7 @@ _HTTP2_CONTINUATIONS: Final = 64  # frames of one header block; more of them com
 _HTTP2_TABLE: Final = 64 * 1024  # bytes of header fields that the ends of a connection may refer back to
 
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS, PUSH_PROMISE, _PING, _GOAWAY, WINDOW_UPDATE, _CONTINUATION = range(10)
+DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS, PUSH_PROMISE, PING, GOAWAY, WINDOW_UPDATE, _CONTINUATION = range(10)
 INTERNAL_ERROR, REFUSED_STREAM, CANCEL = 2, 7, 8
 END_STREAM: Final = 0x1
 _END_HEADERS: Final = 0x4
@@ -27,6 +28,8 @@ _PRIORITIZED: Final = 0x20
 _HEAD: Final = 9
 _TABLE_SIZE: Final = 1  # SETTINGS_HEADER_TABLE_SIZE
 _SMALLEST_LIMIT: Final = 16_384  # every receiver accepts frames of this size (RFC 9113, 4.2)
+
+logging.getLogger("hpack").setLevel(logging.WARNING)  # below that it logs each header with its value
 
 Fields = list[tuple[bytes, bytes]]
 """Header fields in their order, names in lower case."""
