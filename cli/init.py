@@ -41,8 +41,8 @@ _HARD: Final = """\
 @click.argument("folder", metavar="[DIR]", default="chaos", type=click.Path(file_okay=False, path_type=Path))
 @click.option("--service", metavar="URL|HOST:PORT", help="Address of your service. Choose a page that uses all its "
               "dependencies.")  # fmt: skip
-@click.option("--depends-on", metavar="[NAME=]HOST:PORT", multiple=True, help="What the service depends on; "
-              "repeatable.")  # fmt: skip
+@click.option("--depends-on", metavar="[NAME=]HOST:PORT", multiple=True, help="What the service depends on, "
+              "also https://HOST; repeatable.")  # fmt: skip
 @click.option("--below-ms", metavar="N", type=Milliseconds(1, 59_000), help="Maximum response time, in "
               "milliseconds.")  # fmt: skip
 @click.option("--status", metavar="STATUS", help="Expected HTTP status, such as 200; default: 2xx.")

@@ -48,6 +48,11 @@ def parse_service(text: str, *, what: str = "an address") -> tuple[str, int, boo
     if not text.startswith(HTTPS):
         return *parse_address(text, what=what), False
     place = text.removeprefix(HTTPS).removesuffix("/")
+    if "/" in place:
+        raise UsageError(
+            f"found {text[:200]!r} for {what}, expected {HTTPS}HOST[:PORT] without a path",
+            hint="leave the path in the client's settings, behind the address of the proxy",
+        )
     named = re.search(r":[0-9]+$", place) and not place.endswith("]")
     return *parse_address(place if named else f"{place}:443", what=what), True
 

@@ -6,18 +6,21 @@ spec:
   variables:                        # --set NAME=VALUE
     url: "http://shop.example/"           # your service
     proxy: provider                       # to the provider
+    seconds: 30                           # of each step
   description: Does the service survive answers that it cannot read?
   steadyState:
     - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
   steps:
     - name: the JSON ends early
       scenario: http_modify
-      durationSeconds: 30
+      durationSeconds: "{{ seconds }}"
       parameters: {proxy: "{{ proxy }}", keepBytes: 40}
     - name: a call without arguments
       scenario: http_modify
-      durationSeconds: 30
+      durationSeconds: "{{ seconds }}"
       parameters:
         proxy: "{{ proxy }}"
         setHeaders: {Content-Type: application/json}
-        body: {choices: [{index: 0, finish_reason: tool_calls, message: {role: assistant, tool_calls: [{id: call_1, type: function}]}}]}
+        body: >-                    # as OpenAI writes it; put in the name of a tool of yours
+          {"id": "1", "object": "chat.completion", "choices": [{"index": 0, "finish_reason": "tool_calls", "message":
+          {"role": "assistant", "tool_calls": [{"id": "call_1", "type": "function", "function": {"name": "search"}}]}}]}

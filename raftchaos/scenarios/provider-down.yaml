@@ -6,15 +6,17 @@ spec:
   variables:                        # --set NAME=VALUE
     url: "http://shop.example/"           # your service
     proxy: provider                       # to the provider
+    errorsOf: openai                      # or anthropic, gemini, s3, stripe
+    seconds: 60                           # of each step
   description: Does the service survive the outage of a provider, and the slow hour after it?
   steadyState:
     - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
   steps:
     - name: it is down
       scenario: http_error
-      durationSeconds: 60
-      parameters: {proxy: "{{ proxy }}", statusCode: 503}
+      durationSeconds: "{{ seconds }}"
+      parameters: {proxy: "{{ proxy }}", statusCode: 503, provider: "{{ errorsOf }}"}
     - name: it is back, but slow
       scenario: latency
-      durationSeconds: 60
+      durationSeconds: "{{ seconds }}"
       parameters: {proxy: "{{ proxy }}", latencyMs: 5000, jitterMs: 2000}

@@ -1,5 +1,4 @@
-# A provider answers that it got too many requests, and says when to ask again. docs/how-to/language-model.md has what each
-# provider says.
+# A provider answers that it got too many requests, and says when to ask again.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: rate-limited}
@@ -8,17 +7,19 @@ spec:
     url: "http://shop.example/"           # your service
     proxy: provider                       # to the provider
     retryAfter: "5"                       # seconds
+    errorsOf: openai                      # or anthropic, gemini, s3, stripe
+    seconds: 60                           # of each step
   description: Does the service wait as long as a provider asks it to?
   steadyState:
     - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
   steps:
     - name: too many requests
       scenario: http_error
-      durationSeconds: 60
+      durationSeconds: "{{ seconds }}"
       parameters:
         proxy: "{{ proxy }}"
         statusCode: 429
         headers: {Retry-After: "{{ retryAfter }}"}
-        body: {error: {type: rate_limit_error, code: rate_limit_exceeded, message: "Too many requests, try again later."}}
+        provider: "{{ errorsOf }}"
   assertions:
     - {proxy: "{{ proxy }}", retryAmplificationBelow: 3}

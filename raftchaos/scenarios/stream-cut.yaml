@@ -6,15 +6,16 @@ spec:
   variables:                        # --set NAME=VALUE
     url: "http://shop.example/"           # your service
     proxy: provider                       # to the model
+    seconds: 30                           # of each step
   description: Does the service tell half an answer from a whole one?
   steadyState:
     - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
   steps:
     - name: the connection breaks within an event
       scenario: http_abort
-      durationSeconds: 30
+      durationSeconds: "{{ seconds }}"
       parameters: {proxy: "{{ proxy }}", afterEvents: 3, afterBytes: 10}
     - name: it ends without saying so
       scenario: http_abort
-      durationSeconds: 30
+      durationSeconds: "{{ seconds }}"
       parameters: {proxy: "{{ proxy }}", afterEvents: 3, ending: complete}

@@ -6,11 +6,12 @@ spec:
   variables:                        # --set NAME=VALUE
     url: "http://shop.example/"           # your service
     proxy: provider                       # to the model
+    seconds: 60                           # of each step
   description: Does the service notice a stream in which nothing more comes?
   steadyState:
     - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
   steps:
     - name: nothing after the third event
       scenario: http_abort
-      durationSeconds: 60
+      durationSeconds: "{{ seconds }}"
       parameters: {proxy: "{{ proxy }}", afterEvents: 3, ending: stall}

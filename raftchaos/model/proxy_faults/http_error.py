@@ -9,6 +9,7 @@ from msgspec import Meta
 
 from raftchaos.model.hiding import SECRET
 from raftchaos.model.parameters.proxied import ProxyFaultType, RequestFaultParameters
+from raftchaos.model.provider_errors import Provider
 from raftchaos.model.values import Body, Client, HeaderValue, Milliseconds, Token
 
 _FAULT_STATUS_CODES: Final = 20
@@ -31,6 +32,11 @@ class HttpErrorParameters(RequestFaultParameters):
     status_codes: Annotated[
         Annotated[list[StatusCode], Meta(min_length=1, max_length=_FAULT_STATUS_CODES)] | None,
         "Statuses of the answers, each 400 to 599; one is drawn for each answer.",
+    ] = None
+    provider: Annotated[
+        Provider | None,
+        "Whose form the errors have, so that its client library knows them: body, type and headers as anthropic, "
+        "gemini, openai, s3 or stripe send them for that status (as of 2026).",
     ] = None
     body: Annotated[
         Body | None, "Body of the answers, text, or data that is sent as JSON; absent: a line that names raftchaos."
@@ -69,6 +75,8 @@ class HttpErrorParameters(RequestFaultParameters):
     def unfit(self) -> str:
         if self.status_code is not None and self.status_codes is not None:
             return "statusCode or statusCodes, not both"
+        if self.provider is not None and (self.body is not None or self.content_type is not None):
+            return "provider, or body and contentType, not both"
         if self.passes_in_row is not None and self.pattern != "sequential":
             return "passesInRow only with pattern: sequential"
         return ""

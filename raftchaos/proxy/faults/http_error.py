@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
+from raftchaos.model.provider_errors import Shape, error_of
 from raftchaos.model.proxy_faults.http_error import HttpErrorParameters
 from raftchaos.proxy.calls import Call
 from raftchaos.proxy.chance import draw
@@ -13,7 +14,7 @@ from raftchaos.proxy.http_fault import TEXT, HttpFault, HttpToxic, Table
 from raftchaos.proxy.matching import Key
 from raftchaos.proxy.toxic import Answer, Client, Toxic
 
-_BODY = b"raftchaos: this error was injected by an experiment\n"
+_BODY = "raftchaos: this error was injected by an experiment\n"
 
 
 class HttpErrorToxic(HttpToxic["HttpError"]):
@@ -31,17 +32,17 @@ class HttpErrorToxic(HttpToxic["HttpError"]):
 
 
 class HttpError(HttpFault):
-    """`statusCode`, `statusCodes`, `body`, `contentType`, `headers`, `delayMs`, `pattern`, `errorsInRow`,
-    `passesInRow`, `per`."""
+    """`statusCode`, `statusCodes`, `provider`, `body`, `contentType`, `headers`, `delayMs`, `pattern`,
+    `errorsInRow`, `passesInRow`, `per`."""
 
     type: ClassVar[str] = "http_error"
 
     def __init__(self, parameters: HttpErrorParameters, seed: int) -> None:
         super().__init__(parameters, seed)
         self._codes = parameters.codes()
-        self._body = _BODY if parameters.body is None else parameters.body.encode()
-        self._content_type = parameters.content_type or TEXT
-        self._headers = [f"{name}: {value}" for name, value in (parameters.headers or {}).items()]
+        self._shape = Shape(parameters.content_type or TEXT, _BODY if parameters.body is None else parameters.body, {})
+        self._provider = parameters.provider
+        self._headers = parameters.headers or {}
         self.delay = parameters.delay_ms / 1000
         """Until the answer; it is given at once when the fault ends."""
         self._pattern = parameters.pattern
@@ -56,7 +57,9 @@ class HttpError(HttpFault):
         """The answer with this status; each of the few that there are is made once."""
         key = status, request.keep_alive, request.method == "HEAD"
         if key not in self._errors_made:
-            self._errors_made[key] = self.answer(status, self._body, request, *self._headers, kind=self._content_type)
+            kind, body, own = self._shape if self._provider is None else error_of(self._provider, status)
+            lines = {name.lower(): f"{name}: {value}" for name, value in {**own, **self._headers}.items()}
+            self._errors_made[key] = self.answer(status, body.encode(), request, *lines.values(), kind=kind)
         return self._errors_made[key]
 
     def status(self, *position: int | str) -> int:

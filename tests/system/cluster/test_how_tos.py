@@ -157,6 +157,10 @@ def test_a_shop_that_goes_on_without_its_payment_provider(terminal: Terminal) ->
     assert "verdict passed" in followed(terminal, text)["provider"]
 
 
+def test_a_chat_that_notices_half_an_answer(terminal: Terminal) -> None:
+    assert "verdict passed" in followed(terminal, page("how-to/language-model"))["stream-cut"]
+
+
 @pytest.mark.parametrize(
     ("name", "upstream"),
     [("retries", "max_fails=0"), ("circuit-breaker", "max_fails=5 fail_timeout=8s")],

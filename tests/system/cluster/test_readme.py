@@ -27,7 +27,7 @@ from tests.system.traffic import Sampler
 ROOT = Path(__file__).parents[3]
 PORTS = ("7480", "7481", "7482", "7483", "7484", "7485", "8080", "9000", "9001", "9101")
 PORTS += ("5432", "15432", "6379", "16379", "7000", "17000", "9092", "19092")
-ENDLESS = ("raftchaos peer ", "python3 -m http.server ", "python3 -m raftchaos.demo.shop ", "raftchaos exec ")
+ENDLESS = ("raftchaos peer ", "python3 -m http.server ", "python3 -m raftchaos.demo.", "raftchaos exec ")
 """What stays in a terminal of its own."""
 MARK = "RAFTCHAOS_TEST_README"
 

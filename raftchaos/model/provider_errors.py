@@ -1,0 +1,71 @@
+"""Errors in the form that well-known providers give them, by their public documentation of 2026. Their client libraries
+choose an exception, and whether to try again, by these words. The messages are our own."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any, Final, Literal, NamedTuple
+
+Provider = Literal["anthropic", "gemini", "openai", "s3", "stripe"]
+
+_MESSAGE: Final = "raftchaos: this error was injected by an experiment"
+_TOO_MANY: Final = 429
+
+_KINDS: Final[Mapping[Provider, Mapping[int, str]]] = {
+    "anthropic": {
+        400: "invalid_request_error", 401: "authentication_error", 402: "billing_error", 403: "permission_error",
+        404: "not_found_error", 413: "request_too_large", 429: "rate_limit_error", 500: "api_error",
+        504: "timeout_error", 529: "overloaded_error",
+    },
+    "gemini": {
+        400: "INVALID_ARGUMENT", 401: "UNAUTHENTICATED", 403: "PERMISSION_DENIED", 404: "NOT_FOUND",
+        429: "RESOURCE_EXHAUSTED", 500: "INTERNAL", 503: "UNAVAILABLE", 504: "DEADLINE_EXCEEDED",
+    },
+    "openai": {400: "invalid_request_error", 429: "requests", 500: "server_error"},
+    "s3": {
+        400: "InvalidRequest", 403: "AccessDenied", 404: "NoSuchKey", 429: "SlowDown", 500: "InternalError",
+        503: "SlowDown",
+    },
+    "stripe": {400: "invalid_request_error", 402: "card_error", 500: "api_error"},
+}  # fmt: skip
+"""What each calls an error of a status; 400 and 500 also stand for the others of their class."""
+
+_CODES: Final = {
+    ("openai", 401): "invalid_api_key",
+    ("openai", 429): "rate_limit_exceeded",
+    ("stripe", 402): "card_declined",
+    ("stripe", 429): "rate_limit",
+}
+
+_LIMITED: Final[Mapping[Provider, Mapping[str, str]]] = {
+    "anthropic": {"anthropic-ratelimit-requests-limit": "50", "anthropic-ratelimit-requests-remaining": "0"},
+    "openai": {"x-ratelimit-limit-requests": "500", "x-ratelimit-remaining-requests": "0"},
+    "stripe": {"Stripe-Rate-Limited-Reason": "global-rate"},
+}
+"""The headers of a 429."""
+
+
+class Shape(NamedTuple):
+    """An error without its status."""
+
+    content_type: str
+    body: str
+    headers: Mapping[str, str]
+
+
+def error_of(provider: Provider, status: int) -> Shape:
+    """How a provider answers with this status, 400 to 599."""
+    kind = _KINDS[provider].get(status) or _KINDS[provider][status // 100 * 100]
+    if provider == "s3":
+        text = f"<Error><Code>{kind}</Code><Message>{_MESSAGE}</Message><RequestId>raftchaos</RequestId></Error>"
+        return Shape("application/xml", f'<?xml version="1.0" encoding="UTF-8"?>\n{text}', {})
+    error, code = {"type": kind, "message": _MESSAGE}, _CODES.get((provider, status))
+    bodies: dict[Provider, Any] = {
+        "anthropic": {"type": "error", "error": error, "request_id": "req_raftchaos"},
+        "gemini": {"error": {"code": status, "message": _MESSAGE, "status": kind}},
+        "openai": {"error": {**error, "param": None, "code": code}},
+        "stripe": {"error": {**error, "code": code} if code else error},
+    }
+    headers = _LIMITED.get(provider, {}) if status == _TOO_MANY else {}
+    return Shape("application/json", json.dumps(bodies[provider]), headers)

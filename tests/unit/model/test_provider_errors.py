@@ -1,0 +1,22 @@
+"""Errors in the form of providers."""
+
+from __future__ import annotations
+
+import json
+from typing import get_args
+from xml.etree import ElementTree
+
+import pytest
+
+from raftchaos.model.provider_errors import Provider, error_of
+
+
+@pytest.mark.parametrize("provider", get_args(Provider))
+def test_each_status_has_an_error_that_its_clients_can_read(provider: Provider) -> None:
+    for status in range(400, 600):
+        kind, body, headers = error_of(provider, status)
+        if provider == "s3":
+            assert (kind, bool(ElementTree.fromstring(body).findtext("Code"))) == ("application/xml", True)
+        else:
+            assert (kind, "raftchaos" in json.loads(body)["error"]["message"]) == ("application/json", True)
+        assert status == 429 or not headers
