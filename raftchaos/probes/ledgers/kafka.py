@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from raftchaos import limits
-from raftchaos.probes.ledgers.store import Line, Refusal, Spoken
+from raftchaos.probes.ledgers.store import Line, Refusal, Spoken, number_in
 
 _PORT: Final = 9092
 _PRODUCE, _FETCH, _OFFSETS, _METADATA = (0, 3), (1, 4), (2, 1), (3, 4)  # each with its version
@@ -98,7 +98,7 @@ class Kafka(Spoken):
                 answer.take(16 * aborted)
                 end = watermark if end is None else end  # the load goes on writing
                 for following, values in _batches(_Answer(answer.take(*answer.numbers(">i")))):
-                    found += (int(value[len(mark) :]) for value in values if value.startswith(mark))
+                    found += (number_in(value[len(mark) :]) for value in values if value.startswith(mark))
                     offset = following
         return found
 
@@ -140,7 +140,7 @@ def _text(text: str) -> bytes:
 async def _ask(line: Line, api: tuple[int, int], body: bytes) -> _Answer:
     request = struct.pack(">hhi", *api, 1) + _text("raftchaos") + body
     line.writer.write(len(request).to_bytes(4) + request)
-    return _Answer((await line.take(int.from_bytes(await line.take(4))))[4:])
+    return _Answer((await line.take(int.from_bytes(await line.take(4)), _PAGE if api == _FETCH else 0))[4:])
 
 
 def _batch(value: bytes) -> bytes:

@@ -77,10 +77,10 @@ class Line(NamedTuple):
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
 
-    async def take(self, count: int) -> bytes:
-        """The next bytes."""
-        if not 0 <= count <= _MESSAGE:
-            raise Refusal(f"it announces {count} bytes, expected at most {_MESSAGE}")
+    async def take(self, count: int, more: int = 0) -> bytes:
+        """The next bytes: few, unless so many `more` were asked for."""
+        if not 0 <= count <= _MESSAGE + more:
+            raise Refusal(f"it announces {count} bytes, expected at most {_MESSAGE + more}")
         try:
             return await self.reader.readexactly(count)
         except asyncio.IncompleteReadError:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
+import struct
 import tracemalloc
 from collections.abc import AsyncIterator, Callable
 from typing import Any
@@ -19,7 +20,7 @@ from raftchaos.model.ledger import Ledger, protocol_of
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.resolved import ResolvedLoad
 from raftchaos.probes.asking import Allowed
-from raftchaos.probes.ledgers import keeping
+from raftchaos.probes.ledgers import kafka, keeping
 from raftchaos.probes.ledgers.store import Refusal
 from raftchaos.probes.loads import Loads
 from raftchaos.probes.means import Own
@@ -156,6 +157,32 @@ async def test_a_store_cannot_fill_the_memory_that_all_loads_share(url: str, hea
             assert tracemalloc.get_traced_memory()[1] < 5 << 20
         finally:
             tracemalloc.stop()
+            await store.close()
+
+
+async def test_a_broker_may_answer_with_a_whole_page_of_records() -> None:
+    """Kafka does; the brokers of the system tests give few at a time."""
+    numbers = list(range(1, 1201))
+    page = b"".join((one - 1).to_bytes(8) + kafka._batch(b"book-%d" % one)[8:] for one in numbers)
+    topic = struct.pack(">ih1siih", 1, 1, b"t", 1, 0, 0)
+
+    async def broker(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        me = struct.pack(">iiih9sih", 0, 1, 1, 9, b"127.0.0.1", writer.get_extra_info("sockname")[1], 0)
+        answers = {
+            3: me + struct.pack(">hiihh1s?ihii", 0, 1, 1, 0, 1, b"t", False, 1, 0, 0, 1),
+            2: topic + bytes(16),
+            1: bytes(4) + topic + struct.pack(">qqii", len(numbers), 0, 0, len(page)) + page,
+        }
+        with contextlib.closing(writer), contextlib.suppress(asyncio.IncompleteReadError, OSError):
+            while request := await reader.readexactly(int.from_bytes(await reader.readexactly(4))):
+                writer.write((4 + len(answers[request[1]])).to_bytes(4) + request[4:8] + answers[request[1]])
+
+    async with await asyncio.start_server(broker, "127.0.0.1", 0) as server:
+        url = "kafka://{}:{}/t".format(*server.sockets[0].getsockname())
+        store = kafka.Kafka(url, LoadParameters(url=url, requests_per_second=1), "book", Own(Allowed()))
+        try:
+            assert await store.read(len(numbers)) == numbers
+        finally:
             await store.close()
 
 
