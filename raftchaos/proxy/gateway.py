@@ -9,6 +9,7 @@ from typing import Any, Final, cast
 
 import h11
 
+from raftchaos import limits
 from raftchaos.proxy import http2
 from raftchaos.proxy.http2 import Fields, Frame, NotHttp2
 from raftchaos.proxy.http_fault import reason_of
@@ -21,6 +22,9 @@ _ACK: Final = 0x1
 _PUSH, _WINDOW = 2, 4  # settings
 _FIRST_WINDOW: Final = 65_535
 _OUR_WINDOW: Final = 1024 * 1024
+_HELD: Final = 2 * limits.PROXY_DELAYED
+"""Bytes that may wait for either side. A service could ask for answers to pings and never read them, or name a long
+header again and again with one byte."""
 
 
 class Gateway(asyncio.Protocol):
@@ -123,6 +127,8 @@ class Gateway(asyncio.Protocol):
         try:
             for frame in self._frames.feed(data):
                 out += self._take(frame)
+                if len(out) + self._transport.get_write_buffer_size() > _HELD:
+                    raise NotHttp2("the service makes much of little")
         except (ValueError, KeyError, struct.error, h11.ProtocolError):  # NotHttp2 is a ValueError
             broken = True
         if out:
