@@ -28,6 +28,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.load import weigh
 from benchmarks.report import machine, show, table
+from raftchaos import limits
 from raftchaos._version import VERSION
 from raftchaos.agent.halts import LocalHalts
 from raftchaos.agent.lease_keeper import LeaseKeeper
@@ -73,6 +74,7 @@ class Crowd:
         self._root, self._client, self._group = root, client, group
         self._state = ReplicatedState()
         self._tasks: list[asyncio.Task[None]] = []
+        self._pinging: list[asyncio.Task[None]] = []
         self._replicas: list[PeerReplica] = []
         self.keepers: list[LeaseKeeper] = []
         self.halts: list[LocalHalts] = []
@@ -98,13 +100,23 @@ class Crowd:
         await replica.start()
         async with asyncio.timeout(PATIENCE):
             await replica.waiting.until(lambda: replica.raft.state.is_member)
-            parts = registration, self.keepers[-1], self.halts[-1]
-            self._tasks += [self._group.create_task(part.run()) for part in parts]
+            self._tasks += [self._group.create_task(part.run()) for part in (registration, self.halts[-1])]
+            self._pinging.append(self._group.create_task(self.keepers[-1].run()))
             await registration.wait()
+
+    async def spread(self) -> None:
+        """Let them ping one after the other, as on machines of their own: in one process they fall into step."""
+        for task in self._pinging:
+            task.cancel()
+        await asyncio.sleep(limits.PING_INTERVAL)
+        self._pinging = []
+        for keeper in self.keepers:
+            self._pinging.append(self._group.create_task(keeper.run()))
+            await asyncio.sleep(limits.PING_INTERVAL / len(self.keepers))
 
     async def close(self) -> None:
         """End all."""
-        for task in self._tasks:
+        for task in (*self._tasks, *self._pinging):
             task.cancel()
         await asyncio.gather(*(replica.close() for replica in self._replicas))
 
@@ -118,7 +130,8 @@ async def measured(cluster: Cluster, crowd: Crowd, seconds: float) -> dict[str, 
     """Everything at the present size."""
     leader = await asyncio.to_thread(cluster.leader)
     voter = next(peer for peer in cluster.running() if peer is not leader)
-    await asyncio.sleep(2)
+    await asyncio.sleep(1)
+    await crowd.spread()
     before = cpu(leader), cpu(voter)
     await asyncio.sleep(seconds)
     resting = (cpu(leader) - before[0]) / seconds

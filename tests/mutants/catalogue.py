@@ -213,6 +213,8 @@ MUTANTS = (
            "unit/proxy/test_transparency.py"),
     Mutant("what has passed is told before a fault begins", "proxy.passing:Passed.look", "rests",
            "unit/proxy/test_passing.py", "True"),
+    Mutant("what waits beside the engine is told before a fault ends", "proxy.passing:Passing.catch_up", "shaping",
+           "unit/proxy/test_passing.py"),
     # ---- asking
     Mutant("a request is sent once", "http_client:http_session", "_once", "unit/client/test_http_client.py",
            "return aiohttp.ClientSession(base_url, **options)"),

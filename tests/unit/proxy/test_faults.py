@@ -51,6 +51,21 @@ async def test_latency_adds_what_it_says(world: World, direction: str, least: fl
     assert boot() - begin < 0.1
 
 
+@pytest.mark.parametrize("proxy", ["web", "echo"])
+async def test_a_delay_on_a_kept_connection_ends_with_its_lease(world: World, proxy: str) -> None:
+    """There a message waits beside the engine."""
+    reader, writer = await world.connect(proxy)
+    said = request("GET", "/") if proxy == "web" else b"\x00hello"
+    writer.write(said)
+    first = await reader.read(1000)
+    end = boot() + 0.5
+    run = await world.inject("latency", proxy, latencyMs=30_000, lease=0.5)
+    writer.write(said)
+    assert await asyncio.wait_for(reader.read(1000), 10) == first
+    assert boot() >= end
+    assert (await world.process.revert(run))["touched"] == 1
+
+
 async def test_latency_keeps_order_and_throughput(world: World) -> None:
     """Eight megabytes under 100 ms: one delay in all, not one a chunk, and not a byte out of place."""
     run = await world.inject("latency", "echo", latencyMs=100)
