@@ -2,7 +2,7 @@
 """The proxy beside a direct connection, and beside HAProxy and toxiproxy where they can be had, in turns.
 
     python benchmarks/proxy.py [--rounds 5] [--seconds 1] [--toxiproxy-url http://127.0.0.1:8474]
-        [--beside CHECKOUT]... [--only WORDS]...
+        [--beside CHECKOUT]... [--only WORDS]... [--first]
 
 Service, proxy and load are three processes on loopback. `relay` is a bare relay on the same event loop, the least that
 a proxy in Python costs. `HTTP` are GET requests, which our proxy follows so that an HTTP fault finds its place, `with
@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import os
 import resource
 import statistics
 import sys
@@ -33,6 +34,7 @@ import uvloop
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.followed import by_protocol
+from benchmarks.load import weigh
 from benchmarks.proxied_cluster import beside_raft
 from benchmarks.proxies import BANDWIDTH, LATENCY, Way, encrypted, started, ways
 from benchmarks.proxy_workers import by_workers
@@ -61,6 +63,7 @@ PACE = 2000  # requests a second of all of them
 LATENCIES = (5, 50, 500)  # ms
 BANDWIDTHS = (100, 1000, 10_000)  # kB/s
 RAFT_SECONDS = 15.0
+FIRST = -20  # a niceness
 WORKERS = "workers"
 FOLLOWED = "followed"
 Figures = dict[str, float]
@@ -239,10 +242,13 @@ def raft_rows(raft: dict[str, Any]) -> list[list[object]]:
 async def run(arguments: argparse.Namespace) -> None:
     """Measure everything and print it."""
     facts = machine()
-    async with started([sys.executable, __file__, "--serve"]) as (port, _):
+    async with started([sys.executable, __file__, "--serve"]) as (port, service):
         relay = [sys.executable, __file__, "--relay", str(port)]
         async with ways(port, relay, arguments.toxiproxy_url, arguments.beside) as places:
             names = [way.name for way in places]
+            if arguments.first:
+                for pid in (os.getpid(), service, *(way.process.pid for way in places if way.process)):
+                    weigh(pid, FIRST)
             found = await measured(measurements(places, arguments.seconds), arguments.rounds, arguments.only)
         async with encrypted([sys.executable, __file__, "--serve", "--certificate"]) as places:
             wanted = measurements_of_tls(places, arguments.seconds)
@@ -280,6 +286,7 @@ def main() -> None:
     )
     parser.add_argument("--beside", type=Path, action="append", default=[], help="another checkout of raftchaos")
     parser.add_argument("--only", action="append", default=[], help="measure only what has these words in its name")
+    parser.add_argument("--first", action="store_true", help="give all ways the cores before other work (as root)")
     parser.add_argument("--serve", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("--relay", type=int, help=argparse.SUPPRESS)
     parser.add_argument("--certificate", help=argparse.SUPPRESS)
