@@ -162,13 +162,19 @@ class Proxy:
 
     async def _sort(self, accepted: socket.socket, address: str) -> None:
         host = await named(accepted)
-        for proxy in self._plane.proxies.values():
-            if (proxy.spec.calls_of, proxy._service[0]) == (self.spec.calls_of, host):
-                await proxy._admit(accepted, address)
-                return
-        for fault in self.faults:
+        beside = (one for one in self._plane.proxies.values() if one.spec.calls_of == self.spec.calls_of)
+        meant = next((one for one in beside if one._service[0] == host), None)
+        if meant is not None and not meant._pinned():
+            await meant._admit(accepted, address)
+            return
+        for fault in self.faults if meant is None else []:
             fault.effect.add("unmatched")
         self._plane.unread.relay(accepted, self._service[1])
+
+    def _pinned(self) -> bool:
+        """Whether the pod refuses our certificate: its calls would all fail, and not by the fault. One that gives up a
+        slow handshake only looks like it."""
+        return self.stats.distrusted > 0 and not (self.stats.bytes_up or self._greetings)
 
     def _refusing(self) -> list[ConnectionRefused]:
         return [fault for fault in self.faults if isinstance(fault, ConnectionRefused) and fault.refuses]

@@ -134,6 +134,9 @@ def test_one_that_was_deleted_while_it_was_handed_over_begins_never(world: World
 def test_a_refusal_is_told_in_the_words_of_the_cluster(world: World) -> None:
     world.apply("wrong", targetNodes={"names": ["node-7"]})
     assert "node-7" in world.wait("wrong", "Refused")["message"]
+    assert "condition met" in world.kubectl(
+        "wait", "chaos/wrong", "--for=condition=Complete", "--timeout=20s", given={}
+    )
     world.delete("wrong")
     wait_until(lambda: world.gone("wrong"), 30, "the resource is gone")
 

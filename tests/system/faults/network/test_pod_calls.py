@@ -196,6 +196,32 @@ async def test_without_the_init_container_connections_have_faults_unread(world: 
     assert (world.ask(OTHER, pinned=True), time.monotonic() - began > 0.1) == (200, True)
 
 
+async def test_a_pod_that_pins_the_certificate_reaches_its_provider_and_the_run_says_so(world: World) -> None:
+    fault = world.fault("http_error", statusCode=503)
+    await fault.inject()
+    with pytest.raises(ssl.SSLCertVerificationError):
+        world.ask(pinned=True)
+    async with asyncio.timeout(10):
+        while not (await fault.effects()).get("distrusted"):  # noqa: ASYNC110 - another process counts it
+            await asyncio.sleep(0.02)
+    assert [world.ask(pinned=True) for _ in range(3)] == [200] * 3
+    told = nothing_touched(None, fault.targets[0], await fault.revert())
+    assert told == "clients refused the certificate of the proxy 1 time"
+
+
+async def test_the_sidecar_of_a_mesh_gets_each_call_first_and_once(world: World) -> None:
+    """It takes all connections but those of its own user, as that of Istio does."""
+    rule = "meta skuid != 1337 tcp dport 443 counter redirect to :15001"
+    chain = f"chain out {{ type nat hook output priority -100; {rule}; }}"
+    socat = "sh", "-c", f"exec socat -d -d TCP-LISTEN:15001,fork TCP:{V4}:443 2>&1"
+    sidecar = world.hosts.start("ip", "netns", "exec", world.hosts.here, "setpriv", "--reuid=1337", *socat)
+    assert "listening" in world.hosts.line(sidecar)
+    world.hosts.run("nft", "-f", "-", text=f"table ip mesh {{\n{chain}\n}}")
+    await world.fault("http_modify", statusCode=299).inject()
+    assert (world.ask(), world.ask(OTHER), "counter packets 2 " in world.hosts.nft()) == (299, 200, True)
+    world.hosts.run("nft", "delete", "table", "ip", "mesh")
+
+
 async def test_handshakes_fail(world: World) -> None:
     await world.fault("tls_handshake", problem="expired").inject()
     with pytest.raises(ssl.SSLCertVerificationError, match="expired"):
