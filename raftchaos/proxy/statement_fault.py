@@ -15,7 +15,7 @@ _LITERAL: Final = re.compile(r"'[^']*+'?")
 _PARTS: Final = 16  # statements of one text that are looked at
 _WRITES: Final = re.compile(
     r"(?:with\b.*?\b)?"
-    r"(insert|update|delete|merge|replace|truncate|copy(?= [^ (]+(?: ?\([^)]*\))? from\b)|load"
+    r"(insert|update|delete|merge|replace|truncate|copy(?= [^ (]+(?: ?\([^()]*\))? from\b)|load"
     r"|(?:create|alter|drop)(?: \w+)?|grant|revoke)\b"
     r"|select\b.*\b(for (?:no key )?(?:update|(?:key )?share))\b"
 )

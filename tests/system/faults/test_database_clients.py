@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import os
 import shutil
+import socket
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -99,6 +100,23 @@ def test_redis(raftchaos: Chaos, tmp_path: Path, node: Callable[..., str], error
         assert "EXECABORT" in injected[-1]
 
 
+def test_a_busy_redis(raftchaos: Chaos, tmp_path: Path) -> None:
+    with (
+        servers.redis(tmp_path) as port,
+        raftchaos.proxy("cache", f"127.0.0.1:{port}") as proxy,
+        redis.Redis(port=proxy.port, retry=Retry(NoBackoff(), 0), single_connection_client=True) as client,
+        socket.create_connection(("127.0.0.1", port)) as other,
+    ):
+        client.config_set("busy-reply-threshold", 1)
+        with proxy.redis_error(error="busy"):
+            injected = [outcome(client.execute_command, command) for command in (*COMMANDS, "INFO", "UNWATCH")]
+        other.sendall(b'EVAL "while true do end" 0\r\n')
+        wait_until(lambda: outcome(client.ping) is not True, 30, "the script runs")
+        found = [outcome(client.execute_command, command) for command in (*COMMANDS, "INFO", "UNWATCH")]
+        client.script_kill()
+    assert injected == found
+
+
 # ---- PostgreSQL
 
 
@@ -159,6 +177,41 @@ def test_a_postgresql_that_only_reads(raftchaos: Chaos, postgres: int, node: Cal
         later.callback(kept.execute, "alter user shop reset all")
         assert injected == seen(postgres)
         assert "25006" in injected[-1]
+
+
+@pytest.mark.parametrize(
+    ("error", "setting", "commits"),
+    [
+        ("lock_not_available", "lock_timeout = 10", False),
+        ("query_canceled", "statement_timeout = 500", False),
+        ("serialization_failure", "transaction_isolation = 'repeatable read'", True),
+    ],
+)
+def test_a_row_that_another_changes(raftchaos: Chaos, postgres: int, error: str, setting: str, commits: bool) -> None:
+    """The error, and what it does to the transaction."""
+
+    def seen(meanwhile: Callable[[], Any]) -> list[Any]:
+        with psycopg.connect(place(proxy.port), prepare_threshold=0) as connection:
+            connection.execute(f"set local {setting}".encode(), prepare=False)
+            connection.execute("select count(*) from orders")
+            meanwhile()
+            found = [outcome(connection.execute, text) for text in (change, "select 1")]
+            return [*found, connection.info.transaction_status]
+
+    def other_changes() -> None:
+        other.execute(change)
+        if commits:
+            other.commit()
+
+    change = "update orders set id = 3 where id = 3"
+    ask(postgres, "insert into orders values (3)")
+    with (
+        raftchaos.proxy("db", f"127.0.0.1:{postgres}", tls="refuse") as proxy,
+        psycopg.connect(place(postgres)) as other,
+    ):
+        with contextlib.ExitStack() as fault:
+            injected = seen(lambda: fault.enter_context(proxy.postgresql_error(error=error)))
+        assert injected == seen(other_changes)
 
 
 def test_a_commit_that_fails_leaves_nothing(raftchaos: Chaos, postgres: int) -> None:
@@ -238,5 +291,12 @@ def test_mariadb(raftchaos: Chaos, tmp_path: Path, certificate: dict[str, str]) 
             injected = seen(proxy.port, **tls)
         with proxy.mysql_error(error=1040):
             assert outcome(lambda: seen(proxy.port, **tls))[1] == "(1040, 'Too many connections')"
+        with proxy.mysql_error(error=1205):
+            waited = seen(proxy.port)[0]
+        root.query("set global innodb_lock_wait_timeout = 0")
+        root.begin()
+        root.query("select * from shop.orders for update")
+        assert waited == seen(port)[0]
+        root.commit()
         root.query("set global read_only = on")
         assert injected == seen(port) == seen(proxy.port, ssl_disabled=True)

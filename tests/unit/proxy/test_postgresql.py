@@ -193,6 +193,10 @@ def test_no_bytes_do_harm(seed: int) -> None:
         b"insert 1\0",
         b"\0",
         message(b"Q", b"insert\0"),
+        message(b"P", b"\0show transaction_read_only\0"),
+        message(b"P"),
+        message(b"B"),
+        message(b"S"),
     ]
     driver = Driver()
     driver.client(START)

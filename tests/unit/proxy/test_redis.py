@@ -176,6 +176,7 @@ def test_no_bytes_do_harm(seed: int) -> None:
     """They are relayed, or end the connection if an answer of ours is due."""
     chance = random.Random(seed)
     words = [b"*", b"$", b"3", b"\r\n", b"GET", b"-1", b"99999999", b"?", b"%2", b">1", b"\x00", b"SET"]
+    words += [*map(command, ("INFO", "ROLE", "MULTI", "EXEC", "INCR")), b"+OK\r\n", b"=5\r\n"]
     driver = Driver()
     driver.client(b"*1\r\n$4\r\nPING\r\n")
     sent = 0
