@@ -40,8 +40,8 @@ class _Section(NamedTuple):
 _SECTIONS: Final = (
     _Section(
         "spec",
-        "A document of the kind ChaosOrchestration. Only `steps` is required. Without `steadyState` or "
-        "`assertions` an experiment has no verdict, and only reports what clients saw.",
+        "A document of the kind ChaosOrchestration. Only `steps` is required. Without `steadyState`, "
+        "`assertions` or a `ledger` an experiment has no verdict, and only reports what clients saw.",
         OrchestrationSpec,
         """\
 apiVersion: raftchaos.io/v1

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import ssl
 from collections.abc import Callable
 from typing import Final
 
@@ -143,6 +144,8 @@ class Keeping:
 def _words(error: Exception, seconds: float) -> str:
     if isinstance(error, TimeoutError):
         return f"no answer within {seconds:g} s"
+    if isinstance(error, ssl.SSLError) and not isinstance(error, aiohttp.ClientError):
+        return f"TLS failed, see caFile and verify: {getattr(error, 'verify_message', '') or 'it speaks no TLS'}"
     if isinstance(error, aiohttp.ClientError | ValueError):
         return words_of(error)
     return reason_of(error) if isinstance(error, OSError) else str(error)

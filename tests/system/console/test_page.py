@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+from raftchaos.subprocesses.launch import free_port
 from tests.system.browser import Browser
 from tests.system.harness import Cluster, Shop, orchestration, outage, wait_until
+from tests.system.servers import Redis, redis
 
 Link = Callable[[Cluster], str]
 
@@ -336,6 +339,21 @@ async def test_a_question_about_a_proxy_is_not_about_its_namesake(shop: Shop, br
     await browser.until(f"!['Here', {title!r}].includes(document.querySelector('main h2').innerText)")
     assert await browser.value("document.querySelector('dialog')") is None, "a yes would stop that of the other node"
     browser.complaints.clear()  # Chromium tells of every 503
+
+
+async def test_commands_are_shown_without_their_values(
+    cluster: Cluster, browser: Browser, link: Link, tmp_path: Path
+) -> None:
+    port = free_port()
+    with redis(tmp_path) as server, closing(Redis(port, 20)) as client:
+        cluster.start(
+            1, lambda _: [{"name": "cache", "listen": f"127.0.0.1:{port}", "upstream": f"127.0.0.1:{server}"}]
+        )
+        client.ask()
+        await browser.open(link(cluster))
+        await browser.click("Proxies")
+        await browser.sees("INCR")
+        assert "visits" not in await browser.value("document.body.innerText")
 
 
 async def test_the_page_claims_no_more_than_is_known(cluster: Cluster, browser: Browser, link: Link) -> None:

@@ -18,6 +18,7 @@ from raftchaos.subprocesses.launch import free_port
 from raftchaos.testing.chaos import Chaos
 from tests.system import servers
 from tests.system.faults.test_kafka import Brokers, consuming, values
+from tests.system.faults.test_redis_clusters import node, port_of
 from tests.system.harness import Cluster, orchestration, wait_until
 from tests.unit.probes.test_ledgers import compared, numbers
 from tests.unit.proxy.certificates import write_certificate
@@ -71,6 +72,30 @@ async def test_a_redis_behind_a_sentinel(tmp_path: Path) -> None:
             found = await compared(load, between=lambda: client.rpop(client.keys()[0], 2))
         assert numbers(found) == [((9, 10),), (), (), ()]
         assert client.ttl(client.keys()[0]) > 3600
+
+
+async def test_a_redis_with_tls(tmp_path: Path) -> None:
+    port, (certificate, key) = free_port(), write_certificate(tmp_path)
+    tls = ["--tls-port", str(port), "--tls-cert-file", certificate, "--tls-key-file", key, "--tls-auth-clients", "no"]
+    with servers.running(tmp_path, port, "redis-server", "--port", "0", "--save", "", *tls):
+        load = load_of(f"rediss://127.0.0.1:{port}/2")
+        assert numbers(await compared(load)) == [(), (), (), ()]
+        assert "see caFile and verify: self" in (await compared(replace(load, verify=True), 1)).trouble
+
+
+async def test_a_cluster_of_redis_tells_where_the_list_belongs(tmp_path: Path) -> None:
+    """All slots are at another node than the one that the load names."""
+    options = ["--cluster-enabled", "yes", "--cluster-config-file", "{}.conf", "--save", ""]
+    with contextlib.ExitStack() as stack:
+        bus = free_port()
+        first, owner = (node(stack, tmp_path, *options, "--cluster-port", str(port)) for port in (free_port(), bus))
+        owner.execute_command("CLUSTER ADDSLOTSRANGE", 0, 16383)
+        first.execute_command("CLUSTER MEET", "127.0.0.1", port_of(owner), bus)
+        wait_until(lambda: all(one.cluster("info")["cluster_state"] == "ok" for one in (first, owner)), 60, "it is up")
+        found = await compared(
+            load_of(f"redis://127.0.0.1:{port_of(first)}"), between=lambda: owner.lpop(*owner.keys())
+        )
+    assert (found.confirmed, numbers(found)) == (10, [((1, 1),), (), (), ()])
 
 
 async def test_a_producer_of_kafka_writes_twice_after_a_lost_answer(raftchaos: Chaos) -> None:
