@@ -92,7 +92,7 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
             return False
         wanted, (pods, before), hit = self._hit[key]
         now = partial(selecting.select, wanted, self._host.own_pids(), pods)
-        return await asyncio.to_thread(before.is_away, hit, now)
+        return await asyncio.to_thread(before.is_away, hit, now, ending=wanted.signal in ("SIGTERM", "SIGINT"))
 
     def _victims(self, key: str, target: str, wanted: ProcessKillParameters, seed: int) -> Sequence[Process]:
         if target.startswith(f"{ONE}:"):

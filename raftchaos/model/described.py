@@ -17,7 +17,8 @@ This page is generated from the catalogue (`make pages`); do not edit it.
 
 A *continuous* fault lasts as long as its step. It has a lease and is reverted whatever happens to its peer. A *oneShot*
 fault happens once and has nothing to revert; it is never retried, even when it is unknown whether it happened. It
-lasts until what it ended, or what replaces that, serves again, at most as long as its step.
+lasts until what it ended, or what replaces that, serves again, at most as long as its step. A process that got SIGTERM
+or SIGINT is waited for until it has ended.
 
 """
 

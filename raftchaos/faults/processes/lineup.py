@@ -24,13 +24,14 @@ class Lineup:
         processes = tuple(found)
         return cls(processes, doors_of(processes))
 
-    def is_away(self, hit: Iterable[int], now: Callable[[], Sequence[Process]]) -> bool:
+    def is_away(self, hit: Iterable[int], now: Callable[[], Sequence[Process]], *, ending: bool = False) -> bool:
         """Whether one of the processes with the numbers `hit` serves no more, and nothing has taken its place among
-        those of the selection `now`. Blocks."""
+        those of the selection `now`. `ending`: they were asked to end, so one that still serves is not yet replaced.
+        Blocks."""
         mine = [each for each in self.processes if each.pid in hit]
         alive = [each for each in mine if each.still_runs()]
         open_now = doors_of(alive)
-        if any(not self.doors[each.pid] <= open_now[each.pid] for each in alive):
+        if (ending and alive) or any(not self.doors[each.pid] <= open_now[each.pid] for each in alive):
             return True  # it is finishing its work
         ended = [each for each in mine if each not in alive]
         if not ended:

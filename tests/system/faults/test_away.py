@@ -129,3 +129,12 @@ def test_a_signal_that_ends_nobody_does_nothing_that_lasts(cluster: Cluster, ser
     (run,) = cluster.wait_task(task, 60)["steps"][0]["runs"]
     assert (run["status"], run["effects"]) == ("done", [{"signalled": 1, "touched": 1}])
     assert not web.refused
+
+
+def test_a_process_that_is_asked_to_end_is_waited_for(cluster: Cluster, service: Callable[..., Watched]) -> None:
+    draining = STUBBORN.replace("SIGHUP, lambda *_: None", "SIGTERM, lambda *_: signal.alarm(5)")
+    web = service(600, sys.executable, "-c", draining)
+    task = cluster.submit(orchestration("parallel", [kill(web.port, 8, signal=signal.SIGTERM.name)]))
+    (run,) = cluster.wait_task(task, 60)["steps"][0]["runs"]
+    assert run["effects"][0]["away_ms"] > 5000
+    assert web.refused
