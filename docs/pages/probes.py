@@ -33,7 +33,10 @@ A verdict covers the time that was observed. An experiment has three parts, and 
   of the time than `expect.errorShareBelow` allows; one burst of up to `hiccupSeconds` is not counted. The task then
   ends, and all faults are reverted. `failureThreshold` only says after how many bad answers in a row a step may end
   early. The service survived the step if it was seen to be healthy for at least a third of it, so a step must not be
-  shorter than `intervalSeconds`.
+  shorter than `intervalSeconds`. In the mode `sequential` the step of each node is judged by itself.
+- A request counts for the step in which it was sent, also if it fails up to 35 seconds later. A step with a `pulse`
+  also breaks a service that breaks between the pulses. After a one-shot fault, such as a kill, every outage longer
+  than `hiccupSeconds` breaks the service, until it has been healthy for ten seconds.
 - **Afterwards** the service has `recoverWithinSeconds` (default 60) to recover.
 
 The task has *failed* if one part broke the service, and *passed* if the service survived all of them. Otherwise it is

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.core.judging.readings import Reading, Sent
-from raftchaos.core.judging.requests import TrafficProbe, kept
+from raftchaos.core.judging.requests import TrafficProbe
 from raftchaos.core.measures.cells import ALL, totals
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.core.task_operations import SeenOperation
@@ -305,7 +305,19 @@ def _state(probe: ResolvedProbe, counts: _Counts, unknown: int, seconds: float) 
     if probe.type == traffic.PROBE.type:
         if not any(asked for asked, _ in counts):
             return None
-        return ProbeState.OK if kept(TrafficProbe.of(probe), counts, seconds) else ProbeState.BAD
+        return ProbeState.OK if _kept(TrafficProbe.of(probe), counts, seconds) else ProbeState.BAD
     if any(bad for _, bad in counts):
         return ProbeState.BAD
     return ProbeState.UNKNOWN if unknown else ProbeState.OK if counts else None
+
+
+def _kept(probe: TrafficProbe, counts: _Counts, seconds: float) -> bool:
+    """Whether some seconds keep every promise if they are taken alone: for a picture. The leader judges all seconds
+    together."""
+    expect = probe.expect
+    slow = None if expect.latency is None else 1 - expect.latency.for_share
+    shares = [share for share in (expect.error_share_below, slow) if share is not None]
+    if any(bad > share * asked for (asked, bad), share in zip(counts, shares, strict=False)):
+        return False
+    above = expect.requests_per_second_above
+    return above is None or counts[-1][0] - counts[-1][1] > above * seconds

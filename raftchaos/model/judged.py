@@ -59,6 +59,8 @@ class ProbeSeen(Record, frozen=True, omit_defaults=True):
     """After the last one."""
     below_ms: Count = 0
     """The longest response time that is good; 0: any."""
+    whole: Under = Under()
+    """What it saw from the first fault to the end, also between faults."""
 
 
 class Asserted(Record, frozen=True, omit_defaults=True):

@@ -7,7 +7,6 @@ import logging
 import time
 from collections.abc import Callable, Mapping
 
-from raftchaos import limits
 from raftchaos.clock import SystemClock
 from raftchaos.core.measures.cells import LOAD, Cell, Waiting, endpoint_of_load
 from raftchaos.core.measures.histogram import LogHistogram
@@ -45,14 +44,12 @@ class _Load:
 
     def second(self, at: int) -> bytes:
         """The second that began at this time is over."""
-        waited = self._sending.waiting()
-        late = sum(seconds >= limits.REQUEST_LATE for seconds in waited)
         endpoint, counts = endpoint_of_load(self.load.name), (self._requests, self._failed)
         cell = Cell(
             at,
             counts={"type": {LOAD: counts}, "endpoint": {endpoint: counts}},
             latencies={endpoint: self._latencies},
-            waiting=Waiting(late, max(waited, default=0.0)),
+            waiting=Waiting.of(self._sending.waiting()),
         )
         self._requests = self._failed = 0
         self._latencies = LogHistogram()

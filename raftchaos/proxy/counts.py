@@ -84,10 +84,10 @@ class Counts:
         bucket = ceil(log(seconds) * SCALE + _SHIFT) if 1e-6 < seconds < 1e6 else bucket_of(seconds * 1e3)
         counts[status * STATUS + bucket] += 1
 
-    def exchanged(self, protocol: str, seconds: float) -> None:
-        """The service has answered in this protocol, `tcp` or `tls`."""
+    def exchanged(self, protocol: str, seconds: float, *, failed: bool) -> None:
+        """The service has answered in this protocol, `tcp` or `tls`; `failed`: that it cannot serve."""
         bucket = ceil(log(seconds) * SCALE + _SHIFT) if 1e-6 < seconds < 1e6 else bucket_of(seconds * 1e3)
-        self.plain[protocol][ANSWERED * STATUS + bucket] += 1
+        self.plain[protocol][(_FAILED if failed else ANSWERED) * STATUS + bucket] += 1
         self.answers = True
 
     def unanswered(self, protocol: str) -> None:

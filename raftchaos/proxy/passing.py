@@ -119,7 +119,7 @@ class Passing:
         if self.plain:
             self.stats.bytes_down += len(data)
             if self._turns is not None:
-                self._turns.answers(now)
+                self._turns.answers(data, now)
         return self.plain
 
     def catch_up(self) -> None:

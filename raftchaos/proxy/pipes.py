@@ -152,14 +152,14 @@ class Pipes:
 
     def _send(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
         if direction == DOWNSTREAM and self.turns is not None:
-            self.answered(now)
+            self.answered(data, now)
             if self.timed is not None:
                 self.timed.sent(now, everything=not self.waits(DOWNSTREAM))
         out.append(Send(direction, data))
 
-    def answered(self, now: float) -> None:
+    def answered(self, data: bytes, now: float) -> None:
         """The client gets bytes from the service."""
-        if self.turns is not None and not self.turns.answers(now):
+        if self.turns is not None and not self.turns.answers(data, now):
             self.turns = None
 
     def _through(

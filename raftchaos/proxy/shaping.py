@@ -128,7 +128,7 @@ class Shaping:
         request, response, stats = self._request, self._response, self._stats
         self._owner.send(DOWNSTREAM if response else UPSTREAM, held[0][1])
         if self._plain:
-            self._engine.turn(request, now if response else self._began)
+            self._engine.turn(held[0][1], now if response else self._began, answer=bool(response))
         elif response:
             stats.requests += 1
             stats.counts.answered(self._line, self._status, now - self._began, touched=True)

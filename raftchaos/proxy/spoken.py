@@ -124,7 +124,7 @@ class Spoken(Followed, ABC):
         self.timed.now = now
         self._overhear(direction, data)
         if direction == DOWNSTREAM:
-            self.pipes.answered(now)
+            self.pipes.answered(data, now)
             self.timed.sent(now, everything=True)
         elif self.pipes.turns is not None:
             self.pipes.turns.asks(data, now)

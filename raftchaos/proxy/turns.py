@@ -25,6 +25,15 @@ _UNANSWERED: Final = re.compile(
     re.IGNORECASE,
 )
 """What the service answers late or never."""
+_UNAVAILABLE: Final = re.compile(
+    rb"(?:\+[A-Z]+\r\n)*-(?:LOADING|READONLY|OOM|CLUSTERDOWN|MASTERDOWN|NOREPLICAS|BUSY|TRYAGAIN|MISCONF|ERR max) "
+    rb"|(?:[123]\0\0\0\x04|C\0\0\0\nBEGIN\0|R\0\0\0\x08\0{4})*"  # PostgreSQL: what comes before an error
+    rb"E\0\0..S[^\0]+\0(?:V[^\0]+\0)?C(?:08|25006|40|53|55P03|57|58)"
+    rb"|..\0.\xff(?:%b)"  # MySQL: disk full, too many connections, shutdown, locks, read only, interrupted
+    % b"|".join(re.escape(code.to_bytes(2, "little")) for code in (1021, 1040, 1053, 1205, 1213, 1290, 1317)),
+    re.DOTALL,
+)
+"""How databases say that they cannot serve, as a status of 500 does. A duplicate key and the like are answers."""
 _PATIENTLY: Final = 0.1  # seconds; a quicker answer counts whatever was asked
 
 
@@ -56,12 +65,12 @@ class Turns:
                 self._once = self._once or _BROKER.match(data) is not None
             self._since, self._said = now, data[:_MUCH]
 
-    def answers(self, now: float) -> bool:
+    def answers(self, data: bytes, now: float) -> bool:
         """The service says something. Returns whether what comes next counts, too."""
         if self._since:
             seconds, self._since = now - self._since, 0.0
             if seconds < _PATIENTLY or not _UNANSWERED.search(self._said):
-                self._counts.exchanged(self._protocol, seconds)
+                self._counts.exchanged(self._protocol, seconds, failed=_UNAVAILABLE.match(data) is not None)
             return not self._once
         return True
 

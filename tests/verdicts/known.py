@@ -35,7 +35,24 @@ KNOWN: dict[str, tuple[Situation, *tuple[str, ...]]] = {
         Situation(Service(under=ERRORS, share=0.9), probes=(Probe(hiccup=15),), steps=(Step(seconds=15),)),
         INCONCLUSIVE,
     ),
+    "outages between pulses": (
+        Situation(Service(after=AWAY, after_lasts=8), steps=(Step(seconds=40, pulse=(3, 11)),)),
+        FAILED,
+    ),
+    "requests time out after their fault": (
+        Situation(
+            Service(under=SLOW, gone=2, back=3, slow_ms=30_000),
+            Clients(rate=5),
+            (Probe(LOAD, hiccup=1),),
+            (Step(seconds=5),),
+        ),
+        FAILED,
+    ),
     # What was fine, and failed
+    "each node in its turn fails over": (
+        Situation(Service(under=AWAY, lasts=3), steps=(Step(seconds=15),), mode="sequential", nodes=3),
+        PASSED,
+    ),
     "long polls are answered late": (Situation(clients=Clients(polls=1), probes=(Probe(PROXY),)), PASSED),
     "long polls after the fault": (
         Situation(clients=Clients(polls=1), probes=(Probe(PROXY, during=("after",)),)),

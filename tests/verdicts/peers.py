@@ -15,7 +15,6 @@ from raftchaos.core.measures.cells import LOAD as OF_LOAD
 from raftchaos.core.measures.cells import Cell, Totals, Waiting, endpoint_of_load
 from raftchaos.core.measures.health_spans import HealthReading
 from raftchaos.core.measures.histogram import LogHistogram
-from raftchaos.limits import REQUEST_LATE
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
 from tests.verdicts.services import FINE, Answer, Caller, Calls, Life, Service
 from tests.verdicts.situations import LOAD
@@ -130,9 +129,8 @@ class Peer:
 
 def totals(ended: list[Answer], calls: Calls, now: int) -> Totals:
     """What a second of requests looks like to whoever counts them."""
-    latencies, waited = LogHistogram(), calls.waiting(now)
+    latencies = LogHistogram()
     for answer in ended:
         if answer.status:
             latencies.add(answer.end - answer.begin)
-    waiting = Waiting(sum(seconds >= REQUEST_LATE for seconds in waited), max(waited, default=0.0))
-    return Totals(len(ended), sum(answer.status != 200 for answer in ended), latencies, waiting)
+    return Totals(len(ended), sum(answer.status != 200 for answer in ended), latencies, Waiting.of(calls.waiting(now)))

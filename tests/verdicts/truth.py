@@ -26,6 +26,10 @@ class Moment(NamedTuple):
     """Whether only somebody else's faults can have hurt the service."""
     beside: bool
     """Whether somebody else's fault was on."""
+    turn: str = ""
+    """The node that has the faults, if one after another runs the steps."""
+    running: frozenset[Place] = frozenset()
+    """The steps that had begun and not ended, also between their pulses."""
 
 
 @dataclass

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import Final
 
 from raftchaos.core.judging.readings import Reading
-from raftchaos.core.judging.words import many, percent
 
 _KEPT: Final = 6 * 3600  # seconds
 
@@ -49,26 +48,9 @@ class ClientTraffic:
         since = (kept for second, kept in self._kept.items() if second > off_ms // 1000)
         return not before or any(kept >= before for kept in since)
 
-    def sentence(self, first_ms: int, last_ms: int) -> str:
-        """What they saw from `first_ms` to `last_ms`, for people; empty if no node has told of that time."""
+    def between(self, first_ms: int, last_ms: int) -> tuple[list[tuple[int, int]], int]:
+        """Requests and failed requests of each second from `first_ms` to `last_ms`, and in how many of these seconds
+        somebody waited and nobody was answered. No seconds if no node has reported that time."""
         span = range(first_ms // 1000 + 1, last_ms // 1000 + 1)
-        if self._seconds.keys().isdisjoint(span):
-            return ""
-        seconds = [self._seconds.get(second, (0, 0)) for second in span]
-        return clients_saw(seconds, sum(second in self._hung and not self._seconds[second][0] for second in span))
-
-
-def clients_saw(seconds: Sequence[tuple[int, int]], hung: int = 0) -> str:
-    """One sentence about (requests, failed requests) of one second after another. In `hung` of them somebody
-    waited, and nobody was answered."""
-    requests, failed = sum(pair[0] for pair in seconds), sum(pair[1] for pair in seconds)
-    if hung * 2 > failed:
-        return f"in {hung} of {len(seconds)} s no request was answered"
-    if not requests:
-        return "no request came"
-    if not failed:
-        return f"none of {many(requests)} requests failed" if requests > 1 else "the only request did not fail"
-    dark = [bad for asked, bad in seconds if asked and asked == bad]
-    if sum(dark) * 2 > failed:
-        return f"in {len(dark)} of {len(seconds)} s every request failed"
-    return f"{percent(failed / requests)} of {many(requests)} requests failed"
+        seconds = [] if self._seconds.keys().isdisjoint(span) else [self._seconds.get(at, (0, 0)) for at in span]
+        return seconds, sum(second in self._hung and not self._seconds[second][0] for second in span)

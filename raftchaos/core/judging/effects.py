@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from raftchaos.core.judging.words import percent
+from raftchaos.core.wording.numbers import percent
 from raftchaos.model.described import untouchable
 
 _WHOLE: Final = 0.9

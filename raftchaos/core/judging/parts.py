@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from raftchaos.core import reasons
+from raftchaos.core.measures.spans import Window, active_ms, apart, beat_of, pulse_of
 from raftchaos.core.progress import UNSETTLED, Progress
-from raftchaos.model.resolved import ResolvedStep
 from raftchaos.model.runs import Run
 from raftchaos.model.statuses import CoordinationMode
 from raftchaos.records.record import INTEGER
 
-Window = tuple[int, int]
-"""Begin and end of a time in which a fault was active, ms."""
 _LEAST: Final = 250  # ms; an answer that comes this shortly before the end of a fault may come after its revert
 
 
@@ -46,6 +44,11 @@ class Part(NamedTuple):
             once=False, spans=apart((run.active_ms, run.ended_ms) for run in self.runs if run.active_ms)
         )
 
+    @property
+    def pauses(self) -> list[Part]:
+        """The same with the time between its pulses, if it has any: a service may break then, too."""
+        return [self._replace(pulse=None)] if self.pulse else []
+
     def window(self, begin_ms: int, end_ms: int, *, good: bool) -> Window | None:
         """The time under faults that an answer speaks for, which was asked and came then; None if it speaks for none. A
         bad one may come later."""
@@ -62,10 +65,15 @@ class Part(NamedTuple):
     def _beat(self, at_ms: int, on_ms: int, off_ms: int) -> Window | None:
         if self.pulse is None:
             return on_ms, off_ms
-        delay, active, dormant = _of(self.pulse)
+        delay, active, dormant = beat_of(self.pulse)
         beat, rest = divmod(at_ms - on_ms - delay, active + dormant)
         begin_ms = at_ms - rest
         return (begin_ms, min(begin_ms + active, off_ms)) if beat >= 0 and rest < active else None
+
+
+def since(first_ms: int) -> Part:
+    """All the time from the first fault on. It is reported, not judged."""
+    return Part(0, -1, "", (), False, False, ((first_ms, INTEGER),))
 
 
 def parts_of(progress: Progress) -> list[Part]:
@@ -94,35 +102,3 @@ def _end(run: Run, runs: Iterable[Run], once: bool) -> int:
         return min((one.active_ms for one in runs if one.active_ms >= run.ended_ms), default=INTEGER)
     ends_ms = INTEGER if once else run.active_ms + int(1000 * run.duration_seconds)
     return min(ends_ms, run.ended_ms) if run.ended_ms and not once else ends_ms
-
-
-def apart(spans: Iterable[Window]) -> tuple[Window, ...]:
-    """The same time without overlaps, in order."""
-    found: list[Window] = []
-    for on_ms, off_ms in sorted(spans):
-        if found and on_ms <= found[-1][1]:
-            found[-1] = found[-1][0], max(off_ms, found[-1][1])
-        else:
-            found.append((on_ms, off_ms))
-    return tuple(found)
-
-
-def active_ms(lasted_ms: int, pulse: Mapping[str, float] | None) -> int:
-    """How much of its time a fault with this pulse is active."""
-    if pulse is None:
-        return lasted_ms
-    delay, active, dormant = _of(pulse)
-    beats, rest = divmod(max(0, lasted_ms - delay), active + dormant)
-    return beats * active + min(rest, active)
-
-
-def pulse_of(step: ResolvedStep) -> Mapping[str, Any] | None:
-    """That of its faults; None if any is always active, or they have different ones."""
-    pulses = [fault.parameters.get("pulse") for fault in step.faults]
-    return pulses[0] if all(pulse == pulses[0] for pulse in pulses) else None
-
-
-def _of(pulse: Mapping[str, float]) -> tuple[int, int, int]:
-    names = "initialDelaySeconds", "activeSeconds", "dormantSeconds"
-    delay, active, dormant = (int(1000 * pulse.get(name, 0.0)) for name in names)
-    return delay, active, dormant

@@ -14,7 +14,7 @@ from raftchaos.core.answers import quoted
 from raftchaos.core.judging.evidence import FULL, RISK, Breach, chance
 from raftchaos.core.judging.requests import TrafficProbe
 from raftchaos.core.judging.stretch import ALWAYS, Answer, Outage, Stretch
-from raftchaos.core.judging.words import many, number, percent, seconds
+from raftchaos.core.wording.numbers import many, number, percent, seconds
 from raftchaos.model.resolved import ResolvedProbe
 from raftchaos.records.record import INTEGER
 
@@ -71,19 +71,29 @@ class Promise:
 
     def compare(self, before: Sequence[Answer]) -> None:
         """So the service was before the faults."""
-        self._past = sum(one.asked for one in before), sum(one.bad for one in before)
+        self._past = sum(one.asked for one in before if not one.open), sum(one.bad for one in before if not one.open)
 
     def take(self, one: Answer, window: tuple[int, int] = ALWAYS) -> None:
         """The next answer, asked in this window of time."""
         self.seen.take(one, window)
 
+    def take_late(self, one: Answer) -> None:
+        """Requests that were sent in this stretch, and went wrong after its end. Then its last good answer speaks for
+        no time."""
+        self.seen.count(one)
+        self.seen.last_ms = 0
+
     def broken(self, until_ms: int, *, over: bool) -> str:
         """What is certainly wrong, as a sentence; "" if nothing is. `over`: the stretch has ended, so that it may be
         judged as a whole."""
+        return self.away(until_ms, over=over) or (self.counts() if self._too_many(over=over) else "")
+
+    def away(self, until_ms: int, *, over: bool = True) -> str:
+        """The same of outages alone."""
         outage = self.seen.outage(until_ms)
-        if self._too_long(outage, over=over):
-            return f"{self.name} had no good answer for {seconds(outage.about_ms)}: {self._wrong()}{self._told}"
-        return self.counts() if self._too_many(over=over) else ""
+        if not self._too_long(outage, over=over):
+            return ""
+        return f"{self.name} had no good answer for {seconds(outage.about_ms)}: {self._wrong()}{self._told}"
 
     def broke(self, until_ms: int) -> tuple[int, int]:
         """When it broke, from and to: until the outage was longer than tolerated; if there is none, all the time."""
@@ -95,13 +105,15 @@ class Promise:
     def doubt(self, until_ms: int, whole_ms: int, *, once: bool) -> str:
         """Why nobody can say that it held, as a sentence; "" if it did. The stretch is `whole_ms` long."""
         outage, seen_ms = self.seen.outage(until_ms), self.seen.seen_ms(until_ms)
+        if not self.seen.answers:
+            return f"{self.name} had no answer in time"
         if self.seen.first_ms is None:
-            return f"{self.name} had no good answer" if self.seen.asked else f"{self.name} had no answer in time"
+            return f"{self._wrong(f' of {self.name}')}{self._told}; a longer step would show whether that lasts"
         if seen_ms < _SOME * whole_ms and not once:
-            return f"{self.name} was seen to answer well for only {seconds(seen_ms)} of {seconds(whole_ms)}"
+            return f"{self.name} was seen to be healthy for only {seconds(seen_ms)} of {seconds(whole_ms)}"
         if outage.about_ms > self.hiccup_ms:
             told = f"{seconds(outage.least_ms)} to {seconds(outage.most_ms)}"
-            return f"{self.name} had no good answer for {told}, {self.hiccup_ms / 1000:g} s are tolerated"
+            return f"{self.name} had no good answer for {told}, the limit is {self.hiccup_ms / 1000:g} s"
         ended = whole_ms > self.hiccup_ms or self.seen.good >= _ENDED  # else nobody saw how long this burst is
         asked, bad = self._beside if ended else (self.seen.asked, self.seen.bad)
         return "" if bad <= self.share * asked else self.counts()
@@ -114,20 +126,18 @@ class Promise:
         whole = good >= self._healthy and now_ms - good_ms >= _STEADY and self.seen.by_chance(0.5) < _HALF
         few = self.seen.answers < _TELLING
         if lately and kept and whole:
-            if chance(self.share, *self.seen.others) < self._risk:
+            asked, bad = self.seen.others
+            if chance(self.share, asked, bad) < self._risk or self.seen.outage(now_ms).least_ms > self.hiccup_ms:
                 return Standing(True, since_ms=good_ms, ill_ms=self.seen.ill_ms)
-            return Standing(True, since_ms=self.seen.first_ms or 0)
+            return Standing(True, since_ms=good_ms if bad > self.share * asked + 1 else self.seen.first_ms or 0)
         if self.seen.luck > _LUCKY and (told := self.broken(now_ms, over=True)):
             return Standing(False, told, ill_ms=self.seen.ill_ms, broke=self.broke(now_ms), few=few)
-        return Standing(
-            None,
-            f"{self.name} has had {f'only {good}' if good else 'no'} good answer{'s' * (good > 1)} in a row so far",
-            few=few,
-        )
+        row = f"{self.name} has had {f'only {good}' if good else 'no'} good answer{'s' * (good > 1)} in a row so far"
+        return Standing(None, self.counts() if self.seen.bad > 1 or (self.seen.bad and whole) else row, few=few)
 
     def counts(self) -> str:
         """How many answers were wrong, and how many may be."""
-        return f"{self._wrong(f' of {self.name}')}{self._told}, at most {percent(self.share)} may be"
+        return f"{self._wrong(f' of {self.name}')}{self._told}, the limit is {percent(self.share)}"
 
     def _too_long(self, outage: Outage, *, over: bool) -> bool:
         """Whether the service was certainly away for longer than it may be, and not by chance. An outage may begin with
@@ -184,7 +194,7 @@ class OfRequests(Promise):
     def __init__(self, probe: ResolvedProbe, share: float, risk: float, slow: str = "") -> None:
         """`slow` says what requests did that were too slow; "" if only failed ones are bad."""
         super().__init__(probe, share, _SPEAKS, risk)
-        self._slow, self._failed = slow, 0.0
+        self._slow = slow
         self._breach = Breach(share, risk, max(1, probe.hiccup_seconds))
 
     def compare(self, before: Sequence[Answer]) -> None:
@@ -194,7 +204,6 @@ class OfRequests(Promise):
             self.seen.speaks_ms = min(_SPEAKS, 2 * (busy[-1] - busy[0]) // (len(busy) - 1))
 
     def take(self, one: Answer, window: tuple[int, int] = ALWAYS) -> None:
-        self._failed += one.failed
         self._breach.see(one.asked, one.bad)
         if one.asked:  # else the last answers speak for this second, too
             super().take(one, window)
@@ -203,8 +212,9 @@ class OfRequests(Promise):
         return super()._too_many(over=over or self._breach.refuted)
 
     def _wrong(self, of: str = "") -> str:
-        did = self._slow if self._failed * 2 < self.seen.bad else "failed"
-        return f"{self.seen.bad:.0f} of {many(self.seen.asked)} requests{of} {did or 'failed'}"
+        did = self._slow if self.seen.failed * 2 < self.seen.bad else "failed"
+        counted = f"{many(self.seen.bad)} of {many(self.seen.asked)} requests{of} {did or 'failed'}"
+        return counted if self.seen.bad else f"the requests{of} were not answered"
 
 
 class OfThroughput(OfRequests):
@@ -230,6 +240,9 @@ class OfThroughput(OfRequests):
         Promise.take(self, Answer(begin_ms, one.end_ms, FULL, FULL * bad), window)
         self._breach.see(FULL, FULL * missing)
         self._seconds += _TOGETHER
+
+    def take_late(self, one: Answer) -> None:
+        """They were missing already."""
 
     def _wrong(self, of: str = "") -> str:
         return f"{number(self._succeeded / max(self._seconds, 1))} requests{of} succeeded a second"

@@ -6,9 +6,11 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from raftchaos.core.measures.cells import HUNG, Waiting
 from raftchaos.core.measures.ledger import Tally
 from raftchaos.records.record import Count, Finite, Message, Record
 
+_NOBODY = Waiting()
 TOLD = 200  # characters of what a reading says
 CLIENTS = 1_000_000
 """In place of the number of a probe: all requests that came through the proxies of a node, for every task; or those of
@@ -35,12 +37,17 @@ class Reading(Record, frozen=True, array_like=True):
     """The number that the answer of a probe has, for conditions."""
     took_ms: Count = 0
     """How long the answer took; of a second of traffic, the one that took longest."""
-    hung: bool = False
-    """Of a second of traffic: nobody was answered, though somebody had waited for a second or longer."""
+    waiting: Waiting = _NOBODY
+    """Of a second of traffic: the requests that were open at its end."""
     failed: Count = 0
     """Of a second of traffic: how many requests failed, whatever was promised."""
     tally: Tally | None = None
     """Of the ledger of a load."""
+
+    @property
+    def hung(self) -> bool:
+        """Of a second of traffic: nobody was answered, though somebody had waited for a second or longer."""
+        return not self.counts[0][0] and self.waiting.oldest >= HUNG
 
 
 class Sent(Record, frozen=True, array_like=True):

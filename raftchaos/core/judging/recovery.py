@@ -39,15 +39,17 @@ def recovery(now_ms: int, task: Task, off_ms: int, found: list[Standing]) -> Rec
         if now_ms - off_ms <= (within + WATCHED + (slowest(task) if broken else patience(task, open_))) * 1000:
             return Recovery(False)
         told = f"{within:g} s after the last fault: {worst.told}"
-        return Recovery(True, broken=told, broke=worst.broke) if broken else Recovery(True, unknown=told)
+        if broken:
+            return Recovery(True, f"it had not recovered {told}", broke=worst.broke)
+        return Recovery(True, unknown=told)
     recovered_ms = max([off_ms, *(one.since_ms for one in found)]) - off_ms
     if now_ms - off_ms - recovered_ms < WATCHED * 1000:
         return Recovery(False)
     told = f"{recovered_ms / 1000:.1f} s after the last fault, expected {within:g} s"
     if late:
-        return Recovery(True, f"recovered only {told}", broke=(off_ms, off_ms + recovered_ms))
+        return Recovery(True, f"it recovered only {told}", broke=(off_ms, off_ms + recovered_ms))
     if recovered_ms > within * 1000:
-        return Recovery(True, unknown=f"first seen well only {told}")
+        return Recovery(True, unknown=f"first seen healthy only {told}")
     return Recovery(True, recovered_ms=max([off_ms, *(one.since_ms for one in found if one.ill_ms)]) - off_ms)
 
 

@@ -3,16 +3,13 @@ latency, requestsPerSecondAbove. The leader adds up the pairs of all nodes, and 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Final, NamedTuple, Self
+from typing import NamedTuple, Self
 
 from raftchaos.core.judging.readings import Reading
 from raftchaos.core.measures.cells import ALL, Totals, endpoint_of_load, totals
 from raftchaos.model.probes.traffic import TrafficExpected, TrafficParameters
 from raftchaos.model.resolved import ResolvedProbe
 from raftchaos.records.record import from_plain
-
-_HUNG: Final = 1.0  # seconds that somebody has waited, in a second in which nobody was answered
 
 
 class TrafficProbe(NamedTuple):
@@ -31,9 +28,8 @@ def reading_of(at_ms: int, cell: bytes, probe: TrafficProbe) -> Reading:
     """What a node tells the leader of one second, which ended at this time. A request counts in the second in which it
     ended. Raises UsageError if this is no cell."""
     seen = _seen(cell, probe.parameters)
-    hung = not seen.requests and seen.waiting.oldest >= _HUNG
     took_ms = int(seen.latencies.quantile(1.0)) if seen.answered else 0
-    return Reading(at_ms, _counts(seen, probe.expect), hung=hung, took_ms=took_ms, failed=seen.errors)
+    return Reading(at_ms, _counts(seen, probe.expect), waiting=seen.waiting, took_ms=took_ms, failed=seen.errors)
 
 
 def _seen(cell: bytes, parameters: TrafficParameters) -> Totals:
@@ -53,15 +49,3 @@ def _counts(seen: Totals, expect: TrafficExpected) -> tuple[tuple[int, int], ...
     if expect.requests_per_second_above is not None:
         pairs.append((seen.requests, seen.errors))
     return tuple(pairs)
-
-
-def kept(probe: TrafficProbe, counts: Sequence[tuple[int, int]], seconds: float) -> bool:
-    """Whether some seconds keep every promise if they are taken alone: for a picture. The leader judges all seconds
-    together. `counts` are the sums of `count`."""
-    expect = probe.expect
-    slow = None if expect.latency is None else 1 - expect.latency.for_share
-    shares = [share for share in (expect.error_share_below, slow) if share is not None]
-    if any(bad > share * asked for (asked, bad), share in zip(counts, shares, strict=False)):
-        return False
-    above = expect.requests_per_second_above
-    return above is None or counts[-1][0] - counts[-1][1] > above * seconds

@@ -84,6 +84,12 @@ def results(progress: Progress, first: int, last: int) -> list[Survival | None]:
     return [_survival(progress, index) for index in range(first, last)]
 
 
+def surpassed(progress: Progress, step: int) -> bool:
+    """Whether this is a stage of a search, and the service has survived a stronger one: then it says nothing."""
+    stronger = results(progress, step + 1, end_of(progress.task.orchestration.steps, step))
+    return Survival.SURVIVED in stronger
+
+
 def sentences(progress: Progress) -> Iterator[tuple[str, Found]]:
     """What each search of a task has found, for people."""
     steps = progress.task.orchestration.steps

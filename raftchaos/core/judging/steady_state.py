@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from functools import partial
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -22,17 +22,18 @@ from raftchaos.core.asking import Asking
 from raftchaos.core.judging.arrivals import Active
 from raftchaos.core.judging.assertions import AssertionWatch
 from raftchaos.core.judging.by_hand import own_doing, probes_hit, there
-from raftchaos.core.judging.causes import causes, so_far, survived
 from raftchaos.core.judging.clients import ClientTraffic
 from raftchaos.core.judging.evidence import RISK
-from raftchaos.core.judging.parts import Part, parts_of
+from raftchaos.core.judging.parts import Part, parts_of, since
 from raftchaos.core.judging.promises import Standing, promises
 from raftchaos.core.judging.readings import CLIENTS, Sent
 from raftchaos.core.judging.recovery import Recovery, patience, recovery, slowest
-from raftchaos.core.judging.response_times import response_times
 from raftchaos.core.judging.watching import ProbeWatch, watch_of
+from raftchaos.core.measures.response_times import response_times
 from raftchaos.core.progress import Progress
 from raftchaos.core.state import ClusterState
+from raftchaos.core.wording.causes import causes, survived
+from raftchaos.core.wording.clients import clients_saw
 from raftchaos.model.judged import SENTENCE, Asserted, BrokeIn, Judged, ProbeSeen, Under
 from raftchaos.model.nodes import NodeStatus
 from raftchaos.model.resolved import Claim, Phase
@@ -81,43 +82,23 @@ class Outcome(NamedTuple):
     """Where it broke."""
 
 
-class Judge(Protocol):
-    """What the planner asks about the service of a task."""
+class Judge:
+    """What the planner asks about the service of a task. This one has no readings and never objects: for previews."""
 
     def judgement(self, task: Task) -> Judgement:
         """How healthy it is now."""
-        ...
-
-    def outcome(self, task: Task, part: Part) -> Outcome | None:
-        """What came of a part; None if it is not certain yet."""
-        ...
-
-    def heard(self, until_ms: int) -> bool:
-        """Whether nodes have told what their clients saw until then, or will not any more."""
-        ...
-
-    def judged(self, task: Task) -> Judged:
-        """What is kept of it when the task ends."""
-        ...
-
-
-class Unjudged:
-    """Judges nothing: for tasks without a steady state whose clients nobody sees."""
-
-    def judgement(self, task: Task) -> Judgement:
-        """Nothing prevents the next fault."""
         return Judgement()
 
     def outcome(self, task: Task, part: Part) -> Outcome | None:
-        """Nobody asked."""
+        """What came of a part; None if it is not certain yet."""
         return Outcome(Survival.SURVIVED) if part.over else None
 
     def heard(self, until_ms: int) -> bool:
-        """Nobody tells anything."""
+        """Whether nodes have reported what their clients saw until then, or will not any more."""
         return True
 
     def judged(self, task: Task) -> Judged:
-        """Nothing is known."""
+        """What is kept of it when the task ends."""
         return Judged()
 
 
@@ -153,13 +134,14 @@ class _TaskWatch:
 
     def look(self, now_ms: int, parts: list[Part], until_ms: int = 0) -> None:
         """Sort what was heard."""
+        parts = [*parts, *(whole for part in parts for whole in part.pauses), since(self.first_ms)]
         for watch in self.probes:
             watch.enter(self.period[1], self.first_ms)
             watch.keep(parts)
             watch.look(now_ms, parts, until_ms)
 
 
-class SteadyStates:
+class SteadyStates(Judge):
     """The steady states of all tasks, and the traffic of their clients."""
 
     def __init__(self) -> None:
@@ -199,7 +181,6 @@ class SteadyStates:
             clients.forget_before(first_ms)
 
     def judgement(self, task: Task) -> Judgement:
-        """How healthy its service is now."""
         if not (task.orchestration.steady_state or task.orchestration.assertions):
             return Judgement()
         phase, since_ms = self._watch(task).period
@@ -224,7 +205,6 @@ class SteadyStates:
         return Judgement(waits)
 
     def outcome(self, task: Task, part: Part) -> Outcome | None:
-        """What came of a part; None if it is not certain yet."""
         watch, now_ms = self._watch(task), self._now_ms
         if part.over:
             if not self.heard(part.off_ms):
@@ -236,11 +216,12 @@ class SteadyStates:
         step = task.orchestration.steps[part.step]
 
         def came(survival: Survival, told: str = "", blame: str = "", runs: Iterable[Run] = part.runs) -> Outcome:
-            said = clip(told and f"{causes(task, runs)}, {told}{blame}", SENTENCE)
+            said = clip(told and f"{causes(task, runs, now_ms)}, {told}{blame}", SENTENCE)
             return Outcome(survival, said, blame, tuple(_under(probe, part, now_ms) for probe in watch.probes), ill)
 
-        for one in found:
+        for one in [*found, *(one for whole in part.pauses for probe in probes for one in probe.of(whole))]:
             if broken := one.broken(now_ms, over=part.over):
+                broken = broken if one in found else f"and between the pulses, {broken}"
                 since_ms, until_ms = one.broke(now_ms)
                 on_ms = min((run.active_ms for run in part.runs if run.active_ms), default=0)
                 since_ms = max(since_ms, on_ms)
@@ -272,7 +253,6 @@ class SteadyStates:
         return came(Survival.UNCLEAR, doubt) if doubt else came(Survival.SURVIVED)
 
     def heard(self, until_ms: int) -> bool:
-        """Whether nodes have told what their clients saw until then, or will not any more."""
         if not self._listened(self._first_ms):
             return False  # a new leader is told everything again
         there = self._there()
@@ -283,14 +263,15 @@ class SteadyStates:
         by then: the node that saw it may be lost."""
         watch = self._watch(task)
         runs = self._state.runs_of(task.id)
-        seen = tuple(_seen(one, task.judged.probes, runs) for one in watch.probes)
+        whole = since(watch.first_ms)
+        seen = tuple(_seen(one, task.judged.probes, runs, _under(one, whole, self._now_ms)) for one in watch.probes)
         if not task.started_ms:
             return Judged(probes=seen)
         first_ms = min((run.active_ms for run in runs if run.active_ms), default=task.started_ms)
         off_ms = max((run.ended_ms for run in runs), default=self._now_ms)
         active = Active(first_ms, off_ms)
         if not task.recovering_ms:
-            clients = self._clients.get(task.id, self._clients[""]).sentence(first_ms, off_ms)
+            clients = clients_saw(*self._clients.get(task.id, self._clients[""]).between(first_ms, off_ms))
             return replace(
                 task.judged,
                 clients=clip(clients and clients + self._own_doing(task, runs, first_ms, off_ms), SENTENCE),
@@ -327,10 +308,16 @@ class SteadyStates:
             return Judgement(waits, over=False)
         word = reasons.STEADY_STATE if after.broken else reasons.UNKNOWN
         tried = "" if task.recovering_ms else self.judged(task).survived  # else the task ends with that anyway
-        return Judgement(waits, f"{word}: {sick}{so_far(tried)}" if sick else "")
+        return Judgement(waits, f"{word}: {sick}{tried and f'; {tried}'}" if sick else "")
 
     def _recovered(self, task: Task, off_ms: int, found: list[Standing]) -> Recovery:
         after = recovery(self._now_ms, task, off_ms, found)
+        last = max(self._state.runs_of(task.id), key=lambda run: run.active_ms, default=None)
+        if after.over and last and not (after.broken or task.final or task.orchestration.steps[last.id.step].lasts):
+            # an outage after a one-shot fault is its doing, however soon the service recovers
+            aways = (one.away(self._now_ms) for one in self._watch(task).probes if Phase.CHAOS in one.probe.during)
+            away = next(filter(None, aways), "")
+            after = Recovery(True, f"after the last fault, {away}") if away else after
         since_ms = after.broke[0] or self._watch(task).well_ms or off_ms - _BEFORE
         blame = after.broken and self._own_doing(task, (), since_ms, after.broke[1])
         return Recovery(True, unknown=after.broken + blame) if blame else after
@@ -374,11 +361,11 @@ class SteadyStates:
         return watch
 
 
-def _seen(watch: ProbeWatch, before: Iterable[ProbeSeen], runs: Iterable[Run]) -> ProbeSeen:
+def _seen(watch: ProbeWatch, before: Iterable[ProbeSeen], runs: Iterable[Run], whole: Under) -> ProbeSeen:
     """What a probe has seen until now, with what is in the log of it."""
     name = watch.probe.name
     known = next((one for one in before if one.name == name), ProbeSeen(name))
-    now = replace(known, asked=watch.asked, bad=watch.bad, unknown=watch.unknown, found=watch.found)
+    now = replace(known, asked=watch.asked, bad=watch.bad, unknown=watch.unknown, found=watch.found, whole=whole)
     first, under, last = response_times(watch.took, runs)
     below_ms = int(watch.probe.expect.get("belowMs") or 0)
     return replace(

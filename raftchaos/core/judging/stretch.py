@@ -14,6 +14,7 @@ from raftchaos.records.record import INTEGER
 
 _RARE: Final = 0.1  # chance of so many bad answers, if no more are than may be, that ends a row of good ones
 _LITTLE: Final = 1_000  # ms by which an outage may look longer than it is
+_UNEVEN: Final = 2  # seconds' worth of requests by which a burst may have more than is usual
 ALWAYS: Final = (0, INTEGER)
 """A window without an end."""
 
@@ -32,6 +33,8 @@ class Answer(NamedTuple):
     """Requests that failed; the others that are bad were too slow."""
     took_ms: int = 0
     """Of all requests of a second: how long the slowest answer took. It tells of the time in which it was asked for."""
+    open: bool = False
+    """A second in which requests only waited. It tells of the time; they count in the second in which they end."""
 
     @property
     def served(self) -> bool:
@@ -73,7 +76,7 @@ class Stretch:
         self._window = ALWAYS
         self.last_ms = self._seen_ms = self._served_ms = 0
         self._longest = self._outage = Outage()
-        self.asked = self.bad = 0.0
+        self.asked = self.bad = self.failed = 0.0
         self.answers = self._ill = self._good_ill = 0  # those of which more were bad than may be, and in the last row
         self._rows = 1  # of good answers
         self.burst = 0.0, 0.0
@@ -97,11 +100,12 @@ class Stretch:
         if one.served:
             self._seen_ms = self.seen_ms(one.begin_ms)
         self.last_ms = one.begin_ms if one.asked else 0
-        self.asked, self.bad, self.told = self.asked + one.asked, self.bad + one.bad, one.told or self.told
+        counted = one._replace(asked=0, bad=0) if one.open else one
+        self.told = one.told or self.told
         if one.asked:
-            self._see_burst(one)
+            self.count(counted)
             self._see_outage(one)
-        self._see_good(one)
+        self._see_good(one, counted)
 
     def _see_outage(self, one: Answer) -> None:
         if one.served:
@@ -148,12 +152,12 @@ class Stretch:
         until_ms = min(until_ms, self._window[1])
         return one._replace(most_ms=max(one.most_ms, until_ms - one.since_ms)) if one.answers else one
 
-    def _see_good(self, one: Answer) -> None:
+    def _see_good(self, one: Answer, counted: Answer) -> None:
         still = bool(one.bad and self.ill_ms and self.luck > _RARE)
         self.answers += one.asked > 0
         ill = one.bad > self._share * one.asked
         self._ill, self._good_ill = self._ill + ill, self._good_ill + ill
-        self._good_asked, self._good_bad = self._good_asked + one.asked, self._good_bad + one.bad
+        self._good_asked, self._good_bad = self._good_asked + counted.asked, self._good_bad + counted.bad
         short = self._outage.about_ms <= self._burst_ms + _LITTLE
         likely = chance(self._share, self._good_asked, self._good_bad) > _RARE
         if one.asked and short and likely and not still and (self.good or one.served):
@@ -163,9 +167,13 @@ class Stretch:
             self.good, self._good_ill, self._good_asked, self._good_bad = 0, 0, 0.0, 0.0
             self.ill_ms = one.begin_ms if one.bad else self.ill_ms
 
-    def _see_burst(self, one: Answer) -> None:
+    def count(self, one: Answer) -> None:
+        """Count an answer, whatever time it tells of. Requests that hung may all end in the same second: no more of
+        them are part of a burst than usually come in its time."""
+        self.asked, self.bad, self.failed = self.asked + one.asked, self.bad + one.bad, self.failed + one.failed
+        beyond = max(0.0, one.bad - (self._burst_ms / 1000 + _UNEVEN) * self.asked / (self.answers + 1))
         if self._burst_ms:
-            self._recent.append(one)
+            self._recent.append(one._replace(asked=one.asked - beyond, bad=one.bad - beyond))
         while self._recent and self._recent[0].begin_ms <= one.begin_ms - self._burst_ms:
             self._recent.popleft()
         if one.bad:

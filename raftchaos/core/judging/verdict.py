@@ -7,9 +7,9 @@ from typing import Final, NamedTuple
 from raftchaos.core import reasons
 from raftchaos.core.answers import quoted
 from raftchaos.core.judging import search
-from raftchaos.core.judging.causes import so_far
 from raftchaos.core.judging.effects import shortfall
 from raftchaos.core.progress import FAILING, Progress, SlotState, may_have_happened, slot_of
+from raftchaos.core.wording.causes import aftermath
 from raftchaos.model.judged import Judged
 from raftchaos.model.resolved import Claim, Phase
 from raftchaos.model.runs import Run, RunStatus
@@ -41,7 +41,10 @@ def conclude(progress: Progress, judged: Judged) -> Conclusion:
         broke = task.final is TaskStatus.ABORTED and reasons.of_text(task.reason) == reasons.STEADY_STATE
         if judged.broken and not broke:
             return Conclusion(task.final, Verdict.FAILED, f"{reasons.STEADY_STATE}: {judged.broken}{progress.where}")
-        return Conclusion(task.final, Verdict.FAILED if broke else Verdict.INCONCLUSIVE, task.reason)
+        if broke:
+            later = f"; {judged.broken}" if judged.broken and judged.broken not in task.reason else ""
+            return Conclusion(task.final, Verdict.FAILED, task.reason + (later or aftermath(judged.probes)))
+        return Conclusion(task.final, Verdict.INCONCLUSIVE, task.reason)
     if failure := first_failure(progress):
         return Conclusion(TaskStatus.FAILED, Verdict.INCONCLUSIVE, failure)
     return Conclusion(TaskStatus.COMPLETED, *_verdict(progress, judged))
@@ -55,7 +58,7 @@ def _verdict(progress: Progress, judged: Judged) -> tuple[Verdict, str]:
     decided = {one.held: one.told for one in reversed(judged.assertions)}
     searched = list(search.sentences(progress))
     told = "; ".join(sentence for sentence, _ in searched)
-    tried = so_far(judged.survived)
+    tried = judged.survived and f"; {judged.survived}"
     if judged.broken:
         return Verdict.FAILED, f"{reasons.STEADY_STATE}: {judged.broken}{tried}{progress.where}"
     if False in decided:
@@ -74,7 +77,7 @@ def _verdict(progress: Progress, judged: Judged) -> tuple[Verdict, str]:
         if kept := [found.told for one, found in claims if one.claim is Claim.LEDGER]:
             return Verdict.PASSED, kept[0]  # a store that shows all records is alive
         return Verdict.OBSERVED, decided.get(True, judged.clients)  # whoever is dead calls nobody, either
-    return Verdict.PASSED, "; ".join(filter(None, (told, judged.survived)))
+    return Verdict.PASSED, f"{told}{tried}" if told else judged.survived + aftermath(judged.probes)
 
 
 def first_failure(progress: Progress) -> str:
@@ -118,7 +121,7 @@ def without_evidence(progress: Progress) -> str:
         return f"{NO_EVIDENCE}: no step took place, since no condition held"
     there: dict[tuple[int, int], list[Run]] = {}
     for run in progress.runs:
-        if run.reason != reasons.NOT_WANTED:
+        if run.reason != reasons.NOT_WANTED and not search.surpassed(progress, run.id.step):
             there.setdefault((run.id.iteration, run.id.step), []).append(run)
     for (iteration, index), runs in there.items():
         name = quoted(steps[index].name)

@@ -13,6 +13,7 @@ from raftchaos.core.judging.parts import Part
 from raftchaos.core.judging.promises import Promise, Standing
 from raftchaos.core.judging.readings import Reading
 from raftchaos.core.judging.stretch import Answer
+from raftchaos.core.measures.cells import Waiting
 from raftchaos.model.probes import traffic
 from raftchaos.model.resolved import Askers, ResolvedProbe
 from raftchaos.records.record import INTEGER
@@ -20,14 +21,15 @@ from raftchaos.records.record import INTEGER
 _SILENCE: Final = limits.FAILURE_AFTER + 2 * limits.PING_INTERVAL  # seconds until a lost node has a successor
 _RECENT: Final = 300_000  # ms; a new phase begins some time before the leader has judged the last one
 _LAG: Final = 2_000  # ms until a second has arrived from all nodes; later ones count for the next
-_LATE: Final = 5_000  # ms after a fault in which its clients are answered, if they ever are
+_LATE: Final = 12_000  # ms after a fault in which some of its clients are answered, if they ever are
+_NEVER: Final = 35_000  # ms after a fault until all are: clients seldom wait for more than half a minute
 _QUIET: Final = 60.0  # seconds without any request, after which nobody can tell how the service does
 _PAST: Final = 100  # answers that say how a service was before the faults
 _TIMES: Final = 10_000  # answers whose response times are kept
 
 Make = Callable[[], list[Promise]]
 """The promises of a probe for another stretch of time."""
-_Place = tuple[int, int, str]
+_Place = tuple[int, int, str, bool]
 _Parts = dict[tuple[_Place, str], list[Promise]]
 
 
@@ -85,6 +87,10 @@ class ProbeWatch(ABC):
         since_ms, ill_ms = (max(getattr(one, of) for one in found) for of in ("since_ms", "ill_ms"))
         return Standing(True, since_ms=since_ms, ill_ms=ill_ms)
 
+    def away(self, now_ms: int) -> str:
+        """An outage since the faults are off that was too long, as a sentence; "" if there was none."""
+        return next((told for some in self._health.values() for one in some if (told := one.away(now_ms))), "")
+
     def of(self, part: Part) -> list[Promise]:
         """Its promises in a part, of each asker. Without any answer they have seen nothing."""
         return [
@@ -115,13 +121,14 @@ class ProbeWatch(ABC):
         self._look_after(asker, answers)
 
     def _sort(self, found: _Parts, part: Part, asker: str, answers: tuple[Answer, ...]) -> None:
-        key = _place(part), asker
         for place, one in enumerate(answers):
             window = part.window(one.begin_ms, one.end_ms, good=not one.bad)
             if window and (one.bad or one.end_ms - one.took_ms >= window[0]):
-                if key not in found:
-                    found[key] = self._made(asker)
-                found[key][place].take(one, window)
+                self._in(found, part, asker)[place].take(one, window)
+
+    def _in(self, found: _Parts, part: Part, asker: str) -> list[Promise]:
+        key = _place(part), asker
+        return found.get(key) or found.setdefault(key, self._made(asker))
 
     def _look_after(self, asker: str, answers: tuple[Answer, ...]) -> None:
         if answers[0].begin_ms >= self._since_ms:
@@ -190,15 +197,18 @@ class AskedWatch(ProbeWatch):
 class TrafficWatch(ProbeWatch):
     """Of a probe of traffic: the seconds of all nodes are added up and judged in their order.
 
-    A request counts once it has ended. If nobody was answered in a second though somebody waited, the next answers say
-    how it was: clients that give up were not served from the first second on.
+    A request counts once, when it has ended. If that is after a fault under which it was sent, and it went wrong, it
+    counts for that fault. If nobody was answered in a second though somebody waited, the next answers say how it was:
+    clients that give up were not served from the first second on.
     """
 
     def __init__(self, probe: ResolvedProbe, make: Make) -> None:
         super().__init__(probe, make)
         self._open: dict[int, Reading] = {}  # sums of the seconds that are not judged yet
         self._hung: list[int] = []
-        self._judged = self._asked_ms = self._began_ms = self._failed_ms = 0
+        self._judged = self._asked_ms = self._began_ms = 0
+        self._waiting = Waiting()  # at the end of the last second that is judged
+        self._polls = 0  # how many requests are open at a time without a fault
         self._usual_ms = 0  # the longest that an answer ever took
 
     def hear(self, now_ms: int, node: str, reading: Reading) -> None:
@@ -212,11 +222,14 @@ class TrafficWatch(ProbeWatch):
     def look(self, now_ms: int, parts: Sequence[Part], until_ms: int) -> None:
         if now_ms - self._began_ms < _LAG:
             return  # else the past of the first node that tells would be judged alone
-        for second in sorted(second for second in self._open if 1000 * second <= max(now_ms - _LAG, until_ms)):
+        for second in sorted(second for second in self._open if 1000 * second <= max(now_ms - _LAG, until_ms + 999)):
             self._judge(second, self._open.pop(second), parts)
-        waited = until_ms and now_ms - until_ms >= 2 * _LATE + _LAG
+        waited = until_ms and now_ms - until_ms >= _LATE
         if waited and len(self._hung) * 1000 > max(self._usual_ms, 1000 * self.probe.hiccup_seconds):
             self._resolve((Answer(0, 0, 1, 1),) * len(self._make()), parts)  # longer than anybody ever waited
+        if until_ms and now_ms - until_ms >= _NEVER and (lost := self._unanswered(until_ms)):
+            self._count_late(Reading(0, ((lost, lost),) * len(self._make()), failed=lost), parts)
+            self._polls += lost
 
     def blind(self, now_ms: int, nodes: Sequence[str]) -> str:
         if (now_ms - max(self._asked_ms, self._began_ms, self._since_ms)) / 1000 < _QUIET or not self._began_ms:
@@ -225,8 +238,25 @@ class TrafficWatch(ProbeWatch):
         return f"{quoted(self.probe.name)}: no request {where} for {_QUIET:.0f} s"
 
     def waits(self, now_ms: int, off_ms: int) -> bool:
-        still = self._hung or now_ms - self._failed_ms < _LATE  # others who asked then may still have to fail
-        return bool(still) and now_ms - off_ms < 2 * _LATE + _LAG
+        return bool(self._unanswered(off_ms) or (self._hung and now_ms - off_ms < _LATE))
+
+    def _unanswered(self, off_ms: int) -> int:
+        """How many more requests wait than usual, if the oldest was sent before then."""
+        return max(0, self._waiting.requests - self._polls) * (self._oldest_ms < off_ms)
+
+    @property
+    def _oldest_ms(self) -> int:
+        return int(1000 * (self._judged - self._waiting.oldest))
+
+    def _count_late(self, one: Reading, parts: Sequence[Part]) -> None:
+        """What goes wrong in the next second, if its fault is off by then, and it was sent under the fault."""
+        most, at_ms = self._unanswered(INTEGER), 1000 * self._judged
+        for part in parts if most else ():
+            sent_ms = max(self._oldest_ms, min(part.spans, default=(INTEGER,))[0])
+            if sent_ms <= at_ms and part.window(sent_ms, 0, good=False) and not part.window(at_ms, 0, good=False):
+                for promise, (_, bad) in zip(self._in(self._parts, part, ""), one.counts, strict=True):
+                    if late := min(bad, most):
+                        promise.take_late(Answer(at_ms, at_ms + 1000, late, late, failed=min(late, one.failed)))
 
     def standing(self, now_ms: int) -> Standing:
         found = super().standing(now_ms)
@@ -235,14 +265,16 @@ class TrafficWatch(ProbeWatch):
         return found
 
     def _judge(self, second: int, one: Reading, parts: Sequence[Part]) -> None:
-        self._judged = second
-        if one.hung and not one.counts[0][0]:
+        self._count_late(one, parts)
+        self._judged, self._waiting = second, one.waiting
+        if 1000 * second <= self._first_ms:
+            self._polls = max(self._polls, one.waiting.requests)
+        if one.hung:
             self._hung.append(second)
             self._asked_ms = 1000 * second
             return
         span = 1000 * (second - 1), 1000 * second
         answers = tuple(Answer(*span, asked, bad, "", one.failed, one.took_ms) for asked, bad in one.counts)
-        self._failed_ms = 1000 * second if one.failed else self._failed_ms
         if one.counts[0][0]:
             self._asked_ms = 1000 * second
             # quick answers beside failed ones come from others than those who had waited
@@ -256,13 +288,13 @@ class TrafficWatch(ProbeWatch):
         hung, self._hung = self._hung, []
         for second in hung:
             begin_ms, end_ms = 1000 * (second - 1), 1000 * second
-            bad = Answer(begin_ms, end_ms, 1, 1)
+            bad = Answer(begin_ms, end_ms, 1, 1, open=True)
             good = bad._replace(end_ms=max(end_ms, like[0].end_ms), bad=0, took_ms=like[0].took_ms)
             self._take("", tuple(good if one.served else bad for one in like), parts)
 
 
 def _place(part: Part) -> _Place:
-    return part.iteration, part.step, part.node
+    return part.iteration, part.step, part.node, part.pulse is None
 
 
 def _together(one: Reading, other: Reading) -> Reading:
@@ -272,7 +304,7 @@ def _together(one: Reading, other: Reading) -> Reading:
         one.at_ms,
         tuple((asked + more, bad + worse) for (asked, bad), (more, worse) in counts),
         took_ms=max(one.took_ms, other.took_ms),
-        hung=one.hung or other.hung,
+        waiting=one.waiting.plus(other.waiting),
         failed=one.failed + other.failed,
     )
 

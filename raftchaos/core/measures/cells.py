@@ -6,6 +6,7 @@ each other their recordings as cells.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Annotated, Any, Final, NamedTuple, Self, TypeVar
 
 import msgspec
@@ -42,7 +43,7 @@ CONTROL: Final = "control"
 """The two groups of a fault that takes a sample."""
 RATE_LIMITED: Final = "rate_limited"
 SHAPED: Final = "shaped"
-_HUNG: Final = 1.0  # seconds
+HUNG: Final = 1.0  # seconds
 _LATEST: Final = 2**35  # seconds since the epoch: the year 3058
 _ENDPOINTS: Final = Meta(max_length=limits.EVENT_ENDPOINTS + 2)
 
@@ -62,14 +63,18 @@ class Waiting(NamedTuple):
     """Requests that have had no part of an answer yet, at the end of a cell. They count as requests in the cell in
     which they end, and in no other."""
 
-    late: _Count = 0
-    """How many of them have waited for `limits.REQUEST_LATE` or longer."""
+    requests: _Count = 0
     oldest: Annotated[float, Meta(ge=0, lt=_LATEST)] = 0.0
     """For how long the oldest one has, seconds; 0 if none waits."""
 
+    @classmethod
+    def of(cls, waited: Collection[float]) -> Waiting:
+        """Requests that have waited for these numbers of seconds."""
+        return cls(len(waited), max(waited, default=0.0))
+
     def plus(self, other: Waiting) -> Waiting:
         """Both together."""
-        return Waiting(self.late + other.late, max(self.oldest, other.oldest))
+        return Waiting(self.requests + other.requests, max(self.oldest, other.oldest))
 
 
 class Totals(NamedTuple):
@@ -91,7 +96,7 @@ class Totals(NamedTuple):
     @property
     def hung(self) -> bool:
         """Whether nobody was answered, though somebody had waited for a second or longer."""
-        return not self.requests and self.waiting.oldest >= _HUNG
+        return not self.requests and self.waiting.oldest >= HUNG
 
     def plus(self, other: Self) -> Self:
         """Both together, of the same span."""

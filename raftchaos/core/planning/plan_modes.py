@@ -9,7 +9,7 @@ from raftchaos.core import capability, reasons
 from raftchaos.core.answers import quoted
 from raftchaos.core.commands import Command, FinishTask, OmitRuns, PlanRuns, SkipRun, WatchRecovery, WindDownTask
 from raftchaos.core.judging import search
-from raftchaos.core.judging.steady_state import Judge, Unjudged
+from raftchaos.core.judging.steady_state import Judge
 from raftchaos.core.judging.verdict import first_failure, step_failure
 from raftchaos.core.planning.conditions import takes_place
 from raftchaos.core.progress import FAILING, UNSETTLED, Progress, SlotState, slots
@@ -29,7 +29,7 @@ class Round:
     now_ms: int
     load: dict[str, int] = field(default_factory=dict)
     """How many runs each node has, those included that this round gives it."""
-    judge: Judge = field(default_factory=Unjudged)
+    judge: Judge = field(default_factory=Judge)
     """Of the tasks' services."""
 
 

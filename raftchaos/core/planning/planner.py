@@ -12,7 +12,7 @@ from raftchaos.core import reasons
 from raftchaos.core.commands import Command, FinishTask, JudgeStep, SkipRun, WindDownTask
 from raftchaos.core.counting import counted
 from raftchaos.core.judging.parts import parts_of
-from raftchaos.core.judging.steady_state import Judge, Unjudged
+from raftchaos.core.judging.steady_state import Judge
 from raftchaos.core.judging.verdict import not_reverted
 from raftchaos.core.planning import timing
 from raftchaos.core.planning.hooks import after_hooks
@@ -24,7 +24,7 @@ from raftchaos.model.runs import ANY_NODE, Run, RunStatus, Survival
 from raftchaos.model.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.tasks import Task
 
-_UNJUDGED = Unjudged()
+_UNJUDGED = Judge()
 
 
 def plan(state: ClusterState, now_ms: int, judge: Judge = _UNJUDGED) -> list[Command]:

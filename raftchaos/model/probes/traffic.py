@@ -47,7 +47,8 @@ class TrafficExpected(Part):
         Share | None,
         "At most this share of the requests fails, above 0 and below 1, such as 0.01. A request counts once, when "
         "it ends. An answer of 500 or above is a failure, of a load one of 400 or above; so 404 and 429 through a "
-        "proxy are none.",
+        "proxy are none. An error with which Redis, PostgreSQL or MySQL say that they cannot serve, such as READONLY, "
+        "is a failure. One burst of `hiccupSeconds` does not count.",
     ] = None
     latency: Annotated[LatencyPromise | None, "How fast they are answered: {belowMs, forShare}."] = None
     requests_per_second_above: Annotated[

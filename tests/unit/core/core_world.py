@@ -19,6 +19,7 @@ from raftchaos.core.invariants import check
 from raftchaos.core.judging.readings import ASSERTED, CLIENTS, Reading, Sent
 from raftchaos.core.judging.steady_state import SteadyStates
 from raftchaos.core.machine import ReplicatedState
+from raftchaos.core.measures.cells import Waiting
 from raftchaos.core.planning.planner import plan
 from raftchaos.model.nodes import NodeStatus
 from raftchaos.model.resolved import (
@@ -78,6 +79,8 @@ class SimNode:
     stuck: bool = False
     """Whether it cannot take faults back."""
     touched: int = 5
+    untouched: set[int] = field(default_factory=set)
+    """Steps whose fault touches nothing here."""
     asked: dict[RunId, int] = field(default_factory=dict)
     """When it last asked for a run and was refused."""
 
@@ -222,11 +225,11 @@ class World:
         node: str = "n1",
         at_ms: int = 0,
         kept: int = 0,
-        hung: bool = False,
+        waiting: Waiting | None = None,
     ) -> Sent:
         """A node tells the leader of a second of traffic; 0 for `at_ms` stands for now."""
         counts = ((requests, failed), (kept, 0)) if probe == CLIENTS else ((requests, failed),)
-        sent = Sent(task, probe, Reading(at_ms or self.now_ms, counts, hung=hung))
+        sent = Sent(task, probe, Reading(at_ms or self.now_ms, counts, waiting=waiting or Waiting()))
         self.services.hear(self.now_ms, self.state, node, [sent])
         return sent
 
@@ -295,7 +298,7 @@ class World:
 
     def _go_on(self, run: Run, name: str) -> bool:
         node = self.nodes[name]
-        effect = [{"touched": node.touched}] * len(
+        effect = [{"touched": node.touched * (run.id.step not in node.untouched)}] * len(
             self.state.tasks[run.id.task].orchestration.steps[run.id.step].faults
         )
 

@@ -40,12 +40,12 @@ def asked(answers: str, every_ms: int = 1000, **changes: Any) -> Promise:
         ("++++++++++++++++++++", "", ""),
         ("++++----++++++++++++", "", ""),  # one burst is tolerated
         ("+++-------++++++++++", "'shop' had no good answer for 7 s: 7 of 20 answers were wrong (503)", ""),
-        ("+-+-+-+-+-+-+-+-+-+-", "10 of 20 answers of 'shop' were wrong (503), at most 5 % may be", ""),
-        ("++++++-+++++-+++++++", "", "2 of 20 answers of 'shop' were wrong (503), at most 5 % may be"),
-        ("++-++++++-++++++-+++", "", "3 of 20 answers of 'shop' were wrong (503), at most 5 % may be"),
+        ("+-+-+-+-+-+-+-+-+-+-", "10 of 20 answers of 'shop' were wrong (503), the limit is 5 %", ""),
+        ("++++++-+++++-+++++++", "", "2 of 20 answers of 'shop' were wrong (503), the limit is 5 %"),
+        ("++-++++++-++++++-+++", "", "3 of 20 answers of 'shop' were wrong (503), the limit is 5 %"),
         ("--------------------", "'shop' had no good answer for 20 s: 20 of 20 answers were wrong (503)", ""),
-        ("----", "", "'shop' had no good answer"),
-        ("+??????????????????+", "", "'shop' was seen to answer well for only 2 s of 20 s"),
+        ("----", "", "4 of 4 answers of 'shop' were wrong (503); a longer step would show whether that lasts"),
+        ("+??????????????????+", "", "'shop' was seen to be healthy for only 2 s of 20 s"),
         ("????????????????????", "", "'shop' had no answer in time"),
     ],
 )
@@ -89,10 +89,10 @@ def test_a_healthy_service_answers_well_for_a_while(answers: str, holds: bool | 
 @pytest.mark.parametrize(
     ("expect", "told"),
     [
-        (TRAFFIC, "800 of 5 600 requests of 'shop' failed, at most 1 % may be"),
+        (TRAFFIC, "800 of 5 600 requests of 'shop' failed, the limit is 1 %"),
         (
             {"latency": {"belowMs": 400, "forShare": 0.95}},
-            "800 of 5 600 requests of 'shop' took longer than 400 ms, at most 5 % may be",
+            "800 of 5 600 requests of 'shop' took longer than 400 ms, the limit is 5 %",
         ),
         (
             {"requestsPerSecondAbove": 80},

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftchaos.core.judging.clients import clients_saw
 from raftchaos.core.judging.requests import TrafficProbe, reading_of
 from raftchaos.core.measures.cells import ALL, LOAD, REQUEST, Cell, Totals, Waiting, totals
 from raftchaos.core.measures.histogram import LogHistogram, bucket_of
+from raftchaos.core.wording.clients import clients_saw
 from raftchaos.model.resolved import ResolvedProbe
 
 START_MS = 1_700_000_000_000  # 22:13:20 UTC
@@ -81,7 +81,7 @@ def test_a_probe_may_look_at_one_proxy_alone() -> None:
 
 def test_what_clients_saw_is_one_sentence() -> None:
     good, dead, half = (20, 0), (20, 20), (20, 10)
-    assert clients_saw([]) == "no request came"
+    assert clients_saw([]) == ""
     assert clients_saw([(0, 0)] * 60) == "no request came"
     assert clients_saw([good] * 60) == "none of 1 200 requests failed"
     assert clients_saw([good, *[dead] * 58, good]) == "in 58 of 60 s every request failed"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from raftchaos.core.judging.readings import Reading
-from raftchaos.core.judging.response_times import response_times
 from raftchaos.core.judging.watching import AskedWatch
+from raftchaos.core.measures.response_times import response_times
 from raftchaos.model.judged import Times
 from raftchaos.model.runs import Run, RunId, RunStatus
 from tests.unit.core.core_world import probe

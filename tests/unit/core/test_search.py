@@ -54,7 +54,7 @@ def test_a_breach_ends_the_stage_and_not_the_task() -> None:
     assert (result.status, result.verdict) == ("completed", "passed")
     assert result.reason == (
         "slow: survives latencyMs 80, breaks at 100; under 5 faults for 42 s, 24 of 81 answers of 'answers' were wrong"
-        ", and none was good for 5.8 s"
+        "; the longest outage lasted 5.8 s"
     )
     broke = [run for run in result.runs if run.reason == "broke"]
     assert {run.id.step for run in broke} == {4, 6}
@@ -142,3 +142,10 @@ def test_a_new_leader_goes_on_where_the_old_one_was() -> None:
     assert [line.split()[1] for line in world.timeline("active") if line.endswith("n1")] == [
         f"1/{place}/n1/1" for place in (0, 2, 6)
     ]
+
+
+def test_a_stage_that_touched_nothing_does_not_matter_if_a_stronger_one_was_survived() -> None:
+    world = World()
+    world.nodes["n1"].untouched.add(0)
+    stages(world, 100.0)
+    assert world.result("t").reason.startswith("slow: survives latencyMs 80, breaks at 100")

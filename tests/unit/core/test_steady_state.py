@@ -88,7 +88,7 @@ def test_of_steps_side_by_side_all_that_were_active_are_named() -> None:
     steps = step("harmless", 30.0), step("gone", 12.0, delay_before_seconds=8.0, faults=(errors,))
     watched(world, steps=steps, steps_in_parallel=True)
     play(world, lambda _: BAD if len(active(world)) > 1 else GOOD)
-    told = "steadyState: while web was slowed and while web answered with errors, 'answers' had no"
+    told = "steadyState: while web was slowed for 14 s and while web answered with errors for 6 s, 'answers' had no"
     assert world.result("t").reason.startswith(told)
 
 
@@ -131,7 +131,8 @@ def test_a_breach_reverts_all_faults_at_once_and_the_service_is_watched_until_it
     result = world.finish("t")
     assert (result.status, result.verdict) == ("aborted", "failed")
     told = "'answers' had no good answer for 5.8 s: 12 of 12 answers were wrong (503)"
-    assert result.reason == f"steadyState: while web was slowed, {told}"
+    later = "from the first fault to the end 'answers' found 20 of 41 wrong, and its longest outage lasted 10 s"
+    assert result.reason == f"steadyState: while web was slowed for 6 s, {told}; {later}"
     assert result.judged.recovered_ms == pytest.approx(4500, abs=500)
 
 
@@ -158,8 +159,8 @@ def test_answers_between_two_faults_do_not_hide_those_under_them() -> None:
 @pytest.mark.parametrize(
     ("seconds", "wrong", "reason"),
     [
-        (1.0, 9.0, "'answers' had no good answer"),
-        (4.5, 9.0, "'answers' had no good answer"),
+        (1.0, 9.0, "a longer step would show"),
+        (4.5, 9.0, "a longer step would show"),
         (10.0, 0.0, "'answers' had no answer in time"),
     ],
 )
@@ -177,7 +178,11 @@ def test_a_service_that_stays_sick_is_not_said_to_have_recovered() -> None:
     watched(world, probe(during=(Phase.BEFORE, Phase.AFTER)), recover_within_seconds=20.0)
     play(world, lambda _: GOOD, after=BAD)
     result = world.result("t")
-    assert (result.verdict, "; while " in result.reason, "recovered" in result.reason) == ("failed", True, False)
+    assert (result.verdict, "; while " in result.reason, "service recovered" in result.reason) == (
+        "failed",
+        True,
+        False,
+    )
 
 
 def test_a_service_that_stays_sick_has_failed() -> None:
@@ -186,7 +191,9 @@ def test_a_service_that_stays_sick_has_failed() -> None:
     play(world, lambda _: GOOD, after=BAD)
     result = world.result("t")
     assert (result.status, result.verdict) == ("completed", "failed")
-    assert result.reason.startswith("steadyState: 20 s after the last fault: 'answers' had no good answer for ")
+    assert result.reason.startswith(
+        "steadyState: it had not recovered 20 s after the last fault: 'answers' had no good answer for "
+    )
     assert result.judged.recovered_ms is None
 
 

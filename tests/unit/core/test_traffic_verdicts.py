@@ -10,6 +10,7 @@ from raftchaos.core.commands import PauseTask, ResumeTask
 from raftchaos.core.history import FinishedTask
 from raftchaos.core.judging.readings import CLIENTS, Sent
 from raftchaos.core.judging.steady_state import SteadyStates
+from raftchaos.core.measures.cells import Waiting
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.model.statuses import TaskStatus
@@ -67,7 +68,7 @@ def play(world: World, seconds: float, under: Callable[[int], tuple[int, int, bo
         world.now_ms += 1000
         faulty += any(run.active_ms for run in world.state.runs.values())
         asked, bad, hung = under(faulty) if faulty else (20, 0, False)
-        world.tell("t", 0, asked, bad, hung=hung)
+        world.tell("t", 0, asked, bad, waiting=Waiting(hung, 2.0 * hung))
         world.settle()
     return world.result("t")
 
@@ -79,17 +80,17 @@ def play(world: World, seconds: float, under: Callable[[int], tuple[int, int, bo
         (
             4,
             "passed",
-            "while web was slowed for 12 s, 80 of 220 requests of 'clients' were wrong, and none was good for",
+            "while web was slowed for 12 s, 80 of 220 requests of 'clients' were wrong; the longest outage lasted",
         ),
         (
             6,
             "inconclusive",
-            "unknown: while web was slowed, 'clients' had no good answer for 5 s to 6 s, 5 s are",
+            "unknown: while web was slowed for 12 s, 'clients' had no good answer for 5 s to 6 s, the limit",
         ),
         (
             10,
             "failed",
-            "steadyState: while web was slowed, 'clients' had no good answer for 8.5 s: 160 of 180 requests fa",
+            "steadyState: while web was slowed for 11 s, 'clients' had no good answer for 8.5 s: 160 of 180 requests",
         ),
     ],
 )
@@ -110,7 +111,8 @@ def test_a_fault_under_which_every_request_fails_is_no_pass_however_short_it_is(
     result = play(World(), 4.5, lambda at: (20, 20 * (at <= 5), False))
     assert (result.verdict, result.reason) == (
         "inconclusive",
-        "unknown: while web was slowed, 'clients' had no good answer",
+        "unknown: while web was slowed for 5 s, 100 of 100 requests of 'clients' failed; "
+        "a longer step would show whether that lasts",
     )
 
 
@@ -213,3 +215,34 @@ def test_a_task_may_be_paused_for_long_before_its_load_has_told_anything() -> No
         if second == 200:
             world.must(ResumeTask("t"))
     assert world.state.tasks["t"].status is TaskStatus.PENDING
+
+
+@pytest.mark.parametrize(
+    ("hang", "end", "verdict", "told"),
+    [
+        (range(20), "fail", "failed", "200 of 390 requests of 'clients' failed"),
+        (range(20), "never", "failed", "200 of 390 requests of 'clients' failed"),
+        (range(20), "succeed", "passed", "none of "),
+        (range(17, 20), "fail", "passed", "30 of "),
+    ],
+)
+def test_a_request_that_ends_after_a_fault_counts_for_it(hang: range, end: str, verdict: str, told: str) -> None:
+    """Half of the requests hang in these seconds of a fault, for ten seconds beyond its end. Two always wait."""
+    world = World()
+    world.accept("t", orchestration("parallel", step("one", 20.0), steady_state=(of_clients(0.05),)))
+    second, waiting = -1, 0
+    while "t" in world.state.tasks:
+        world.now_ms += 1000
+        second += any(run.active_ms for run in world.state.runs.values())
+        ended = waiting if second == 30 and end != "never" else 0
+        waiting += 10 * (second in hang) - ended
+        asked, oldest = 20 - 10 * (second in hang) + ended, second - hang[0] + 1 if waiting else 0.5
+        world.tell("t", 0, asked, ended * (end == "fail"), waiting=Waiting(waiting + 2, oldest))
+        world.settle()
+    result = world.result("t")
+    assert (result.verdict, told in result.reason) == (verdict, True), result.reason
+
+
+def test_a_second_in_which_requests_only_wait_is_no_request() -> None:
+    result = play(World(), 20.0, lambda second: (0, 0, True) if second % 4 and second < 20 else (20, 0, False))
+    assert "none of 80 requests" in result.reason

@@ -64,7 +64,7 @@ def test_who_waits_on_a_kept_connection_is_seen_also_if_others_ask_on_it_meanwhi
     for _ in range(LATE):
         driver.client(GET)
         seconds.append(second(driver).waiting)
-    assert seconds[0] == Waiting(0, 1.0)
+    assert seconds[0] == Waiting(1, 1.0)
     assert seconds[-1] == Waiting(1, limits.REQUEST_LATE)
     driver.service(ANSWER)
     assert second(driver).waiting == Waiting()
@@ -76,12 +76,12 @@ def test_who_uploads_does_not_wait(size: int) -> None:
     exchange(driver)
     for _ in range(2 * LATE):
         driver.client(b"x" * size)
-        assert second(driver).waiting.late == 0
+        assert second(driver).waiting.oldest < limits.REQUEST_LATE
     driver.passing.catch_up()
     for _ in range(2 * LATE):
         driver.engine.passed(UPSTREAM, 1 << 20)  # in the kernel
-        assert second(driver).waiting.late == 0
-    assert waits(driver).late == 1
+        assert second(driver).waiting.oldest < limits.REQUEST_LATE
+    assert waits(driver).oldest >= limits.REQUEST_LATE
 
 
 def test_a_service_that_greets_may_be_silent_later_but_not_at_first() -> None:
@@ -205,3 +205,31 @@ def test_a_service_that_only_listens_never_hangs() -> None:
     driver.eof(UPSTREAM)
     driver.eof(DOWNSTREAM)
     assert ends(driver) == [(0, 0)]
+
+
+@pytest.mark.parametrize(
+    ("answer", "failed"),
+    [
+        (b"-READONLY You can't write against a read only replica.\r\n", True),
+        (b"+OK\r\n-OOM command not allowed\r\n", True),
+        (b"-ERR unknown subcommand 'SETINFO'\r\n", False),
+        (b"-MOVED 1 127.0.0.1:7001\r\n", False),
+        (b"1\0\0\0\x042\0\0\0\x04E\0\0\0\x20SERROR\0VERROR\0C25006\0Mread-only\0\0", True),
+        (b"E\0\0\0\x20SFATAL\0VFATAL\0C57P01\0Mterminating\0\0", True),
+        (b"E\0\0\0\x20SERROR\0VERROR\0C23505\0Mduplicate\0\0", False),
+        (b"\x10\0\0\1\xff\x0a\x05#HY000read only", True),
+        (b"\x10\0\0\1\xff\x26\x04#23000duplicate", False),
+    ],
+)
+def test_a_database_that_says_it_cannot_serve_has_failed(answer: bytes, failed: bool) -> None:
+    driver = Driver([])
+    driver.client(GET)
+    driver.service(answer)
+    assert ends(driver) == [(1, failed)]
+
+
+@pytest.mark.parametrize("error", ["readonly", "loading", "oom", "clusterdown", "masterdown", "noreplicas", "busy"])
+def test_so_has_one_for_which_a_fault_says_that(error: str) -> None:
+    driver = Driver([fault("redis_error", error=error)])
+    driver.client(b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\nb\r\n")
+    assert ends(driver) == [(1, 1)]

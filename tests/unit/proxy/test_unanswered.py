@@ -33,12 +33,12 @@ def told(cell: Cell) -> tuple[int, int, int]:
     return found.requests, found.errors, found.answered
 
 
-def test_the_oldest_open_request_is_told_and_late_after_a_while() -> None:
+def test_the_oldest_open_request_is_reported_with_its_age() -> None:
     driver = Driver()
     assert second(driver).waiting == Waiting(0, 0.0)
     driver.client(ASK + ASK)
     seconds = [second(driver).waiting for _ in range(int(limits.REQUEST_LATE))]
-    assert seconds == [*(Waiting(0, float(age)) for age in range(1, len(seconds))), Waiting(1, limits.REQUEST_LATE)]
+    assert seconds == [*(Waiting(1, float(age)) for age in range(1, len(seconds))), Waiting(1, limits.REQUEST_LATE)]
     assert driver.folding.traffic.oldest == limits.REQUEST_LATE
     driver.service(OK + OK)
     assert second(driver).waiting == Waiting(0, 0.0)
@@ -52,7 +52,7 @@ def test_a_request_waits_once_its_client_has_said_all_of_it() -> None:
         driver.client(b"x")
         assert second(driver).waiting == Waiting(0, 0.0)
     driver.client(b"x")
-    assert second(driver).waiting == Waiting(0, 1.0)
+    assert second(driver).waiting == Waiting(1, 1.0)
     wire = Wire()
     stream = wire.begin("/log/Write")
     assert [second(wire.driver).waiting.oldest for _ in range(9)] == [0.0] * 9

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from raftchaos.core.judging.parts import Window, apart
+from raftchaos.core.measures.spans import Window, apart
 from raftchaos.model.judged import Times
 from raftchaos.model.runs import Run
 

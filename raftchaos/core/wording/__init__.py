@@ -1,0 +1,1 @@
+"""Sentences for what `core.judging` has found. Nothing here decides a verdict."""
