@@ -45,6 +45,7 @@ from raftchaos.records.record import INTEGER
 POOLS: Final = 30.0
 """Seconds after the last fault for which it is watched until clients keep as many connections as before, at most."""
 
+_BETWEEN: Final = "and between the pulses, "
 _FEW: Final = 5  # answers are waited for after a one-shot fault, unless they take too long
 _BEFORE: Final = 15_000  # ms before the last fault was off, in which what made the service ill may have happened
 
@@ -219,9 +220,10 @@ class SteadyStates(Judge):
             said = clip(told and f"{causes(task, runs, now_ms)}, {told}{blame}", SENTENCE)
             return Outcome(survival, said, blame, tuple(_under(probe, part, now_ms) for probe in watch.probes), ill)
 
-        for one in [*found, *(one for whole in part.pauses for probe in probes for one in probe.of(whole))]:
+        between = [one for whole in part.pauses for probe in probes for one in probe.of(whole)]
+        for one in [*found, *between]:
             if broken := one.broken(now_ms, over=part.over):
-                broken = broken if one in found else f"and between the pulses, {broken}"
+                broken = _BETWEEN * (one in between) + broken
                 since_ms, until_ms = one.broke(now_ms)
                 on_ms = min((run.active_ms for run in part.runs if run.active_ms), default=0)
                 since_ms = max(since_ms, on_ms)
@@ -240,6 +242,7 @@ class SteadyStates(Judge):
             )
         whole_ms = part.whole_ms(part.off_ms)
         doubts = [one.doubt(now_ms, whole_ms, once=part.once) for one in found]
+        doubts += [_BETWEEN + told for one in between if (told := one.doubt(now_ms, whole_ms, once=False))]
         if part.once:  # what it ended was away for so long
             away = [one for probe in probes for one in probe.again(part.away) if whole_ms > one.hiccup_ms]
             doubts += [one.doubt(part.off_ms, whole_ms, once=not one.seen.bad) for one in away]

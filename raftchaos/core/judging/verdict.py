@@ -42,8 +42,9 @@ def conclude(progress: Progress, judged: Judged) -> Conclusion:
         if judged.broken and not broke:
             return Conclusion(task.final, Verdict.FAILED, f"{reasons.STEADY_STATE}: {judged.broken}{progress.where}")
         if broke:
-            later = f"; {judged.broken}" if judged.broken and judged.broken not in task.reason else ""
-            return Conclusion(task.final, Verdict.FAILED, task.reason + (later or aftermath(judged.probes)))
+            later = f"; {judged.broken}" if judged.broken else aftermath(judged.probes)
+            said = task.judged.broke_in is None  # it ended between two steps, because it did not recover
+            return Conclusion(task.final, Verdict.FAILED, task.reason + ("" if said else later))
         return Conclusion(task.final, Verdict.INCONCLUSIVE, task.reason)
     if failure := first_failure(progress):
         return Conclusion(TaskStatus.FAILED, Verdict.INCONCLUSIVE, failure)

@@ -264,7 +264,7 @@ def test_all_proxies_fold_into_one_cell() -> None:
 def test_a_cell_names_no_more_proxies_than_main_reads() -> None:
     folding = Folding()
     for number in range(limits.PROXIES + 1):
-        folding.proxy(f"p{number}").exchanged("tcp", 0.1)
+        folding.proxy(f"p{number}").exchanged("tcp", 0.1, failed=False)
         folding.remove(f"p{number}")
     cell = folding.close(1, {})
     cell.arrivals = {f"p{number}": (1, 1) for number in range(limits.PROXIES)}
