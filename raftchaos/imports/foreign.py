@@ -61,6 +61,8 @@ class Place:
     remarks: Remarks
     above: int = 0
     """Lines of the file above the text that the document is in."""
+    _found: dict[yaml.Node, dict[object, yaml.Node]] = field(default_factory=dict)
+    """What is in a node, once it was looked for: a long list may have a remark for each item."""
 
     def lost(self, path: Path, text: str) -> None:
         """The value at this path could not be carried over."""
@@ -88,7 +90,10 @@ class Place:
         """The node at this path, or the last one on the way there."""
         node = self.node
         for part in path:
-            node = next((inner for name, inner in _inside(node) if part in (name, _called(inner, name))), node)
+            if node not in self._found:
+                inside = _inside(node)
+                self._found[node] = {**{_called(inner, name): inner for name, inner in inside}, **dict(inside)}
+            node = self._found[node].get(part, node)
         return node
 
     def _remark(self, path: Path, text: str) -> Remark:
@@ -364,9 +369,10 @@ def _plain(value: object) -> str:
     return str(value if number(value) is None else number(value)).lower()
 
 
-def _called(node: yaml.Node, index: str | int) -> object:
+def _called(node: yaml.Node, index: str | int) -> str | None:
     """The `name` of an item of a list."""
-    return next((inner.value for name, inner in _inside(node) if name == "name" and isinstance(index, int)), None)
+    named = dict(_inside(node)).get("name") if isinstance(index, int) else None
+    return named.value if isinstance(named, yaml.ScalarNode) else None
 
 
 def _each_text(value: Any, change: Callable[[str, str], Any], field_: str = "") -> Any:
