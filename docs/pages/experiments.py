@@ -209,7 +209,9 @@ spec:
         "`caFile` and `verify` say which certificates are trusted. No fault begins before a write is confirmed. The "
         "verdict is *inconclusive* if the store cannot be read within `recoverWithinSeconds` (at least 60), after "
         "500 000 writes of one node, and if a sending node is lost: it alone knows what was confirmed. Over HTTP a "
-        "record counts as doubled if it is named at least twice as often as the one that is named least.",
+        "record counts as doubled if it is named at least twice as often as the one that is named least. If one "
+        "answer is to have all records, and ends early or shows fewer and fewer, it may be only a page: that is "
+        "*inconclusive*, too.",
         Ledger,
         """\
 apiVersion: raftchaos.io/v1

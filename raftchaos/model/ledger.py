@@ -88,7 +88,7 @@ class Ledger(Part):
         float,
         Meta(ge=0, le=limits.STEP_DURATION),
         "How long after the last fault the records are read, in seconds; default 15. A demoted Redis confirms writes "
-        "for 11 s, and loses them only then.",
+        "for 11 s, and loses them only then. With `read`, records that are missing get as long again to show.",
     ] = 15.0
 
     def unfit_for(self, url: str, request: str) -> str:

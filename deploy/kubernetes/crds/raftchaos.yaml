@@ -298,7 +298,8 @@ spec:
                           maximum: 5
                         settleSeconds:
                           description: How long after the last fault the records are read, in seconds; default 15. A demoted
-                            Redis confirms writes for 11 s, and loses them only then.
+                            Redis confirms writes for 11 s, and loses them only then. With `read`, records that are missing
+                            get as long again to show.
                           type: number
                           default: 15.0
                           minimum: 0

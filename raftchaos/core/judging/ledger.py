@@ -40,7 +40,8 @@ class LedgerWatch:
         sends = next(one.sends for one in wanted.load if one.name == load)
         assert sends.ledger is not None  # else nobody asserts it
         self._name, self._allowed = quoted(load), sends.ledger.allow or ()
-        self._longest_ms = 1000 * (sends.ledger.settle_seconds + sends.timeout_seconds + patience(wanted) + _TOLD)
+        settling = sends.ledger.settle_seconds * (2 if sends.ledger.read else 1)  # the last write gets its time, too
+        self._longest_ms = 1000 * (settling + sends.timeout_seconds + patience(wanted) + _TOLD)
         self._books: dict[str, _Heard] = {}
 
     def hear(self, node: str, at_ms: int, tally: Tally) -> None:

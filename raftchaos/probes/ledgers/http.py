@@ -27,6 +27,7 @@ class Http(Store):
     def __init__(self, url: str, load: LoadParameters, book: str, means: Means) -> None:
         super().__init__(url, load, book, means)
         self.ordered = load.ledger is not None and load.ledger.ordered
+        self.whole = RECORD in url
         self._names = re.compile(rb"%s-(\d{1,9})-r" % book.encode())
         self._session: aiohttp.ClientSession | None = None
 

@@ -26,6 +26,7 @@ _STORES: Final[dict[str, type[Store]]] = {"http": Http, "redis": Redis, "postgre
 _FAILURES: Final = (Refusal, OSError, ValueError, OverflowError, aiohttp.ClientError)
 _AGAIN: Final = 2.0  # seconds until a store is read again
 _LOOK: Final = 0.05  # seconds between two looks at whether the last writes have ended
+_PAGE: Final = "its answer is only one page; with {record} in it each is asked for"
 
 
 class Keeping:
@@ -111,34 +112,45 @@ class Keeping:
 
     async def _compare(self, last: int) -> tuple[Findings | None, str]:
         """A write may take its time to show, in a queue or on its way to a replica. So records are lost only if no more
-        of them are there at the next look."""
+        of them are there at the next look; where they are read elsewhere, the last one has had its time to settle by
+        then, too."""
         confirmed, trouble = self._book.confirmed(last), "it took too long to read them"
         if not confirmed:
             return None, f"no write was confirmed: {self._trouble or 'none was sent'}"
         before: Findings | None = None
+        late = self._ledger.settle_seconds if self._ledger.read else 0.0
         try:
-            async with asyncio.timeout(self._kept.patience):
+            async with asyncio.timeout(self._kept.patience + late):
                 while True:
                     try:
-                        found = await self._read(last)
+                        found, newest = await self._read(last)
                     except _FAILURES as error:
                         trouble = f"they cannot be read: {_words(error, self._load.timeout_seconds)}"
                     else:
                         if not found.lost.count or (before is not None and found.lost.count >= before.lost.count):
                             break
+                        if before is None:
+                            await asyncio.sleep(late)
                         before, trouble = found, "more and more of them appeared, until the time was over"
                     await asyncio.sleep(_AGAIN)
         except TimeoutError:
             return None, trouble
+        if found.lost.count and before is not None and not self._source.whole and newest:
+            if self._book.confirmed(newest) < confirmed:
+                return None, f"ledger.read shows none after #{newest}: they are lost, or {_PAGE}"
+            if found.lost.count > before.lost.count:
+                return None, f"ledger.read shows fewer and fewer: they are being lost, or {_PAGE}"
         if found.lost.count == confirmed and self._ledger.read is not None:
             return None, f"ledger.read shows none of {confirmed}; its answer must contain the names of the records"
         return found, ""
 
-    async def _read(self, last: int) -> Findings:
+    async def _read(self, last: int) -> tuple[Findings, int]:
+        """With the highest number that is there, or 0."""
         if not self._may():
             raise Refusal("this node has no lease")
         await self._source.close()  # an old connection may lead to a server that was demoted since
-        return self._book.compared(await self._source.read(last), last, ordered=self._source.ordered)
+        numbers = await self._source.read(last)
+        return self._book.compared(numbers, last, ordered=self._source.ordered), max(numbers, default=0)
 
 
 def _words(error: Exception, seconds: float) -> str:

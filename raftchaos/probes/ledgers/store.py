@@ -44,6 +44,8 @@ class Store(ABC):
 
     ordered = True
     """Whether `read` tells the order of the writes."""
+    whole = True
+    """Whether `read` is sure to be told all records, and not one page of them."""
 
     def __init__(self, url: str, load: LoadParameters, book: str, means: Means) -> None:
         self.url, self.load, self.book, self.way = url, load, book, Way(means)

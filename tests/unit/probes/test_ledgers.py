@@ -37,6 +37,7 @@ class Orders:
         self.takes: Callable[[int], tuple[int, int]] = lambda count: (1, 201)
         self.hidden = 0
         """So many of the last orders do not show yet; one more does with each list."""
+        self.page: Callable[[], slice] = lambda: slice(None)
 
     async def post(self, request: web.Request) -> web.Response:
         self.count += 1
@@ -45,7 +46,7 @@ class Orders:
         return web.Response(status=status)
 
     async def get(self, request: web.Request) -> web.Response:
-        wanted, shown = request.query.get("name"), self.names[: len(self.names) - self.hidden]
+        wanted, shown = request.query.get("name"), self.names[: len(self.names) - self.hidden][self.page()]
         self.hidden = max(0, self.hidden - 1)
         found = [{"name": name, "link": f"/orders/{name}"} for name in shown if wanted in (None, name)]
         return web.json_response({"query": wanted, "orders": found if request.path == "/orders" else []})
@@ -119,6 +120,35 @@ async def test_order_counts_only_where_it_is_promised(orders: Orders, ordered: b
 async def test_what_shows_late_is_not_lost(orders: Orders) -> None:
     orders.hidden = 4
     assert numbers(await compared(load_of(orders, "/orders"))) == [(), (), (), ()]
+
+
+async def test_the_last_write_gets_its_time_to_show(orders: Orders) -> None:
+    """The service shows its orders in batches: the next one is due half the time to settle after the first reading."""
+    now, readings = asyncio.get_running_loop().time, list[float]()
+
+    def page() -> slice:
+        readings.append(now())
+        return slice(6 if now() < readings[0] + 0.15 else None)
+
+    orders.page = page
+    load = replace(load_of(orders, ""), ledger=Ledger(read=f"{orders.url}/orders", settle_seconds=0.3))
+    assert numbers(await compared(load)) == [(), (), (), ()]
+
+
+@pytest.mark.parametrize(
+    ("pages", "told"), [([slice(4), slice(4)], "none after #4"), ([slice(3, None), slice(5, None)], "fewer and fewer")]
+)
+async def test_one_page_of_a_list_proves_no_loss(orders: Orders, pages: list[slice], told: str) -> None:
+    orders.page = iter(pages).__next__
+    tally = await compared(load_of(orders, "/orders"))
+    assert tally.findings is None
+    assert told in tally.trouble
+    assert tally.trouble.endswith("each is asked for")
+
+
+async def test_the_last_records_are_lost_if_each_was_asked_for(orders: Orders) -> None:
+    orders.page = lambda: slice(4)
+    assert numbers(await compared(load_of(orders, "/orders?name={record}")))[0] == ((5, 10),)
 
 
 async def test_a_wrong_place_to_read_proves_nothing(orders: Orders) -> None:
