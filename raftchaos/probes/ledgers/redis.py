@@ -54,15 +54,26 @@ class Redis(Spoken):
         if self.parts.scheme == "rediss":
             await line.writer.start_tls(await self.trust(), server_hostname=host)
         if self.password:
-            await _ask(line, ("AUTH", *filter(None, [self.user]), self.password))
+            await self._log_in(line)
         if self.parts.scheme != "redis+sentinel" and self.path.strip("0"):
             await _ask(line, ("SELECT", self.path))
         return line
 
+    async def _log_in(self, line: Line) -> None:
+        await _ask(line, ("AUTH", *filter(None, [self.user]), self.password))
+
     async def _primary(self, host: str, port: int) -> tuple[str, int]:
         with contextlib.ExitStack() as lines:
             sentinel = await self.connect(host, port, lines)
-            match await _ask(sentinel, ("SENTINEL", "get-master-addr-by-name", self.path)):
+            question = "SENTINEL", "get-master-addr-by-name", self.path
+            try:
+                answer = await _ask(sentinel, question)
+            except Refusal as error:  # one that needs no password would refuse it
+                if not (self.password and str(error).startswith("NOAUTH")):
+                    raise
+                await self._log_in(sentinel)
+                answer = await _ask(sentinel, question)
+            match answer:
                 case [bytes(name), bytes(number)]:
                     return name.decode(), int(number)
         raise Refusal(f"the sentinel knows no primary of the name {self.path}")

@@ -62,11 +62,12 @@ async def test_rows_of_postgresql(database: int, login: str) -> None:
     assert "28P01 password authentication failed" in (await compared(load_of(url.replace("p%40", "x")), 1)).trouble
 
 
-async def test_a_redis_behind_a_sentinel(tmp_path: Path) -> None:
+@pytest.mark.parametrize("login", ["", "requirepass secret"])
+async def test_a_redis_behind_a_sentinel(tmp_path: Path, login: str) -> None:
     port = free_port()
     with servers.redis(tmp_path) as primary, redis.Redis(port=primary) as client:
         client.config_set("requirepass", "secret")
-        (tmp_path / "sentinel.conf").write_text(f"port {port}\nsentinel monitor shop 127.0.0.1 {primary} 1\n")
+        (tmp_path / "sentinel.conf").write_text(f"port {port}\nsentinel monitor shop 127.0.0.1 {primary} 1\n{login}\n")
         with servers.running(tmp_path, port, "redis-server", "sentinel.conf", "--sentinel"):
             load = load_of(f"redis+sentinel://:secret@127.0.0.1:{port}/shop")
             found = await compared(load, between=lambda: client.rpop(client.keys()[0], 2))
