@@ -11,68 +11,21 @@ import contextlib
 import logging
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
-from typing import Final
 
 from raftchaos import limits
-from raftchaos.address import HTTPS, format_address, is_address, is_loopback, parse_address, parse_ports, parse_service
+from raftchaos.address import HTTPS, parse_address, parse_service
+from raftchaos.agent.kept_proxy import KeptProxy, check
 from raftchaos.agent.listening import address_of, at_address, listen_on, place_of, shown
 from raftchaos.core.interfaces import HasFileno, ProxyControl
-from raftchaos.core.proxied import INNER_TLS, OWN, Announced, ClusterSpec, ProxySpec, TlsFiles
+from raftchaos.core.proxied import OWN, Announced, ClusterSpec, ProxySpec, TlsFiles
 from raftchaos.core.service_records import ProxyRecord
 from raftchaos.errors import Conflict, MachineUnusable, NotFound, RaftchaosError, Refused, UsageError
 from raftchaos.identity.stand_in import stand_in
-from raftchaos.identity.tls_services import check_service_files
-from raftchaos.identity.tls_termination import check_certificate
-from raftchaos.model.names import PROXY_NAME_RULE, is_proxy_name
 from raftchaos.records.files import read_record, write_record
 
 log = logging.getLogger(__name__)
-
-_HERE: Final = dict.fromkeys(("localhost", "0.0.0.0", "::"), "127.0.0.1")
-"""Hosts that mean 127.0.0.1 as seen from this machine, for clients and for listeners."""
-
-
-@dataclass(frozen=True, slots=True)
-class KeptProxy:
-    """A proxy as the data directory keeps it."""
-
-    name: str
-    asked: str
-    """The requested address; its port may be 0."""
-    listen: str
-    """The address that it listens on."""
-    upstream: str
-    certificate: str = ""
-    """This and the next four: see `TlsFiles`."""
-    key: str = ""
-    ca: str = ""
-    client_certificate: str = ""
-    tls: str = ""
-    called: str = ""
-    """Its name for the caller of the toxiproxy API who made or moved it; empty if none did."""
-    own_certificate: str = ""
-    """This and the next: see `ProxyRecord`."""
-    cluster: str = ""
-
-    @property
-    def parts(self) -> dict[str, str]:
-        """The addresses of the proxies for the servers of its cluster, by their names."""
-        if not self.cluster:
-            return {}
-        host, ports = parse_ports(self.cluster)
-        return {f"{self.name}-{number}": format_address(host, port) for number, port in enumerate(ports, 1)}
-
-    @property
-    def files(self) -> TlsFiles:
-        """What it needs for TLS."""
-        return TlsFiles(self.certificate, self.key, self.ca, self.client_certificate, self.tls)
-
-    def record(self) -> ProxyRecord:
-        """As the peer's API has it, without counters."""
-        tls = self.certificate, self.own_certificate
-        return ProxyRecord(self.name, self.listen, self.upstream, {}, *tls, self.called, self.cluster)
 
 
 class NodeProxies:
@@ -135,7 +88,7 @@ class NodeProxies:
             try:
                 for name, listen, upstream, *more in configured:
                     wanted = KeptProxy(name, listen, listen, upstream, *TlsFiles(*more[:5]), cluster="".join(more[5:]))
-                    await asyncio.to_thread(_check, wanted)
+                    await asyncio.to_thread(check, wanted)
                     wanted_here.add(name)
                     await self._configure(wanted, taken)
                 if len(self.names()) > limits.PROXIES:
@@ -189,9 +142,9 @@ class NodeProxies:
         """
         wanted = KeptProxy(name, listen, listen, upstream, *TlsFiles(*files), called, cluster=cluster)
         if any(files) or upstream.startswith(HTTPS):
-            await asyncio.to_thread(_check, wanted)
+            await asyncio.to_thread(check, wanted)
         else:  # it reads no file, and a thread costs more than the check
-            _check(wanted)
+            check(wanted)
         async with self._turn:
             kept = self._kept.get(name)
             if kept is not None:
@@ -237,7 +190,7 @@ class NodeProxies:
         """
         async with self._turn:
             before = self._known(name)
-            await asyncio.to_thread(_check, replace(before, listen=listen, upstream=upstream))
+            await asyncio.to_thread(check, replace(before, listen=listen, upstream=upstream))
             asked, place = (before.asked, before.listen) if listen == before.listen else (listen, listen)
             await self._withdraw(before)
             self._drop(name)  # first: the new address may be the old one, written differently
@@ -388,43 +341,6 @@ class NodeProxies:
     async def _write(self) -> None:
         kept = [*(self._kept[name] for name in sorted(self._kept)), *self._shut.values()]
         await asyncio.to_thread(write_record, self._file, kept)
-
-
-def _check(wanted: KeptProxy) -> None:
-    listen, upstream, files = wanted.listen, wanted.upstream, wanted.files
-    for name in (wanted.name, *wanted.parts):
-        if not is_proxy_name(name):
-            raise UsageError(f"found the proxy name {name[:80]!r}, expected {PROXY_NAME_RULE}")
-    if wanted.cluster and files.certificate == OWN:
-        raise UsageError(f"found the certificate {OWN} for a cluster, expected a file: its servers have many names")
-    ours, port = parse_address(listen, any_port=True)
-    theirs, same, https = parse_service(upstream)
-    if port == same and _HERE.get(ours, ours) == _HERE.get(theirs, theirs):
-        raise UsageError(
-            f"found {listen} as the address of both the proxy and its service, expected two different ones"
-        )
-    if files.tls and files.tls not in INNER_TLS:
-        raise UsageError(f"found {files.tls[:40]!r} for tls, expected {' or '.join(INNER_TLS)}")
-    if files.tls and (https or wanted.cluster or bool(files.certificate) != (files.tls == "starttls")):
-        raise UsageError(
-            f"found tls {files.tls} with other settings than it needs, expected a certificate for starttls, none for "
-            "refuse, and neither https:// nor a cluster"
-        )
-    if files.certificate != OWN:
-        check_certificate(files.certificate, files.key)
-    elif files.key or not https or is_address(theirs):
-        raise UsageError(
-            f"found the certificate {OWN} for {upstream}, expected https:// and a host name, without a key"
-        )
-    elif not is_loopback(ours) or port != same:
-        raise UsageError(
-            f"found {listen}, expected a loopback address with the port {same}, such as 127.1.0.1:{same}",
-            hint=f"`raftchaos exec` lets programs find {theirs} at the proxy, always with the port of the service",
-        )
-    if https:
-        check_service_files(files.ca, files.client_certificate)
-    elif files.ca or files.client_certificate:
-        raise UsageError(f"found files for TLS with the service {upstream}, expected https://{upstream}")
 
 
 def _listen_again(listen: str, asked: str, taken: HasFileno | None) -> HasFileno:
