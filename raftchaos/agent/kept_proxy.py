@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from raftchaos.address import format_address, is_address, is_loopback, parse_address, parse_ports, parse_service
+from raftchaos.address import HTTPS, format_address, is_address, is_loopback, parse_address, parse_ports, parse_service
 from raftchaos.core.proxied import INNER_TLS, OWN, TlsFiles
 from raftchaos.core.service_records import ProxyRecord
 from raftchaos.errors import UsageError
@@ -72,13 +72,8 @@ def check(wanted: KeptProxy) -> None:
         raise UsageError(
             f"found {listen} as the address of both the proxy and its service, expected two different ones"
         )
-    if files.tls and files.tls not in INNER_TLS:
-        raise UsageError(f"found {files.tls[:40]!r} for tls, expected {' or '.join(INNER_TLS)}")
-    if files.tls and (https or wanted.cluster or bool(files.certificate) != (files.tls == "starttls")):
-        raise UsageError(
-            f"found tls {files.tls} with other settings than it needs, expected a certificate for starttls, none for "
-            "refuse, and neither https:// nor a cluster"
-        )
+    if files.tls:
+        _check_inner_tls(wanted)
     if files.certificate != OWN:
         check_certificate(files.certificate, files.key)
     elif files.key or not https or is_address(theirs):
@@ -94,3 +89,20 @@ def check(wanted: KeptProxy) -> None:
         check_service_files(files.ca, files.client_certificate)
     elif files.ca or files.client_certificate:
         raise UsageError(f"found files for TLS with the service {upstream}, expected https://{upstream}")
+
+
+def _check_inner_tls(wanted: KeptProxy) -> None:
+    tls = wanted.tls
+    if tls not in INNER_TLS:
+        raise UsageError(f"found {tls[:40]!r} for tls, expected {' or '.join(INNER_TLS)}")
+    if wanted.cluster or wanted.upstream.startswith(HTTPS):
+        other = "a cluster" if wanted.cluster else wanted.upstream
+        raise UsageError(f"found tls {tls} for {other}, expected it only for HOST:PORT of one PostgreSQL or MySQL")
+    if tls == "refuse" and wanted.certificate:
+        raise UsageError("found tls refuse with a certificate, expected none; starttls would use it")
+    if tls == "starttls" and wanted.certificate in ("", OWN):
+        raise UsageError(
+            "found tls starttls without the file of a certificate, expected certificate and key",
+            hint="for clients that only require TLS any will do: "
+            "`openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -out tls.crt -keyout tls.key`",
+        )

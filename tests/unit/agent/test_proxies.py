@@ -276,6 +276,23 @@ async def test_a_certificate_of_its_own_needs(
     assert proxies.names() == ()
 
 
+@pytest.mark.parametrize(
+    ("tls", "certificate", "upstream", "message"),
+    [
+        ("require", "", UP, "expected starttls or refuse"),
+        ("refuse", "", "https://db.test", "for https://db.test, expected it only for HOST:PORT"),
+        ("refuse", "/tls.crt", UP, "with a certificate, expected none"),
+        ("starttls", "", UP, "expected certificate and key"),
+        ("starttls", "auto", UP, "expected certificate and key"),
+    ],
+)
+async def test_tls_within_a_protocol_needs(
+    tmp_path: Path, tls: str, certificate: str, upstream: str, message: str
+) -> None:
+    with pytest.raises(UsageError, match=message):
+        await made(tmp_path).add("db", "127.0.0.1:0", upstream, certificate, "", "", "", tls)
+
+
 async def test_a_port_for_root_alone_is_explained(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def denied(*_: object) -> None:
         raise PermissionError(errno.EACCES, "Permission denied")
