@@ -34,7 +34,8 @@ def list_(peers: str, output: str) -> None:
         counters = [str(proxy.stats.get(number, "-")) for number in numbers]
         rows.add_row(*map(plain, (proxy.node, proxy.name, proxy.listen, proxy.upstream or "(spare)")), *counters)
     refused = [
-        f"clients refused the certificate of {plain(proxy.name)} {count} time{'s' * (count > 1)}"
+        f"clients refused the certificate of {plain(proxy.name)} {count} time{'s' * (count > 1)}; "
+        f"connections passed on unread: {proxy.stats.get('unread', 0)}"
         for proxy in proxies
         if (count := proxy.stats.get("distrusted", 0))
     ]

@@ -72,7 +72,7 @@ class ProxyRecord:
     stats: Mapping[str, int]
     """connections, active, refused, requests, bytes_up and bytes_down (received), sent_up and sent_down (passed on),
     upstream_errors, tls (connections in which nobody sees requests), distrusted (handshakes that a client ended since
-    it refused the certificate)."""
+    it refused the certificate), unread (connections of such clients that were passed on as they are)."""
     certificate: str = ""
     """Path of the certificate with which it ends TLS, or `auto`; empty: it does not."""
     own_certificate: str = ""

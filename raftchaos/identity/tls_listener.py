@@ -171,15 +171,20 @@ def unfailing(factory: Callable[[], asyncio.Protocol]) -> Callable[[], asyncio.P
 
 async def _speaks_tls(sock: socket.socket, seconds: float) -> bool:
     """Whether the first byte begins a TLS handshake; it stays unread. Raises TimeoutError."""
+    async with asyncio.timeout(seconds):
+        await readable(sock)
+    return sock.recv(1, socket.MSG_PEEK) in (b"", _HANDSHAKE)
+
+
+async def readable(sock: socket.socket) -> None:
+    """Returns when a socket has data, or has ended. The caller limits the time."""
     loop = asyncio.get_running_loop()
-    readable = loop.create_future()
-    loop.add_reader(sock, lambda: None if readable.done() else readable.set_result(None))
+    ready = loop.create_future()
+    loop.add_reader(sock, lambda: None if ready.done() else ready.set_result(None))
     try:
-        async with asyncio.timeout(seconds):
-            await readable
+        await ready
     finally:
         loop.remove_reader(sock)
-    return sock.recv(1, socket.MSG_PEEK) in (b"", _HANDSHAKE)
 
 
 class _Declined(asyncio.Protocol):

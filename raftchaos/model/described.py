@@ -60,6 +60,7 @@ _UNFOLLOWED: Final = {
 _UNREAD: Final = {
     "unread_tls": "with TLS (add the proxy with --tls refuse, or with --tls starttls and a certificate)",
     "unread_compressed": "with compression (turn it off in the client)",
+    "unread_pinned": "whose client refused the certificate of the proxy",
     "unread_other": "with bytes that the proxy does not understand",
 }
 """Counts of connections that a fault of their protocol could not touch, though their clients may ask for what it
@@ -115,7 +116,7 @@ def nothing_touched(fault: FaultType | None, target: str, effect: Mapping[str, i
 
 
 def untouchable(effect: Mapping[str, int]) -> str:
-    """Which connections a fault of a database could not touch: "could not touch 3 connections with TLS"; or ""."""
+    """Which connections a fault could not touch: "could not touch 3 connections with TLS"; or ""."""
     found = [(effect[count], what) for count, what in _UNREAD.items() if effect.get(count)]
     told = ", ".join(f"{count} connection{'s' * (count > 1)} {what}" for count, what in found)
     return f"could not touch {told}" if told else ""

@@ -69,7 +69,7 @@ class Acceptor:
         self._come = come
         self._servers: list[_Server] = []
         self._opening: asyncio.Task[None] | None = None
-        self._greeting: set[asyncio.Task[None]] = set()
+        self._greeting: set[asyncio.Task[object]] = set()
         self._hurry = asyncio.Event()  # set when nobody has to wait any more
 
     async def start(self) -> None:
@@ -114,8 +114,6 @@ class Acceptor:
         if (is_open, come) == (self._open, self._come):
             return
         self._open, self._come = is_open, come
-        self._hurry.set()
-        self._hurry = asyncio.Event()
         if not is_open:
             self._take_down()
             return
@@ -125,6 +123,11 @@ class Acceptor:
             with contextlib.suppress(OSError):  # tried again below; new connections wait in the backlog
                 self._sock.listen(limits.PROXY_BACKLOG)
             self._opening = asyncio.get_running_loop().create_task(self._reopen())
+
+    def hurry(self) -> None:
+        """Handshakes that wait begin now."""
+        self._hurry.set()
+        self._hurry = asyncio.Event()
 
     def turn_away(self) -> tuple[int, list[socket.socket]]:
         """How many connections wait to be accepted, and those that could be, before any TLS: they are reset when they
@@ -139,7 +142,7 @@ class Acceptor:
             turned.append(accepted)
         return len(turned), turned
 
-    def greet(self, take: Callable[[socket.socket, str], Coroutine[None, None, None]]) -> None:
+    def greet(self, take: Callable[[socket.socket, str], Coroutine[None, None, object]]) -> None:
         """Accept all connections that wait; `take` gets each, with its client's IP address."""
         for _ in range(limits.PROXY_BACKLOG):
             try:
@@ -156,13 +159,23 @@ class Acceptor:
             self._greeting.add(task)
             task.add_done_callback(self._greeting.discard)
 
-    async def admit(self, accepted: socket.socket, wait: float, tls: Termination | None) -> None:
-        """Serve a connection that `greet` has accepted, as a `Greeting` says."""
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._hurry.wait(), wait)
-        with contextlib.suppress(OSError, TimeoutError):  # clients that leave, or refuse the certificate
-            options = _options(tls or self._tls)
-            await asyncio.get_running_loop().connect_accepted_socket(self._accept, accepted, **options)
+    async def admit(
+        self, accepted: socket.socket, how: Greeting, accept: Callable[[], asyncio.Protocol] | None = None
+    ) -> bool:
+        """Serve a connection that `greet` has accepted, with `accept` in place of the usual one. Returns False if the
+        client leaves in the handshake, as those do that refuse the certificate."""
+        wait, tls = how[0], how[1] or self._tls
+        if wait:
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._hurry.wait(), wait)
+        if tls is not None:
+            tls.refresh()
+        try:
+            loop = asyncio.get_running_loop()
+            await loop.connect_accepted_socket(accept or self._connected, accepted, **_options(tls))
+        except OSError:
+            return False
+        return True
 
     def _take_down(self) -> None:
         self._close_servers()

@@ -1,52 +1,54 @@
-"""The connections that a pod opens, once the kernel has turned all those to a port to a proxy: the name in the
-handshake tells which of them a fault is meant for. The others are passed on unread."""
+"""Connections that are sorted by their TLS greeting. Those that no proxy is to read are passed on as they are: calls of
+a pod to other hosts, and those of clients that refuse the proxy's certificate."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import socket
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.proxy.server_name import server_name
+from raftchaos.identity.tls_listener import readable
+from raftchaos.proxy.server_name import Hello, hello_in
 from raftchaos.proxy.sides import RESET
-from raftchaos.proxy.upstream import onward
 
-_PAUSES: Final = tuple(0.001 * 2**number for number in range(10))
-"""Seconds between two looks at what a client has said. After all of them, a second, it is taken to name no host."""
+_PATIENCE: Final = 1.0  # seconds after which a client is taken to name no host
+_PAUSE: Final = 0.01  # seconds between two looks at a greeting that comes in pieces
 _READ: Final = 64 * 1024
 
+Onward = Callable[[], Awaitable[socket.socket]]
+"""Connects to the service. Raises OSError."""
 
-async def named(client: socket.socket) -> str:
-    """The host that a client names in its TLS handshake; "" if none. What it has said stays to be read."""
-    for pause in _PAUSES:
-        try:
-            said = client.recv(_READ, socket.MSG_PEEK)
-            if (host := server_name(said) if said else "") is not None:
-                return host
-        except BlockingIOError:
-            pass
-        except OSError:
-            break
-        await asyncio.sleep(pause)
-    return ""
+
+async def greeting_of(client: socket.socket) -> Hello:
+    """How a client begins its TLS handshake; empty if it does not. What it has said stays to be read."""
+    with contextlib.suppress(OSError, TimeoutError):
+        async with asyncio.timeout(_PATIENCE):
+            await readable(client)
+            while said := client.recv(_READ, socket.MSG_PEEK):
+                if (hello := hello_in(said)) is not None:
+                    return hello
+                await asyncio.sleep(_PAUSE)  # it stays readable, so nothing tells of the rest
+    return Hello()
 
 
 class Unread:
-    """Connections that are meant for no proxy. They outlive the one that has accepted them, and are not counted."""
+    """Connections that are passed on. They outlive the proxy that has accepted them."""
 
     def __init__(self) -> None:
         self._relays: set[asyncio.Task[None]] = set()
 
-    def relay(self, client: socket.socket, port: int) -> None:
-        """Pass one on that its client has opened to this port; the socket is ours from now on."""
+    def relay(self, client: socket.socket, onward: Onward) -> asyncio.Task[None] | None:
+        """Pass one on, in the task that is returned; None if there are too many. The socket is ours from now on."""
         if len(self._relays) >= limits.PROXY_CONNECTIONS:
             client.close()
-            return
-        task = asyncio.get_running_loop().create_task(_relay(client, port))
+            return None
+        task = asyncio.get_running_loop().create_task(_relay(client, onward))
         self._relays.add(task)
         task.add_done_callback(self._relays.discard)
+        return task
 
     def close(self) -> None:
         """End them all."""
@@ -54,11 +56,11 @@ class Unread:
             task.cancel()
 
 
-async def _relay(client: socket.socket, port: int) -> None:
+async def _relay(client: socket.socket, onward: Onward) -> None:
     with contextlib.ExitStack() as stack:
         ends = [stack.enter_context(client)]
         try:
-            ends.append(stack.enter_context(await onward(client, port, outgoing=True)))
+            ends.append(stack.enter_context(await onward()))
             async with asyncio.TaskGroup() as both:
                 both.create_task(_copy(*ends))
                 both.create_task(_copy(*reversed(ends)))

@@ -24,8 +24,9 @@ from raftchaos.proxy.faults.connection_refused import ConnectionRefused
 from raftchaos.proxy.faults.http_modify import HttpModify
 from raftchaos.proxy.faults.tls_handshake import TlsHandshake
 from raftchaos.proxy.inner_tls import InnerTls, Layer
-from raftchaos.proxy.outgoing import Unread, named
+from raftchaos.proxy.outgoing import Unread, greeting_of
 from raftchaos.proxy.passing import Passed
+from raftchaos.proxy.pinned import Caller, Pinned
 from raftchaos.proxy.readdressed import Readdressed
 from raftchaos.proxy.refused import Refused, Resets
 from raftchaos.proxy.relay import Relay
@@ -35,7 +36,7 @@ from raftchaos.proxy.stats import Stats
 from raftchaos.proxy.table import FaultTable
 from raftchaos.proxy.timers import Timers
 from raftchaos.proxy.toxic import Fault
-from raftchaos.proxy.upstream import Check
+from raftchaos.proxy.upstream import Check, onward, socket_to
 
 _HTTPS: Final = 443
 
@@ -87,7 +88,10 @@ class Proxy:
         self._begun = (0, 0, 0)  # requests, connections, and bytes from clients up to the last second
         tls = Termination(spec.certificate, spec.key, self._distrusted) if spec.certificate else None
         self._inner = tls if spec.tls else None
-        self._acceptor = Acceptor(sock, self._accept, None if spec.tls else tls, self._greet if spec.calls_of else None)
+        self._pinned = Pinned() if https and tls and not spec.tls else None  # its service could be reached unread
+        self._unread: set[asyncio.Task[None]] = set()  # the connections of those who refuse our certificate
+        self._sorts = bool(spec.calls_of or self._pinned)
+        self._acceptor = Acceptor(sock, self._accept, None if spec.tls else tls, self._greet if self._sorts else None)
         self._greetings: dict[TlsHandshake, Greeting] = {}
 
     async def start(self) -> None:
@@ -99,11 +103,13 @@ class Proxy:
         await self._acceptor.stop()
         for relay in [] if self.spec.through else list(self._relays):  # whose clients know of no proxy
             relay.abort()
+        for task in () if self.spec.through else self._unread:
+            task.cancel()
         self.sock.close()
         if self.cluster is not None:
             await self.cluster.written()
 
-    def _accept(self) -> asyncio.Protocol:
+    def _accept(self, caller: Caller | None = None) -> asyncio.Protocol:
         if self.cluster is not None and self.spec.number:
             self.upstream = self.cluster.server(self.spec.number)
             if self.upstream is None:
@@ -114,6 +120,7 @@ class Proxy:
             self.stats.counts.unserved(http=self.stats.requests > 0)
             return _Refused()
         relay = Relay(self, Engine(self.stats, self._plane.budget))
+        relay.caller = caller
         if not self.spec.tls:
             return relay.client
         if self._inner is not None:
@@ -123,10 +130,13 @@ class Proxy:
 
     def set_faults(self, faults: list[Fault]) -> None:
         """Apply these faults from now on, to open connections too."""
+        self._count_unread([fault for fault in faults if fault not in self.faults], len(self._unread))
         self.faults = faults = [*self._named, *faults]
         now = self.now()
         ends_tls = bool(self.spec.certificate) and not self.spec.tls
         handshakes = [one for one in faults if isinstance(one, TlsHandshake) and (ends_tls or not one.certificate)]
+        if any(fault not in handshakes for fault in self._greetings):
+            self._acceptor.hurry()
         self._greetings = {fault: self._greetings.get(fault) or self._greeting(fault) for fault in handshakes}
         self._set_door()
         for relay in list(self._relays):
@@ -140,7 +150,7 @@ class Proxy:
         """Close the port if a fault refuses all who come, as soon as each such fault has met somebody."""
         refusing = self._refusing()
         self._closed = bool(refusing) and all(fault.met for fault in refusing)
-        come = self._refuse_first if refusing else self._greet if self._greetings or self.spec.calls_of else None
+        come = self._refuse_first if refusing else self._greet if self._greetings or self._sorts else None
         self._acceptor.set_open(not self._closed, None if self._closed else come)
 
     def _distrusted(self) -> None:
@@ -164,27 +174,50 @@ class Proxy:
     def _greet(self) -> None:
         """Somebody comes, and a fault is on handshakes, or the handshake tells which proxy is meant."""
         self.check_lease(self.now())
-        self._acceptor.greet(self._sort if self.spec.calls_of else self._admit)
-
-    async def _admit(self, accepted: socket.socket, address: str) -> None:
-        greetings = (how for fault, how in self._greetings.items() if fault.greets(address))
-        await self._acceptor.admit(accepted, *next(greetings, (0.0, None)))
+        self._acceptor.greet(self._sort if self._sorts else self._admit)
 
     async def _sort(self, accepted: socket.socket, address: str) -> None:
-        host = await named(accepted)
-        beside = (one for one in self._plane.proxies.values() if one.spec.calls_of == self.spec.calls_of)
-        meant = next((one for one in beside if one._service[0] == host), None)
-        if meant is not None and not meant._pinned():
-            await meant._admit(accepted, address)
-            return
-        for fault in self.faults if meant is None else []:
-            fault.effect.add("unmatched")
-        self._plane.unread.relay(accepted, self._service[1])
+        hello = await greeting_of(accepted)
+        all_ = self._plane.proxies.values()
+        beside = [one for one in all_ if one.spec.calls_of == self.spec.calls_of] if self.spec.calls_of else [self]
+        if meant := next((one for one in beside if one._service[0].lower() == hello.host), None):
+            await meant._admit(accepted, address, (address, hello.shape) if meant._pinned else None)
+        elif self.spec.calls_of:
+            for fault in self.faults:
+                fault.effect.add("unmatched")
+            self._pass_unread(accepted)
+        else:  # it calls us by another name, for which the service has no certificate
+            await self._admit(accepted, address)
 
-    def _pinned(self) -> bool:
-        """Whether the pod refuses our certificate: its calls would all fail, and not by the fault. One that gives up a
-        slow handshake only looks like it."""
-        return self.stats.distrusted > 0 and not (self.stats.bytes_up or self._greetings)
+    async def _admit(self, accepted: socket.socket, address: str, caller: Caller | None = None) -> None:
+        wrong_one = any(tls for _, tls in self._greetings.values())  # that is for those who pin, too
+        if caller and self._pinned and not wrong_one and self._pinned.passes(caller, self.now(), bool(self.faults)):
+            self.stats.unread += 1
+            self._count_unread(self.faults, 1)
+            if task := self._pass_unread(accepted):
+                self._unread.add(task)
+                task.add_done_callback(self._unread.discard)
+        elif how := next((how for fault, how in self._greetings.items() if fault.greets(address)), None):
+            await self._acceptor.admit(accepted, how)  # who leaves now does so for the fault
+        elif not await self._acceptor.admit(accepted, (0.0, None), partial(self._accept, caller)) and caller:
+            self._learn(caller, trusts=False)
+
+    def _pass_unread(self, accepted: socket.socket) -> asyncio.Task[None] | None:
+        in_pod = partial(onward, accepted, self._service[1], outgoing=True)
+        return self._plane.unread.relay(accepted, partial(socket_to, *self.upstream) if self.upstream else in_pod)
+
+    def _learn(self, caller: Caller, *, trusts: bool) -> None:
+        """A client has left. Pools also close connections that they have never used, but then they have others."""
+        if self._pinned is None:
+            return
+        if trusts or any(relay.spoke and relay.caller == caller for relay in self._relays):
+            self._pinned.trusted(caller)
+        elif self._pinned.refused(caller, self.now()):
+            self._count_unread(self.faults, 1)
+
+    def _count_unread(self, faults: list[Fault], connections: int) -> None:
+        for fault in faults if connections else []:
+            fault.effect.add("unread_pinned", connections)
 
     def _refusing(self) -> list[ConnectionRefused]:
         return [fault for fault in self.faults if isinstance(fault, ConnectionRefused) and fault.refuses]
@@ -254,6 +287,8 @@ class Proxy:
         if relay in self._relays:
             del self._relays[relay]
             self.stats.active -= 1
+            if relay.caller and relay.spoke is not None:
+                self._learn(relay.caller, trusts=relay.spoke)
 
     def to_service(self, side: Side) -> asyncio.Protocol:
         if self.cluster is None or self.upstream is None:

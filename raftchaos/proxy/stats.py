@@ -18,6 +18,7 @@ class Stats:
         "refused",
         "requests",
         "tls",
+        "unread",
         "unsent",
         "upstream_errors",
     )
@@ -33,6 +34,8 @@ class Stats:
         """Connections whose client speaks TLS with the service, so that nobody sees requests in them."""
         self.distrusted = 0
         """Handshakes that a client ended since it refused the proxy's certificate."""
+        self.unread = 0
+        """Connections of such clients that were passed on unread."""
         self.bytes_up = 0
         self.bytes_down = 0
         self.upstream_errors = 0

@@ -43,6 +43,13 @@ async def reach(
         await connect(protocol, found, **({"ssl": tls, "server_hostname": host} if tls else {}))
 
 
+async def socket_to(host: str, port: int) -> socket.socket:
+    """A connection to a service that the loop does not read. Raises as `reach` does."""
+    async with asyncio.timeout(limits.PROXY_CONNECT):
+        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        return await start_connection(found, happy_eyeballs_delay=limits.PROXY_NEXT_ADDRESS)
+
+
 async def pass_on(
     protocol: Callable[[], asyncio.Protocol], client: socket.socket, spec: ProxySpec, tls: ssl.SSLContext | None
 ) -> None:

@@ -253,19 +253,20 @@ def test_each_gets_what_its_provider_would_answer(cluster: Cluster, clients: dic
     assert proxy["stats"]["requests"] >= 6 * len(clients)
 
 
-def test_a_client_that_refuses_the_certificate_has_not_survived(cluster: Cluster, provider: Path) -> None:
+def test_a_program_that_pins_reaches_its_provider_and_has_not_survived(cluster: Cluster, provider: Path) -> None:
     peer = cluster["node-1"]
-    own = f"curl -s --cacert {provider} {URL}"  # it has CAs of its own
-    known = f"curl -s --pinnedpubkey sha256//{'A' * 43}= {URL}"  # it knows the only key that it accepts
-    client = Client(peer, ["sh", "-c", f"while read -r _; do {own}; a=$?; {known}; echo $a-$?; done"], {})
-    assert ask({"curl": client}) == {"curl": "60-90"}
+    pins = CURL.replace("curl ", f"curl --no-alpn --cacert {provider} ")  # greets as no other client here does
+    clients = {"pins": Client(peer, ["sh", "-c", pins], {}), "other": Client(peer, ["node", "-e", FETCH], {})}
+    assert ask(clients) == {"pins": "error", "other": "200"}
+    assert ask(clients) == {"pins": "200", "other": "200"}
     task = begin(cluster, "http_error", 5, statusCode=503)
-    assert ask({"curl": client}) == {"curl": "60-90"}
-    client.close()
+    assert ask(clients) == {"pins": "200", "other": "503"}
+    for client in clients.values():
+        client.close()
     ended = cluster.wait_task(task, 20)
     assert ended["verdict"] == "inconclusive"
-    assert "clients refused the certificate of the proxy 2 times" in ended["reason"]
-    assert "clients refused the certificate of pay 4 times" in peer.cli("proxy", "list").stdout
+    assert "could not touch 1 connection whose client refused the certificate of the proxy" in ended["reason"]
+    assert "certificate of pay 1 time; connections passed on unread: 2" in peer.cli("proxy", "list").stdout
 
 
 def test_it_becomes_the_command(cluster: Cluster, tmp_path: Path) -> None:

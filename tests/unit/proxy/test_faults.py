@@ -33,6 +33,7 @@ async def test_without_faults_everything_passes(world: World) -> None:
         "sent_down": 8,
         "tls": 1,
         "distrusted": 0,
+        "unread": 0,
         "upstream_errors": 0,
     }
 

@@ -3,20 +3,27 @@
 from __future__ import annotations
 
 import asyncio
+import base64
+import hashlib
 import ssl
 import sys
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from raftchaos import limits
 from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.identity.stand_in import stand_in
 from raftchaos.proxy.dataplane import DataPlane
+from raftchaos.proxy.pinned import Pinned
 from tests.unit.proxy.certificates import write_certificate
 from tests.unit.proxy.test_https import Service, run
 from tests.waiting import until
@@ -54,10 +61,10 @@ class World:
     def __init__(self, plane: DataPlane, port: int, trusted: Path) -> None:
         self.plane, self.port, self.trusted = plane, port, trusted
 
-    def inject(self, **parameters: object) -> None:
+    def inject(self, fault: str = "tls_handshake", **parameters: object) -> None:
         end = SystemClock().boot() + 60
         self.plane.take_lease(end)
-        self.plane.inject(FaultSpec("a#0@pay", "tls_handshake", "pay", parameters, 1, end))
+        self.plane.inject(FaultSpec("a#0@pay", fault, "pay", parameters, 1, end))
 
     def effect(self) -> dict[str, int]:
         return self.plane.table.effect("a#0@pay")
@@ -158,3 +165,71 @@ def test_a_client_that_knows_the_real_certificate_is_told_from_one_that_asks_for
             assert made.plane.stats()["pay"]["distrusted"] == 1
 
     run(check())
+
+
+def test_who_pins_the_key_passes_unread_and_others_do_not(tmp_path: Path) -> None:
+    async def check() -> None:
+        async with world(tmp_path) as made:
+            key = x509.load_pem_x509_certificate((tmp_path / "tls.crt").read_bytes()).public_key()
+            digest = hashlib.sha256(key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)).digest()
+            curl = "curl", "-sS4ik", f"https://localhost:{made.port}"
+            pins = *curl, "--pinnedpubkey", f"sha256//{base64.b64encode(digest).decode()}"
+            made.inject("http_error", statusCode=503)
+            assert "503" in await made.says(*curl)
+            for _ in range(3):  # it looks like the one that has just trusted
+                await until(lambda: made.plane.stats()["pay"]["active"] == 0)
+                assert "unread_pinned" not in made.effect()
+                assert "public key" in await made.says(*pins)
+            await until(lambda: made.effect().get("unread_pinned") == 1)
+            assert "200 OK" in await made.says(*pins)
+            assert b" 503 " in await made.asks()
+            assert made.effect()["unread_pinned"] == 2
+
+    run(check())
+
+
+def test_a_fault_counts_an_unread_connection_that_is_older(tmp_path: Path) -> None:
+    async def check() -> None:
+        async with world(tmp_path) as made:
+            context = ssl.create_default_context(cafile=tmp_path / "tls.crt")
+            connect = partial(asyncio.open_connection, "127.0.0.1", made.port, ssl=context, server_hostname="localhost")
+            with pytest.raises(ssl.SSLCertVerificationError):
+                await connect()
+            await until(lambda: made.plane.stats()["pay"]["distrusted"] == 1)
+            reader, writer = await connect()
+            made.inject("latency", latencyMs=1)
+            assert made.effect()["unread_pinned"] == 1
+            await made.plane.remove_proxy("pay")
+            assert await asyncio.wait_for(reader.read(), 10) == b""
+            writer.close()
+
+    run(check())
+
+
+def test_a_pool_that_closes_unused_connections_stays_in_the_experiment(tmp_path: Path) -> None:
+    async def check() -> None:
+        async with world(tmp_path) as made:
+            context = ssl.create_default_context(cafile=made.trusted)
+            connect = partial(asyncio.open_connection, "127.0.0.1", made.port, ssl=context, server_hostname="localhost")
+            reader, used = await connect()
+            used.write(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+            await reader.read(4096)
+            for _ in range(4):
+                (await connect())[1].close()
+                await until(lambda: made.plane.stats()["pay"]["active"] == 1)
+            assert b"200 OK" in await made.asks()
+            assert made.plane.stats()["pay"]["unread"] == 0
+            used.close()
+
+    run(check())
+
+
+def test_refusals_are_forgotten_in_time_but_not_under_a_fault_and_when_there_are_many() -> None:
+    pinned, caller = Pinned(), ("127.0.0.1", 0)
+    pinned.refused(caller, 0)
+    late = limits.PROXY_PINNED
+    asked = [(late - 1, False), (late, True), (late, False), (late, True)]
+    assert [pinned.passes(caller, *when) for when in asked] == [True, True, False, False]
+    for shape in range(limits.PROXY_CALLERS + 1):
+        pinned.refused(("127.0.0.1", shape), 0)
+    assert [pinned.passes(("127.0.0.1", shape), 0, False) for shape in (0, 1)] == [False, True]

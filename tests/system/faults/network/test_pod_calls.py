@@ -202,11 +202,11 @@ async def test_a_pod_that_pins_the_certificate_reaches_its_provider_and_the_run_
     with pytest.raises(ssl.SSLCertVerificationError):
         world.ask(pinned=True)
     async with asyncio.timeout(10):
-        while not (await fault.effects()).get("distrusted"):  # noqa: ASYNC110 - another process counts it
+        while not (await fault.effects()).get("unread_pinned"):  # noqa: ASYNC110 - another process counts it
             await asyncio.sleep(0.02)
     assert [world.ask(pinned=True) for _ in range(3)] == [200] * 3
     told = nothing_touched(None, fault.targets[0], await fault.revert())
-    assert told == "clients refused the certificate of the proxy 1 time"
+    assert told == "the fault could not touch 4 connections whose client refused the certificate of the proxy"
 
 
 async def test_the_sidecar_of_a_mesh_gets_each_call_first_and_once(world: World) -> None:
