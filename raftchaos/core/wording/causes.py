@@ -15,6 +15,7 @@ from raftchaos.model.runs import Run
 from raftchaos.model.tasks import Task
 
 _NAMED: Final = 2  # targets
+_LONGER: Final = 3_000  # ms by which an outage went on, so that it is reported again
 
 
 def causes(task: Task, runs: Iterable[Run], now_ms: int) -> str:
@@ -73,7 +74,7 @@ def aftermath(seen: Iterable[ProbeSeen]) -> str:
     """What went wrong between the faults and after them, beginning with "; ". Empty if that adds little."""
     worst = max(seen, key=lambda one: one.whole.bad - one.under.bad, default=ProbeSeen(""))
     asked, bad, away_ms = worst.whole.asked, worst.whole.bad, worst.whole.outage_ms
-    if bad < 1.5 * worst.under.bad + 2:
+    if bad < 1.5 * worst.under.bad + 2 and away_ms < worst.under.outage_ms + _LONGER:
         return ""
     told = f"; from the first fault to the end {quoted(worst.name)} found {many(bad)} of {many(asked)} wrong"
     return f"{told}, and its longest outage lasted {seconds(away_ms)}" if away_ms >= 1000 else told
