@@ -25,15 +25,19 @@ _UNANSWERED: Final = re.compile(
     re.IGNORECASE,
 )
 """What the service answers late or never."""
+# How databases say that they cannot serve, as a status of 500 does. A duplicate key and the like are answers.
+_SQLSTATE: Final = re.compile(rb"E\0\0..S[^\0]+\0(?:V[^\0]+\0)?C(?:08|25006|40|53|55P03|57|58)", re.DOTALL)
 _UNAVAILABLE: Final = re.compile(
     rb"(?:\+[A-Z]+\r\n)*-(?:LOADING|READONLY|OOM|CLUSTERDOWN|MASTERDOWN|NOREPLICAS|BUSY|TRYAGAIN|MISCONF|ERR max) "
-    rb"|(?:[123]\0\0\0\x04|C\0\0\0\nBEGIN\0|R\0\0\0\x08\0{4})*"  # PostgreSQL: what comes before an error
-    rb"E\0\0..S[^\0]+\0(?:V[^\0]+\0)?C(?:08|25006|40|53|55P03|57|58)"
+    rb"|(?:R\0\0\0\x08\0{4})?%b"  # PostgreSQL ends a session, or refuses one
     rb"|..\0.\xff(?:%b)"  # MySQL: disk full, too many connections, shutdown, locks, read only, interrupted
-    % b"|".join(re.escape(code.to_bytes(2, "little")) for code in (1021, 1040, 1053, 1205, 1213, 1290, 1317)),
+    % (
+        _SQLSTATE.pattern,
+        b"|".join(re.escape(code.to_bytes(2, "little")) for code in (1021, 1040, 1053, 1205, 1213, 1290, 1317)),
+    ),
     re.DOTALL,
 )
-"""How databases say that they cannot serve, as a status of 500 does. A duplicate key and the like are answers."""
+_READY_AFTER_ERROR: Final = (b"\0\0Z\0\0\0\5I", b"\0\0Z\0\0\0\5E")  # PostgreSQL: spares looking at rows
 _PATIENTLY: Final = 0.1  # seconds; a quicker answer counts whatever was asked
 
 
@@ -70,7 +74,7 @@ class Turns:
         if self._since:
             seconds, self._since = now - self._since, 0.0
             if seconds < _PATIENTLY or not _UNANSWERED.search(self._said):
-                self._counts.exchanged(self._protocol, seconds, failed=_UNAVAILABLE.match(data) is not None)
+                self._counts.exchanged(self._protocol, seconds, failed=_unavailable(data))
             return not self._once
         return True
 
@@ -104,3 +108,8 @@ class Turns:
     def _waits(self) -> bool:
         """Whether the client waits for an answer."""
         return self._since > 0 and not self._left and not _UNANSWERED.search(self._said)
+
+
+def _unavailable(answer: bytes) -> bool:
+    late = answer.endswith(_READY_AFTER_ERROR) and _SQLSTATE.search(answer[-_MUCH:])
+    return bool(late or _UNAVAILABLE.match(answer))

@@ -39,6 +39,10 @@ KNOWN: dict[str, tuple[Situation, *tuple[str, ...]]] = {
         Situation(Service(after=AWAY, after_lasts=8), steps=(Step(seconds=40, pulse=(3, 11)),)),
         FAILED,
     ),
+    "an outage soon after a killed service is back": (
+        Situation(Service(after=AWAY, after_begins=8, after_lasts=20), steps=(Step(("process_kill",)),)),
+        FAILED,
+    ),
     "requests time out after their fault": (
         Situation(
             Service(under=SLOW, gone=2, back=3, slow_ms=30_000),

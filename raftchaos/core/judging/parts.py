@@ -12,6 +12,7 @@ from raftchaos.model.runs import Run
 from raftchaos.model.statuses import CoordinationMode
 from raftchaos.records.record import INTEGER
 
+Place = tuple[int, int, str, bool]
 _LEAST: Final = 250  # ms; an answer that comes this shortly before the end of a fault may come after its revert
 
 
@@ -31,6 +32,11 @@ class Part(NamedTuple):
     """When runs of it were active, apart from each other and in their order."""
     pulse: Mapping[str, float] | None = None
     """When the faults of a run are active."""
+
+    @property
+    def place(self) -> Place:
+        """What tells it from all others."""
+        return self.iteration, self.step, self.node, self.pulse is None
 
     @property
     def off_ms(self) -> int:

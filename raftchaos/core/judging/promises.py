@@ -78,10 +78,10 @@ class Promise:
         self.seen.take(one, window)
 
     def take_late(self, one: Answer) -> None:
-        """Requests that were sent in this stretch, and went wrong after its end. Then its last good answer speaks for
-        no time."""
+        """Requests that were sent in this stretch, and ended after it. If they went wrong, its last good answer speaks
+        for no time."""
         self.seen.count(one)
-        self.seen.last_ms = 0
+        self.seen.last_ms *= not one.bad
 
     def broken(self, until_ms: int, *, over: bool) -> str:
         """What is certainly wrong, as a sentence; "" if nothing is. `over`: the stretch has ended, so that it may be

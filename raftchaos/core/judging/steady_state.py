@@ -251,7 +251,7 @@ class SteadyStates(Judge):
         wait = LATEST + slowest(task) if doubt or few else 0.0  # who has asked under the fault may still wait
         if part.once and (doubt or not all(one.seen.good for one in found)):
             wait = task.orchestration.recover_within_seconds  # an outage continues, and its length tells
-        if now_ms - part.off_ms < wait * 1000 or any(one.waits(now_ms, part.off_ms) for one in watch.probes):
+        if now_ms - part.off_ms < wait * 1000 or any(one.waits(now_ms, part) for one in watch.probes):
             return None
         return came(Survival.UNCLEAR, doubt) if doubt else came(Survival.SURVIVED)
 
@@ -315,12 +315,13 @@ class SteadyStates(Judge):
 
     def _recovered(self, task: Task, off_ms: int, found: list[Standing]) -> Recovery:
         after = recovery(self._now_ms, task, off_ms, found)
-        last = max(self._state.runs_of(task.id), key=lambda run: run.active_ms, default=None)
-        if after.over and last and not (after.broken or task.final or task.orchestration.steps[last.id.step].lasts):
+        last = max(self._state.runs_of(task.id), key=lambda run: run.ended_ms, default=None)
+        step = task.orchestration.steps[last.id.step] if last and last.survival is not Survival.BROKE else None
+        if after.over and step and not (after.broken or task.final or step.lasts):
             # an outage after a one-shot fault is its doing, however soon the service recovers
             aways = (one.away(self._now_ms) for one in self._watch(task).probes if Phase.CHAOS in one.probe.during)
             away = next(filter(None, aways), "")
-            after = Recovery(True, f"after the last fault, {away}") if away else after
+            after = Recovery(True, f"after the step {quoted(step.name)}, {away}") if away else after
         since_ms = after.broke[0] or self._watch(task).well_ms or off_ms - _BEFORE
         blame = after.broken and self._own_doing(task, (), since_ms, after.broke[1])
         return Recovery(True, unknown=after.broken + blame) if blame else after

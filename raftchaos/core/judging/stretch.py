@@ -33,6 +33,8 @@ class Answer(NamedTuple):
     """Requests that failed; the others that are bad were too slow."""
     took_ms: int = 0
     """Of all requests of a second: how long the slowest answer took. It tells of the time in which it was asked for."""
+    waited: int = 0
+    """At most so many of these requests had been open at the begin of the second."""
     open: bool = False
     """A second in which requests only waited. It tells of the time; they count in the second in which they end."""
 
@@ -171,7 +173,9 @@ class Stretch:
         """Count an answer, whatever time it tells of. Requests that hung may all end in the same second: no more of
         them are part of a burst than usually come in its time."""
         self.asked, self.bad, self.failed = self.asked + one.asked, self.bad + one.bad, self.failed + one.failed
-        beyond = max(0.0, one.bad - (self._burst_ms / 1000 + _UNEVEN) * self.asked / (self.answers + 1))
+        beyond = max(
+            0.0, min(one.bad, one.waited) - (self._burst_ms / 1000 + _UNEVEN) * self.asked / (self.answers + 1)
+        )
         if self._burst_ms:
             self._recent.append(one._replace(asked=one.asked - beyond, bad=one.bad - beyond))
         while self._recent and self._recent[0].begin_ms <= one.begin_ms - self._burst_ms:

@@ -9,11 +9,11 @@ from typing import Final
 
 from raftchaos import limits
 from raftchaos.core.answers import quoted
-from raftchaos.core.judging.parts import Part
+from raftchaos.core.judging.parts import Part, Place
 from raftchaos.core.judging.promises import Promise, Standing
 from raftchaos.core.judging.readings import Reading
+from raftchaos.core.judging.stragglers import Stragglers
 from raftchaos.core.judging.stretch import Answer
-from raftchaos.core.measures.cells import Waiting
 from raftchaos.model.probes import traffic
 from raftchaos.model.resolved import Askers, ResolvedProbe
 from raftchaos.records.record import INTEGER
@@ -29,8 +29,7 @@ _TIMES: Final = 10_000  # answers whose response times are kept
 
 Make = Callable[[], list[Promise]]
 """The promises of a probe for another stretch of time."""
-_Place = tuple[int, int, str, bool]
-_Parts = dict[tuple[_Place, str], list[Promise]]
+_Parts = dict[tuple[Place, str], list[Promise]]
 
 
 class ProbeWatch(ABC):
@@ -63,10 +62,10 @@ class ProbeWatch(ABC):
     def blind(self, now_ms: int, nodes: Sequence[str]) -> str:
         """Why nobody sees the service now, if these nodes are to ask; "" if somebody does."""
 
-    def waits(self, now_ms: int, off_ms: int) -> bool:
+    def waits(self, now_ms: int, part: Part) -> bool:
         """Whether somebody who asked before the fault was off may still wait for the answer."""
         asked_ms = min((some[0].seen.last_ms for some in self._health.values()), default=0)
-        return asked_ms < off_ms and now_ms - off_ms < 1000 * self.probe.timeout_seconds + _LAG
+        return asked_ms < part.off_ms and now_ms - part.off_ms < 1000 * self.probe.timeout_seconds + _LAG
 
     def enter(self, since_ms: int, first_ms: int) -> None:
         """Only what was asked since then says how healthy the service is. The first fault began at `first_ms`."""
@@ -93,9 +92,7 @@ class ProbeWatch(ABC):
 
     def of(self, part: Part) -> list[Promise]:
         """Its promises in a part, of each asker. Without any answer they have seen nothing."""
-        return [
-            one for (place, _), some in self._parts.items() if place == _place(part) for one in some
-        ] or self._make()
+        return [one for (place, _), some in self._parts.items() if place == part.place for one in some] or self._make()
 
     def again(self, part: Part) -> list[Promise]:
         """The same of what was asked lately, if the part had been like this."""
@@ -106,7 +103,7 @@ class ProbeWatch(ABC):
 
     def keep(self, parts: Iterable[Part]) -> None:
         """All others are judged."""
-        places = {_place(part) for part in parts}
+        places = {part.place for part in parts}
         self._parts = {key: some for key, some in self._parts.items() if key[0] in places}
 
     def _take(self, asker: str, answers: tuple[Answer, ...], parts: Iterable[Part]) -> None:
@@ -127,7 +124,7 @@ class ProbeWatch(ABC):
                 self._in(found, part, asker)[place].take(one, window)
 
     def _in(self, found: _Parts, part: Part, asker: str) -> list[Promise]:
-        key = _place(part), asker
+        key = part.place, asker
         return found.get(key) or found.setdefault(key, self._made(asker))
 
     def _look_after(self, asker: str, answers: tuple[Answer, ...]) -> None:
@@ -207,8 +204,7 @@ class TrafficWatch(ProbeWatch):
         self._open: dict[int, Reading] = {}  # sums of the seconds that are not judged yet
         self._hung: list[int] = []
         self._judged = self._asked_ms = self._began_ms = 0
-        self._waiting = Waiting()  # at the end of the last second that is judged
-        self._polls = 0  # how many requests are open at a time without a fault
+        self._stragglers = Stragglers()
         self._usual_ms = 0  # the longest that an answer ever took
 
     def hear(self, now_ms: int, node: str, reading: Reading) -> None:
@@ -227,9 +223,10 @@ class TrafficWatch(ProbeWatch):
         waited = until_ms and now_ms - until_ms >= _LATE
         if waited and len(self._hung) * 1000 > max(self._usual_ms, 1000 * self.probe.hiccup_seconds):
             self._resolve((Answer(0, 0, 1, 1),) * len(self._make()), parts)  # longer than anybody ever waited
-        if until_ms and now_ms - until_ms >= _NEVER and (lost := self._unanswered(until_ms)):
-            self._count_late(Reading(0, ((lost, lost),) * len(self._make()), failed=lost), parts)
-            self._polls += lost
+        for part in parts if until_ms and now_ms - until_ms >= _NEVER else ():
+            if part.off_ms == until_ms and (lost := self._stragglers.give_up(part)):
+                for promise in self._in(self._parts, part, ""):
+                    promise.take_late(Answer(until_ms, now_ms, lost, lost, failed=lost, waited=lost))
 
     def blind(self, now_ms: int, nodes: Sequence[str]) -> str:
         if (now_ms - max(self._asked_ms, self._began_ms, self._since_ms)) / 1000 < _QUIET or not self._began_ms:
@@ -237,26 +234,8 @@ class TrafficWatch(ProbeWatch):
         where = "was sent" if self.probe.parameters.get("load") else "came through the proxies"
         return f"{quoted(self.probe.name)}: no request {where} for {_QUIET:.0f} s"
 
-    def waits(self, now_ms: int, off_ms: int) -> bool:
-        return bool(self._unanswered(off_ms) or (self._hung and now_ms - off_ms < _LATE))
-
-    def _unanswered(self, off_ms: int) -> int:
-        """How many more requests wait than usual, if the oldest was sent before then."""
-        return max(0, self._waiting.requests - self._polls) * (self._oldest_ms < off_ms)
-
-    @property
-    def _oldest_ms(self) -> int:
-        return int(1000 * (self._judged - self._waiting.oldest))
-
-    def _count_late(self, one: Reading, parts: Sequence[Part]) -> None:
-        """What goes wrong in the next second, if its fault is off by then, and it was sent under the fault."""
-        most, at_ms = self._unanswered(INTEGER), 1000 * self._judged
-        for part in parts if most else ():
-            sent_ms = max(self._oldest_ms, min(part.spans, default=(INTEGER,))[0])
-            if sent_ms <= at_ms and part.window(sent_ms, 0, good=False) and not part.window(at_ms, 0, good=False):
-                for promise, (_, bad) in zip(self._in(self._parts, part, ""), one.counts, strict=True):
-                    if late := min(bad, most):
-                        promise.take_late(Answer(at_ms, at_ms + 1000, late, late, failed=min(late, one.failed)))
+    def waits(self, now_ms: int, part: Part) -> bool:
+        return self._stragglers.wait(part) or (bool(self._hung) and now_ms - part.off_ms < _LATE)
 
     def standing(self, now_ms: int) -> Standing:
         found = super().standing(now_ms)
@@ -265,16 +244,16 @@ class TrafficWatch(ProbeWatch):
         return found
 
     def _judge(self, second: int, one: Reading, parts: Sequence[Part]) -> None:
-        self._count_late(one, parts)
-        self._judged, self._waiting = second, one.waiting
-        if 1000 * second <= self._first_ms:
-            self._polls = max(self._polls, one.waiting.requests)
+        self._judged, waited = second, self._stragglers.waiting.requests
+        span = 1000 * (second - 1), 1000 * second
+        for part, ended, most in self._stragglers.see(span[1], one, parts):
+            for promise, (_, bad) in zip(self._in(self._parts, part, ""), one.counts, strict=True):
+                promise.take_late(Answer(*span, ended, min(bad, most), failed=min(one.failed, most), waited=ended))
         if one.hung:
             self._hung.append(second)
             self._asked_ms = 1000 * second
             return
-        span = 1000 * (second - 1), 1000 * second
-        answers = tuple(Answer(*span, asked, bad, "", one.failed, one.took_ms) for asked, bad in one.counts)
+        answers = tuple(Answer(*span, asked, bad, "", one.failed, one.took_ms, waited) for asked, bad in one.counts)
         if one.counts[0][0]:
             self._asked_ms = 1000 * second
             # quick answers beside failed ones come from others than those who had waited
@@ -291,10 +270,6 @@ class TrafficWatch(ProbeWatch):
             bad = Answer(begin_ms, end_ms, 1, 1, open=True)
             good = bad._replace(end_ms=max(end_ms, like[0].end_ms), bad=0, took_ms=like[0].took_ms)
             self._take("", tuple(good if one.served else bad for one in like), parts)
-
-
-def _place(part: Part) -> _Place:
-    return part.iteration, part.step, part.node, part.pulse is None
 
 
 def _together(one: Reading, other: Reading) -> Reading:

@@ -246,3 +246,24 @@ def test_a_request_that_ends_after_a_fault_counts_for_it(hang: range, end: str, 
 def test_a_second_in_which_requests_only_wait_is_no_request() -> None:
     result = play(World(), 20.0, lambda second: (0, 0, True) if second % 4 and second < 20 else (20, 0, False))
     assert "none of 80 requests" in result.reason
+
+
+_NOBODY = Waiting()
+_HARMLESS: dict[str, Callable[[int], tuple[int, int, Waiting]]] = {
+    "clients retry at once in a short outage": lambda at: (500, 500, _NOBODY) if at in (9, 10) else (20, 0, _NOBODY),
+    "a poll is open while it recovers": lambda at: (20, 20 * (21 <= at < 33), Waiting(1 + 30 * (18 < at < 33), 99)),
+    "more and more long polls are open": lambda at: (5, 0, Waiting(20 + 3 * min(max(at, 0), 20), 31.0 + at)),
+}
+
+
+@pytest.mark.parametrize("name", _HARMLESS)
+def test_what_is_not_held_against_a_fault(name: str) -> None:
+    world, second = World(), -1
+    world.accept("t", orchestration("parallel", step("one", 20.0), steady_state=(of_clients(0.05),)))
+    while "t" in world.state.tasks:
+        world.now_ms += 1000
+        second += any(run.active_ms for run in world.state.runs.values())
+        asked, bad, waiting = _HARMLESS[name](second)
+        world.tell("t", 0, asked, bad, waiting=waiting)
+        world.settle()
+    assert world.result("t").verdict == "passed"

@@ -87,11 +87,17 @@ sys.exit(__main__.main())
 """
 
 
+def listens(path: Path) -> bool:
+    """The file of a socket is there a little earlier."""
+    with socket.socket(socket.AF_UNIX) as asking:
+        return asking.connect_ex(str(path)) == 0
+
+
 async def test_a_process_that_is_busy_is_not_replaced(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     child = subprocess.Popen([sys.executable, "-c", BUSY, "--socket", str(socket_path)])  # noqa: ASYNC220
     process = ProxyProcess(socket_path, SystemClock())
     try:
-        await until(socket_path.exists)
+        await until(lambda: listens(socket_path))
         await process.start()
         assert process.pid == child.pid
         assert ProxyClient.call.__kwdefaults__ is not None
