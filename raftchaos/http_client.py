@@ -54,4 +54,4 @@ def reason_of(error: OSError) -> str:
     """Why there is no connection, as the system says it; without the address, which asyncio and others add."""
     if isinstance(error, socket.gaierror):
         return "its host name cannot be resolved"
-    return os.strerror(error.errno) if error.errno else str(error)
+    return os.strerror(error.errno) if error.errno else str(error) or "the connection ended"  # within a handshake

@@ -154,10 +154,11 @@ class Keeping:
 
 
 def _words(error: Exception, seconds: float) -> str:
+    """Never empty: that would confirm a write."""
     if isinstance(error, TimeoutError):
         return f"no answer within {seconds:g} s"
     if isinstance(error, ssl.SSLError) and not isinstance(error, aiohttp.ClientError):
         return f"TLS failed, see caFile and verify: {getattr(error, 'verify_message', '') or 'it speaks no TLS'}"
     if isinstance(error, aiohttp.ClientError | ValueError):
         return words_of(error)
-    return reason_of(error) if isinstance(error, OSError) else str(error)
+    return reason_of(error) if isinstance(error, OSError) else str(error) or "it answers with an error"

@@ -190,6 +190,29 @@ async def test_a_store_cannot_fill_the_memory_that_all_loads_share(url: str, hea
             await store.close()
 
 
+@pytest.mark.parametrize(
+    ("url", "answer"), [("postgresql://{}/shop?sslmode=require", b"S"), ("rediss://{}", b""), ("redis://{}", b"-\r\n")]
+)
+async def test_an_error_without_words_confirms_nothing(url: str, answer: bytes) -> None:
+    """asyncio has none for a connection that ends within a handshake, as at a proxy whose database is down."""
+
+    async def brief(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer), contextlib.suppress(OSError):
+            await reader.read(4096)
+            writer.write(answer)
+            writer.write_eof()
+            await reader.read()
+
+    async with await asyncio.start_server(brief, "127.0.0.1", 0) as server:
+        url = url.format("{}:{}".format(*server.sockets[0].getsockname()))
+        load = LoadParameters(url=url, requests_per_second=1, verify=False, ledger=Ledger(settle_seconds=0))
+        ledger = keeping.Keeping(Kept(load, 1, False, 20.0), Own(Allowed()), lambda: True)
+        _, failure = await ledger.write()
+    tally = ledger.news()
+    assert tally is not None
+    assert (bool(failure), tally.confirmed, tally.trouble) == (True, 0, failure)
+
+
 async def test_a_broker_may_answer_with_a_whole_page_of_records() -> None:
     """Kafka does; the brokers of the system tests give few at a time."""
     numbers = list(range(1, 1201))
