@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from typing import Final
 
@@ -45,8 +46,9 @@ def cause(step: ResolvedStep, runs: Iterable[Run]) -> str:
         return f"under {listing(kinds, _NAMED)} on {listing(nodes, _NAMED)}"
     deed = f"{declared(kinds[0]).deed} "
     names = listing(sorted(proxies), _NAMED)
-    said = deed.replace(" it ", f" {names} ").replace(" its ", f" {names}'s ").strip()
-    return said.replace(" was ", " were ") if len(proxies) > 1 else said
+    if len(proxies) > 1:
+        deed = deed.replace(" it was ", " it were ")
+    return re.sub(r" its (\w+) ", lambda own: f" the {own[1]} of {names} ", deed.replace(" it ", f" {names} ")).strip()
 
 
 def survived(task: Task, runs: Iterable[Run], seen: Iterable[ProbeSeen]) -> str:

@@ -63,6 +63,7 @@ def play(name: str, measure: bool = False) -> Played:
         Path(folder).chmod(0o711)  # PostgreSQL runs as another user
         own = dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR", "XDG_CONFIG_HOME", "XDG_STATE_HOME"), folder)
         environment = {key: value for key, value in os.environ.items() if not key.startswith(("RAFTCHAOS_", "XDG_"))}
+        environment["PATH"] = f"{Path(sys.executable).parent}:{environment['PATH']}"  # for `raftchaos` in a line
         apart = ("unshare", "--net", "--pid", "--mount-proc", "--fork", "--kill-child")
         done = subprocess.run(
             [*apart, sys.executable, "-m", __spec__.name, name, *(["measure"] if measure else [])],
