@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftchaos.model import statuses
 from raftchaos.model.statuses import InterruptReason
 
 PAUSED: Final = str(InterruptReason.PAUSE)
@@ -24,8 +25,8 @@ UNKNOWN: Final = str(InterruptReason.UNKNOWN)
 """Nobody can tell whether the service is healthy."""
 HOOK: Final = "hook"
 """What was to be done before the first fault has failed."""
-NODE_DRAINED: Final = "nodeDrained"
-NODE_REMOVED: Final = "nodeRemoved"
+NODE_DRAINED: Final = statuses.NODE_DRAINED
+NODE_REMOVED: Final = statuses.NODE_REMOVED
 NOBODY_ASKED: Final = "no peer requested it in time"
 REPLACED: Final = "something has taken the place of its target"
 """A process was restarted, or a pod replaced. What is left of the run is done there."""

@@ -5,7 +5,16 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.model.api.tasks import TaskRow
-from raftchaos.model.statuses import ASSERTION, NO_EVIDENCE, UNDECIDED, InterruptReason, TaskStatus, Verdict
+from raftchaos.model.statuses import (
+    ASSERTION,
+    NO_EVIDENCE,
+    NODE_DRAINED,
+    NODE_REMOVED,
+    UNDECIDED,
+    InterruptReason,
+    TaskStatus,
+    Verdict,
+)
 
 _EXPLAINED: Final[dict[str, str]] = {
     ASSERTION: "an assertion does not hold",
@@ -19,6 +28,8 @@ _EXPLAINED: Final[dict[str, str]] = {
     InterruptReason.NODE_FAILED: "the node failed, or could not reach a majority",
     InterruptReason.RESTART: "its peer was restarted",
     InterruptReason.STEP_FAILED: "a step failed",
+    NODE_DRAINED: "the node was drained",
+    NODE_REMOVED: "the node was removed",
 }
 
 

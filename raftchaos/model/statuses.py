@@ -100,6 +100,8 @@ class InterruptReason(StrEnum):
     BROKE = "broke"
 
 
+NODE_DRAINED, NODE_REMOVED = "nodeDrained", "nodeRemoved"
+"""Why a run did not take place."""
 ASSERTION = "assertion"
 """The reason of a task that failed for an assertion."""
 UNDECIDED = "undecided"
