@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import json
 import socket
+import statistics
 import struct
 import sys
 import threading
@@ -198,7 +199,10 @@ def push(host: str, port: int, seconds: float) -> float:
                 if (now := time.monotonic()) > began + seconds / 4:
                     told.append((now, struct.unpack(">Q", rest[:8])[0]))
                 rest = rest[8:]
-        return (told[-1][1] - told[0][1]) / (told[-1][0] - told[0][0])
+        # The median of many spans: on a busy machine some reports are read late.
+        spans = [(early, late) for early in told[:: 1 + len(told) // 50] for late in told[:: 1 + len(told) // 50]]
+        long = [(a, b) for a, b in spans if b[0] - a[0] >= seconds / 5] or [(told[0], told[-1])]
+        return statistics.median((b[1] - a[1]) / (b[0] - a[0]) for a, b in long)
 
 
 def ask_dns(

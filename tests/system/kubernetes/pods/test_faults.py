@@ -219,13 +219,14 @@ def test_a_load_fills_the_volume_of_a_pod(shop: PodShop) -> None:
     def filled() -> int:
         return max(int(shop.run(pod, "du", "-sm", "/tmp").split()[0]) for pod in shop.pods("web").values())
 
+    before = filled()  # the checkout is mounted at its own path, which may be there
     fill = step("disk_fill", path="/tmp", bytes=64 * MEBI)
     with pytest.raises(ApiError, match="which holds /"):  # the node's own disk
         shop.submit(fill)
     task = shop.begin(fill, safety={"disarm": ["selfHarm"]}, targetPods={"selector": {"app": "web"}})
-    wait_until(lambda: filled() >= 64, 30, "the volume is filled", 0.2)
+    wait_until(lambda: filled() >= before + 63, 30, "the volume is filled", 0.2)
     shop.end(task)
-    assert filled() < 64
+    assert filled() < before + 32
 
 
 def test_the_ready_scenario_deletes_one_pod(shop: PodShop, pods: PodCluster) -> None:
