@@ -116,6 +116,7 @@ def calls_left() -> list[int]:
 
 def main(told: Told) -> None:
     if told["user"] != os.geteuid():
+        "shop.example".encode("idna")  # loads it: the other user cannot read a Python that is in root's home
         os.setgroups([])
         os.setresgid(*[told["user"]] * 3)
         os.setresuid(*[told["user"]] * 3)

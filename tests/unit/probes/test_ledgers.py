@@ -219,7 +219,10 @@ async def test_a_broker_may_answer_with_a_whole_page_of_records() -> None:
     page = b"".join((one - 1).to_bytes(8) + kafka._batch(b"book-%d" % one)[8:] for one in numbers)
     topic = struct.pack(">ih1siih", 1, 1, b"t", 1, 0, 0)
 
+    serving: list[Any] = []
+
     async def broker(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        serving.append(asyncio.current_task())
         me = struct.pack(">iiih9sih", 0, 1, 1, 9, b"127.0.0.1", writer.get_extra_info("sockname")[1], 0)
         answers = {
             3: me + struct.pack(">hiihh1s?ihii", 0, 1, 1, 0, 1, b"t", False, 1, 0, 0, 1),
@@ -237,6 +240,7 @@ async def test_a_broker_may_answer_with_a_whole_page_of_records() -> None:
             assert await store.read(len(numbers)) == numbers
         finally:
             await store.close()
+            await asyncio.wait_for(asyncio.gather(*serving), 30)
 
 
 async def test_a_book_outlasts_a_pause(orders: Orders) -> None:
