@@ -129,5 +129,6 @@ class Spoken(Store):
         self._drop()
 
     def _drop(self) -> None:
-        while self._idle:
-            self._idle.pop().writer.transport.abort()
+        for line in self._idle:  # while it is still referred to: a writer that is dropped open warns
+            line.writer.transport.abort()
+        self._idle.clear()
