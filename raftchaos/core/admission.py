@@ -81,7 +81,7 @@ def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestratio
         problems.append(
             answers.refuse(
                 answers.REFUSED,
-                f"no node matches: {_rule_text(orchestration)}",
+                f"no node matches: {_rule_text(state.nodes, orchestration)}",
                 hint="`raftchaos node list` shows the nodes, their status and their labels; correct targetNodes",
             )
         )
@@ -313,12 +313,15 @@ def _lacks(what: str, lacking: dict[str, list[str]]) -> Answer:
     )
 
 
-def _rule_text(orchestration: ResolvedOrchestration) -> str:
+def _rule_text(nodes: dict[str, Node], orchestration: ResolvedOrchestration) -> str:
+    """Why a rule chose no node."""
     rule = orchestration.targets
+    if matching := sorted(name for name, node in nodes.items() if targeting.matches(node, rule)):
+        return answers.listing([f"{name} is {targeting.why_unavailable(nodes[name])}" for name in matching])
     if rule.selector:
         wanted = ", ".join(f"{key}={rule.selector[key]}" for key in sorted(rule.selector))
-        return f"the selector {answers.clip(wanted, 200)} matches no active node that is not drained"
-    return "there is no active node that is not drained"
+        return f"the selector {answers.clip(wanted, 200)} matches no node"
+    return "no node is registered"
 
 
 def _none(value: int | None) -> str:

@@ -100,5 +100,7 @@ def test_a_killed_reaper_is_replaced(cluster: Cluster, shop: Shop) -> None:
     old = wait_until(reapers, 10, "a reaper runs")[0]
     old.kill()
     wait_until(lambda: [c for c in reapers() if c.pid != old.pid], 10, "another reaper runs")
-    view = cluster.wait_task(cluster.submit(orchestration("parallel", [outage("one", 1)])), 30)
+    # The node is degraded, and refuses experiments, until the new reaper answers and the leader has heard of it.
+    task = wait_until(lambda: cluster.submit(orchestration("parallel", [outage("one", 1)])), 30, "it is accepted")
+    view = cluster.wait_task(task, 30)
     assert view["verdict"] == "observed", view

@@ -143,7 +143,7 @@ def test_a_degraded_node_keeps_its_runs_and_gets_no_new_ones() -> None:
     world.must(c.NodeDegraded(1, "n1", 1, ["the proxy restarts"]))
     assert world.state.nodes["n1"].reasons == ("the proxy restarts",)
     assert world.run(run).status is RunStatus.ACTIVE
-    refused(world.submit("u", orchestration()), "refused", "no node matches")
+    refused(world.submit("u", orchestration()), "refused", "no node matches: n1 is degraded (the proxy restarts)")
     world.must(c.NodeDegraded(1, "n1", 1, []))
     assert world.state.nodes["n1"].status is NodeStatus.ACTIVE
     world.fail("n1")
