@@ -276,3 +276,14 @@ PEERS_ANSWERS: Final = 12 * 1024 * 1024  # bytes of all peers' answers to one qu
 PEERS_PATIENCE: Final = 8.0  # a peer that has not answered another by then is told as one that did not
 PEERS_AT_ONCE: Final = 32  # peers that are asked at the same time
 PEERS_QUESTIONS: Final = 3  # questions to all peers that one peer has under way
+
+# ---- the search for weak spots
+EXPLORE_PROXIES: Final = 64  # that one search may break
+EXPLORE_FAULTS: Final = 256  # each kind of fault at each proxy is one
+EXPLORE_AT_ONCE: Final = 3  # faults that a weak spot may need
+EXPLORE_DRAWN: Final = 8  # faults of one request
+EXPLORE_ENDPOINTS: Final = 16  # of the entry, whose requests take part
+EXPLORE_ENDPOINT_SHARE: Final = 0.2  # of the requests of one endpoint that take part, unless more of all may
+EXPLORE_TICKETS: Final = 2_000  # in one deal
+EXPLORE_TICKET_LIFE: Final = 2.0  # seconds; an entry that gets no new deal harms nobody after it
+EXPLORE_FINDINGS: Final = 96 * 1024  # bytes in the log

@@ -1,0 +1,100 @@
+"""What a search for weak spots and the proxies say to each other.
+
+The leader deals *tickets* to the entry, each with a set of faults. The entry gives each to one request, in a header
+that the services pass on; the other proxies inject what it names. So nobody is harmed without a ticket, and a leader
+that is gone deals none.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Annotated
+
+from msgspec import Meta
+
+from raftchaos import limits
+from raftchaos.model.weak_spots import Faults, Place
+from raftchaos.records.record import Count, Finite, Record, Text
+
+
+class Ticket(Record, frozen=True, array_like=True):
+    """The faults of one request. It is used at most once."""
+
+    number: Count
+    """No other ticket of the task has it, whichever leader dealt it."""
+    faults: Faults
+    """Never those for everybody."""
+
+
+class Hand(Record, frozen=True, array_like=True):
+    """The tickets for one endpoint of the entry."""
+
+    endpoint: Text
+    """Method and path, with its identifiers replaced, as the analytics name it."""
+    share: Annotated[float, Meta(ge=0, le=1)]
+    """Of its requests that are to take part. The entry keeps the limits of the document, whatever this says."""
+    tickets: Annotated[tuple[Ticket, ...], Meta(max_length=limits.EXPLORE_TICKETS)]
+    """Used in this order. Which request gets one never depends on its faults."""
+
+
+class Deal(Record, frozen=True, omit_defaults=True):
+    """What a node is to do from now on, for `limits.EXPLORE_TICKET_LIFE`. It replaces the one before."""
+
+    hands: Annotated[tuple[Hand, ...], Meta(max_length=limits.EXPLORE_ENDPOINTS)] = ()
+    turn: Place | None = None
+    """The fault that everybody gets."""
+
+
+class Result(IntEnum):
+    """What became of a request at the entry."""
+
+    SERVED = 0
+    FAILED = 1
+    """As a probe of traffic counts it, or with one of the document's error texts."""
+    LATE = 2
+    LOOKS_WRONG = 3
+    """It has a good status, and its body looks like an error, which the document does not say it is."""
+
+
+class Ended(Record, frozen=True, array_like=True):
+    """A request with a ticket. Each is reported once: when it ends, or as late when it has been open for too long."""
+
+    ticket: Count
+    result: Result
+    took_ms: Finite
+    turn: Place | None = None
+    """That of the deal which the entry had when the request began."""
+
+
+class AtEndpoint(Record, frozen=True, array_like=True):
+    """The requests of one endpoint of the entry that had no ticket."""
+
+    endpoint: Text
+    requests: Count
+    failed: Count
+
+
+class AtProxy(Record, frozen=True, array_like=True):
+    """What came to one of the proxies behind the entry."""
+
+    proxy: Text
+    requests: Count
+    """Of HTTP/1.1 and gRPC, with and without a ticket."""
+    rewritten: Count
+    """Those that had our member in the header, but changed, so that it could not be obeyed."""
+    other: Count
+    """Exchanges or connections of other protocols."""
+    tickets: tuple[Count, ...]
+    """One for each request that had one, when it arrived: a number that repeats was retried."""
+
+
+class Seen(Record, frozen=True, omit_defaults=True):
+    """What the proxies of a node have seen since it last said so. It may be lost, but never arrives twice."""
+
+    ended: tuple[Ended, ...] = ()
+    unused: tuple[Count, ...] = ()
+    """Tickets that were replaced or expired: nobody had them."""
+    endpoints: tuple[AtEndpoint, ...] = ()
+    proxies: tuple[AtProxy, ...] = ()
+    turn: Place | None = None
+    """The fault that everybody has here, and had ever since the last report."""

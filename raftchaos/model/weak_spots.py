@@ -1,0 +1,195 @@
+"""A search for weak spots, as the log carries it: what is to be explored, and what has been found.
+
+A *candidate* is one kind of fault at one proxy. A *set* of them is a sorted tuple of their places in
+`Exploration.candidates`. `raftchaos/core/exploring/DESIGN.md` says how the search works.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import Annotated, Any, Final
+
+from msgspec import Meta
+
+from raftchaos import limits
+from raftchaos.records.record import Count, Finite, Record, Text
+
+RISK: Final = 0.05
+"""The chance that any weak spot of a search is false, at most; and again that any set only seems to hold."""
+HELD: Final = 0.1
+"""A set holds if less than this share of the requests that it touches fail."""
+
+Place = Annotated[int, Meta(ge=0, lt=limits.EXPLORE_FAULTS)]
+Faults = Annotated[tuple[Place, ...], Meta(max_length=limits.EXPLORE_DRAWN)]
+"""A set of candidates, at most one of each proxy."""
+_Share = Annotated[float, Meta(ge=0, le=1)]
+
+
+class Candidate(Record, frozen=True, omit_defaults=True):
+    """One kind of fault at one proxy."""
+
+    proxy: Annotated[str, Meta(max_length=limits.PROXY_NAME)]
+    name: Annotated[str, Meta(max_length=limits.NAME)]
+    """Of the kind, as the document calls it: `down`, `slow`."""
+    type: str
+    parameters: Mapping[str, Any]
+    """Complete, with the names that documents use; without a proxy, a matcher, a sample, a probability or pulses."""
+    everybody: bool = False
+    """The requests of its proxy cannot be told apart, so all get it, in turns."""
+
+    def __str__(self) -> str:
+        return f"{self.proxy} {self.name}"
+
+
+class Exploration(Record, frozen=True, omit_defaults=True):
+    """What a search may break, and what must stay true."""
+
+    entry: Annotated[str, Meta(max_length=limits.PROXY_NAME)]
+    """The proxy in front of the service: it decides who takes part, and sees whether they were served."""
+    candidates: Annotated[tuple[Candidate, ...], Meta(min_length=1, max_length=limits.EXPLORE_FAULTS)]
+    at_once: Annotated[int, Meta(ge=1, le=limits.EXPLORE_AT_ONCE)] = 2
+    """How many faults a weak spot may need."""
+    header: str = "baggage"
+    """What services pass on, in lower case."""
+    known: tuple[Faults, ...] = ()
+    """Accepted weak spots: never drawn, and no failure."""
+    error_share: _Share = 0.01
+    """A set may fail this share of requests, beyond what each smaller one fails, without being a weak spot."""
+    late_ms: Annotated[float, Meta(gt=0, le=3_600_000)] | None = None
+    """A request that takes longer has failed; None: no time is promised."""
+    error_texts: tuple[Text, ...] = ()
+    """A response whose beginning has one of these has failed, whatever its status."""
+    customers_share: _Share = 0.05
+    """Of all requests at the entry, how many may take part."""
+    failures_at_most: Count = 2_000
+    """How many requests may fail with faults, all together."""
+    look_only: bool = False
+    """No fault is injected: it only reports what a search would meet."""
+
+
+class Arm(Record, frozen=True):
+    """The requests of a duel that had one set."""
+
+    faults: Faults
+    requests: Count
+    failed: Count
+    """Including the late ones."""
+    late: Count
+    median_ms: Finite
+
+
+class WeakSpot(Record, frozen=True, omit_defaults=True):
+    """A set that breaks the service, while none with a fault less does."""
+
+    faults: Faults
+    endpoints: tuple[Text, ...]
+    """The one that the duel was fought on, then others that were seen to fail with it."""
+    arms: tuple[Arm, ...]
+    """The whole set, then each set that lacks one fault."""
+    after_seconds: Finite
+    """Since the search began."""
+
+
+class State(StrEnum):
+    """What is known of a set."""
+
+    OPEN = "open"
+    SUSPECTED = "suspected"
+    BROKEN = "broken"
+    HELD = "held"
+    UNDECIDED = "undecided"
+    NEVER_TOGETHER = "neverTogether"
+    """No request was seen to use all of its proxies."""
+
+
+class Doubt(StrEnum):
+    """Why a set is undecided."""
+
+    NONE = ""
+    RARE = "rare"
+    """Too few requests used it."""
+    FAILS_SOMETIMES = "failsSometimes"
+    ERROR_TEXT = "errorText"
+    """Its responses have a good status and look like errors."""
+
+
+class Cell(Record, frozen=True, array_like=True):
+    """What is known of one fault or one pair, over all endpoints."""
+
+    faults: Faults
+    state: State
+    touched: Count
+    """Requests that had drawn it and reached all of its proxies."""
+    failed: Count
+    doubt: Doubt = Doubt.NONE
+
+
+class Passing(StrEnum):
+    """What becomes of the header on the way to a proxy."""
+
+    ARRIVES = "arrives"
+    SOMETIMES = "sometimes"
+    DROPPED = "dropped"
+    REWRITTEN = "rewritten"
+    NOT_HTTP = "notHttp"
+    UNUSED = "unused"
+    """The proxy has seen no traffic."""
+
+
+class Reach(Record, frozen=True):
+    """What one proxy has seen."""
+
+    proxy: Text
+    passing: Passing
+    requests: Count
+    marked: Count
+    """Those of them with a ticket."""
+
+
+class Strain(Record, frozen=True):
+    """What a fault multiplies: retries, or requests that are open at a time."""
+
+    fault: Place
+    calls_without: Finite
+    calls_with: Finite
+    """Requests that reach its proxy for each request of a customer that does."""
+    open_factor: Finite
+    """How many times as many requests would be open at the entry if everybody had it."""
+
+
+class Ending(StrEnum):
+    """Why a search has nothing more to do."""
+
+    NONE = ""
+    SETTLED = "settled"
+    BUDGET = "budget"
+    """`failures_at_most` is used up."""
+    NOTHING_REACHED = "nothingReached"
+    """No request with a ticket reaches a proxy."""
+    LOOKED = "looked"
+
+
+class Findings(Record, frozen=True, omit_defaults=True):
+    """All that a search knows: people read it, and the next leader continues from it."""
+
+    seconds: Finite = 0.0
+    requests: Count = 0
+    """At the entry."""
+    participants: Count = 0
+    failed: Count = 0
+    """Participants that a fault touched and that failed."""
+    weak_spots: tuple[WeakSpot, ...] = ()
+    """In the order in which they were found."""
+    cells: tuple[Cell, ...] = ()
+    """Single faults and pairs. A set that contains a broken or known one has none; any other without one is open."""
+    reach: tuple[Reach, ...] = ()
+    strains: tuple[Strain, ...] = ()
+    """Only those that multiply something."""
+    turn: Place | None = None
+    """The fault that everybody has now."""
+    remaining_seconds: Finite | None = None
+    """How long it will probably take until every set is settled; None: unknown."""
+    ending: Ending = Ending.NONE
+    memory: bytes = b""
+    """What only the search reads. People never get it."""
