@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from raftchaos import limits
 from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
+from raftchaos.core.tickets import Deal, Seen
 from raftchaos.model.api.cluster import Quorum
 from raftchaos.model.resolved import ResolvedStep
 
@@ -249,6 +250,12 @@ class ProxyControl(Protocol):
 
     async def forget(self, key: str) -> None:
         """Drop the counters of a reverted fault. Idempotent."""
+        ...
+
+    async def exchange(self, key_prefix: str, deal: Deal | None) -> Seen:
+        """Give a deal to the faults `explore` whose keys are `<key_prefix>@<proxy>`, in place of the one before; None:
+        that one stays until it expires. Returns what they have seen since the last call; nothing if there are none.
+        Raises ProxyUnavailable: then the deal may have been taken, and what was seen may be lost."""
         ...
 
     async def add_proxy(self, proxy: ProxySpec, sock: HasFileno) -> None:

@@ -7,6 +7,7 @@ that is gone deals none.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from enum import IntEnum
 from typing import Annotated
 
@@ -98,3 +99,16 @@ class Seen(Record, frozen=True, omit_defaults=True):
     proxies: tuple[AtProxy, ...] = ()
     turn: Place | None = None
     """The fault that everybody has here, and had ever since the last report."""
+
+
+def together(parts: Sequence[Seen]) -> Seen:
+    """What several proxies or processes of a node have seen. They were all given the same turn, so one that has not had
+    it all the time means that not everybody has."""
+    turns = {part.turn for part in parts}
+    return Seen(
+        ended=tuple(one for part in parts for one in part.ended),
+        unused=tuple(one for part in parts for one in part.unused),
+        endpoints=tuple(one for part in parts for one in part.endpoints),
+        proxies=tuple(one for part in parts for one in part.proxies),
+        turn=turns.pop() if len(turns) == 1 else None,
+    )

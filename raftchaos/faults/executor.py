@@ -47,6 +47,7 @@ from raftchaos.faults.uses import (
 )
 from raftchaos.model.api.faults import SeenFault
 from raftchaos.model.faults import FAULTS
+from raftchaos.model.proxy_faults import INTERNAL_FAULTS
 from raftchaos.model.resolved import ResolvedStep
 
 _SWITCH_LOOK: Final = 0.5  # the clock is compared this often while the next beat of a pulse is awaited
@@ -88,7 +89,8 @@ class FaultExecutor:
         self._reaper = reaper
         self._proxy = host.proxy
         self._meter = host.meter
-        made = (FAULTS, partial(build_fault, host)) if faults is None else (faults, faults.__getitem__)
+        types = (*FAULTS, *INTERNAL_FAULTS)
+        made = (types, partial(build_fault, host)) if faults is None else (faults, faults.__getitem__)
         self._faults, self.unable = usable(*made)
         """The fault types that this machine can do; those that it cannot do, and why not."""
         self._journal = MainJournal(host.data_dir, clock)

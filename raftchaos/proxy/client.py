@@ -11,10 +11,11 @@ from typing import Any, Self, TypeVar
 from raftchaos import limits
 from raftchaos.core.interfaces import HasFileno
 from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
+from raftchaos.core.tickets import Deal, Seen
 from raftchaos.errors import FaultRefused, ProxyUnavailable, Refused
 from raftchaos.files import socket_name
 from raftchaos.proxy.channel import Channel, close_all
-from raftchaos.proxy.control_messages import Answer, Greeting, Lease, News, Request
+from raftchaos.proxy.control_messages import Answer, Dealt, Greeting, Lease, News, Request
 from raftchaos.proxy.table import Effects
 from raftchaos.records.record import from_plain
 from raftchaos.records.wire import BadFrame
@@ -175,6 +176,10 @@ class ProxyClient:
     async def forget(self, key: str) -> None:
         """Drop the effect of an ended fault."""
         await self.call("forget", key)
+
+    async def exchange(self, key_prefix: str, deal: Deal | None) -> Seen:
+        """Give a deal to the faults of a search for weak spots; returns what they have seen since the last call."""
+        return await self.call("exchange", Dealt(key_prefix, deal), Seen)
 
     async def cells(self) -> News:
         """Cells and log lines since the last call, and the traffic since the start."""

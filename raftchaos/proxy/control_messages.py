@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftchaos.core.proxied import NODE_LEASE, Instant, LeaseName, ProxySpec
+from raftchaos.core.tickets import Deal
 from raftchaos.records.record import Record
 
 
@@ -38,6 +39,13 @@ class Lease(Message, frozen=True):
 
     end: Instant
     lease: LeaseName = NODE_LEASE
+
+
+class Dealt(Message, frozen=True):
+    """See `core.interfaces.ProxyControl.exchange`."""
+
+    key_prefix: str
+    deal: Deal | None
 
 
 class Greeting(Message, frozen=True):

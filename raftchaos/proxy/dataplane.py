@@ -12,11 +12,13 @@ from raftchaos import limits
 from raftchaos.address import format_address
 from raftchaos.clock import Clock
 from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
+from raftchaos.core.tickets import Deal, Seen, together
 from raftchaos.errors import UsageError
 from raftchaos.proxy.cells import Folding
 from raftchaos.proxy.cluster import Cluster
 from raftchaos.proxy.delayline import Budget
 from raftchaos.proxy.faults import FAULTS
+from raftchaos.proxy.faults.explore import Explore
 from raftchaos.proxy.outgoing import Unread
 from raftchaos.proxy.passing import Passed
 from raftchaos.proxy.refused import Resets
@@ -105,6 +107,13 @@ class DataPlane:
     def revert(self, keys: Sequence[str]) -> dict[str, Effects]:
         """End faults; returns what each did."""
         return self.table.revert(*keys)
+
+    def exchange(self, key_prefix: str, deal: Deal | None) -> Seen:
+        """See `core.interfaces.ProxyControl.exchange`."""
+        now = self.clock.boot()
+        self.table.expire(now)
+        faults = [active.fault for active in self.table.of_run(key_prefix)]
+        return together([fault.exchange(deal, now) for fault in faults if isinstance(fault, Explore)])
 
     def stats(self) -> dict[str, dict[str, int]]:
         """The counters of each proxy."""

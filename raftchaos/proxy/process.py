@@ -18,6 +18,7 @@ from raftchaos.clock import Clock
 from raftchaos.core.interfaces import HasFileno
 from raftchaos.core.measures.traffic import Traffic
 from raftchaos.core.proxied import LEASES, NODE_LEASE, FaultSpec, ProxySpec
+from raftchaos.core.tickets import Deal, Seen
 from raftchaos.errors import ProxyUnavailable, RaftchaosError
 from raftchaos.proxy.child import Child
 from raftchaos.proxy.client import ProxyClient
@@ -358,6 +359,14 @@ class ProxyProcess:
             kept.pop(key, None)
         if self._client is not None:
             await self._client.forget(key)
+
+    async def exchange(self, key_prefix: str, deal: Deal | None) -> Seen:
+        """Give a deal to the faults of a search; returns what they have seen. Raises ProxyUnavailable."""
+        return await self._present().exchange(key_prefix, deal)
+
+    def bears(self, key_prefix: str) -> bool:
+        """Whether a fault is wanted whose key is `<key_prefix>@<proxy>`."""
+        return any(key == f"{key_prefix}@{spec.proxy}" for key, spec in self._wanted.items())
 
     # ---- proxies
 

@@ -21,7 +21,7 @@ from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.errors import MachineUnusable, RaftchaosError, UsageError
 from raftchaos.files import socket_name
 from raftchaos.proxy.channel import Channel, close_all
-from raftchaos.proxy.control_messages import Answer, Greeting, Lease, News, Request
+from raftchaos.proxy.control_messages import Answer, Dealt, Greeting, Lease, News, Request
 from raftchaos.proxy.dataplane import DataPlane
 from raftchaos.records.record import from_plain
 from raftchaos.records.wire import BadFrame
@@ -183,6 +183,9 @@ class ControlServer:
     async def _do_forget(self, what: str, fds: list[int]) -> Told:
         self._plane.table.forget(what)
         return None, []
+
+    async def _do_exchange(self, what: Dealt, fds: list[int]) -> Told:
+        return self._plane.exchange(what.key_prefix, what.deal), []
 
     async def _do_cells(self, what: None, fds: list[int]) -> Told:
         return News(*self._plane.take_cells(), self._said.take(), self._plane.folding.traffic.packed()), []

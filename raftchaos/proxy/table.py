@@ -78,6 +78,10 @@ class FaultTable:
         found = [active.fault for active in self._active.values() if active.spec.proxy == proxy and active.on(now)]
         return sorted(found, key=lambda fault: fault.order)
 
+    def of_run(self, key_prefix: str) -> list[ActiveFault]:
+        """The active faults whose keys are `<key_prefix>@<proxy>`."""
+        return [active for key, active in self._active.items() if key == f"{key_prefix}@{active.spec.proxy}"]
+
     def switches(self, now: float) -> dict[str, float]:
         """When the next pulse switches, by proxy; only proxies that have one."""
         found: dict[str, float] = {}

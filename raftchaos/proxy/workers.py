@@ -14,6 +14,7 @@ from raftchaos.core.interfaces import HasFileno
 from raftchaos.core.measures.cells import Cell
 from raftchaos.core.measures.traffic import Traffic
 from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
+from raftchaos.core.tickets import Deal, Seen, together
 from raftchaos.errors import UsageError
 from raftchaos.identity.local import listens
 from raftchaos.proxy.process import ProxyProcess
@@ -167,6 +168,11 @@ class ProxyWorkers:
         """See ProxyControl."""
         for process in self._bearers(key):
             await process.forget(key)
+
+    async def exchange(self, key_prefix: str, deal: Deal | None) -> Seen:
+        """See ProxyControl. All get the whole deal: only the one that has the entry uses its tickets."""
+        bearers = [process for process in self._all if process.bears(key_prefix)]
+        return together(await asyncio.gather(*(process.exchange(key_prefix, deal) for process in bearers)))
 
     async def effects(self) -> dict[str, Effects]:
         """See ProxyControl."""

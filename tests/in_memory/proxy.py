@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from raftchaos.clock import Clock
 from raftchaos.core.interfaces import HasFileno
 from raftchaos.core.proxied import MAIN_LEASE, NODE_LEASE, FaultSpec, ProxySpec
+from raftchaos.core.tickets import Deal, Seen
 from raftchaos.errors import NotFound, Refused
 
 
@@ -21,6 +24,8 @@ class InMemoryProxy:
         self._proxies: dict[str, HasFileno] = {}
         self.injections: list[str] = []
         """Every key that was ever put on, in order; a key that was on already does not stand here again."""
+        self.explored: Callable[[str, Deal | None], Seen] = lambda key_prefix, deal: Seen()
+        """Plays the traffic of a search for weak spots: gets each deal while its faults are on."""
 
     @property
     def ready(self) -> bool:
@@ -86,6 +91,15 @@ class InMemoryProxy:
         """Drop the counters."""
         if run not in self._wanted:
             self._effects.pop(run, None)
+
+    async def exchange(self, key_prefix: str, deal: Deal | None) -> Seen:
+        """Take a deal, and tell what was seen."""
+        return self.dealt(key_prefix, deal)
+
+    def dealt(self, key_prefix: str, deal: Deal | None) -> Seen:
+        """The same, at once."""
+        on = any(key.rpartition("@")[0] == key_prefix for key in self.faults)
+        return self.explored(key_prefix, deal) if on else Seen()
 
     async def add_proxy(self, proxy: ProxySpec, sock: HasFileno) -> None:
         """Take a proxy."""

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from raftchaos import limits
 from raftchaos.core.interfaces import HasFileno
 from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
+from raftchaos.core.tickets import Deal, Seen
 from raftchaos.errors import ProxyUnavailable
 from tests.in_memory.proxy import InMemoryProxy
 from tests.simulation.process_loop import watched
@@ -211,6 +212,11 @@ class ProxyLink:
     async def forget(self, run: str) -> None:
         """Drop the counters."""
         self._effects.pop(run, None)
+
+    async def exchange(self, key_prefix: str, deal: Deal | None) -> Seen:
+        """Give the process a deal, and ask what it has seen."""
+        seen: Seen = await self._ask(lambda process: process.dealt(key_prefix, deal))
+        return seen
 
     async def add_proxy(self, proxy: ProxySpec, sock: HasFileno) -> None:
         """The proxies of a simulated machine are fixed."""

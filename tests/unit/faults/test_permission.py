@@ -29,6 +29,7 @@ from raftchaos.model.mandate import Mandate
 from raftchaos.model.part import Part, fields_of
 from raftchaos.model.probes import PROBES, declared
 from raftchaos.model.probes.base import TO_URL
+from raftchaos.model.proxy_faults import INTERNAL_FAULTS
 from raftchaos.model.resolved import (
     HookAt,
     Pod,
@@ -80,12 +81,12 @@ async def test_no_fault_of_the_catalogue_does_without(tmp_path: Path, monkeypatc
 
     clock, did = SteppedClock(), list[str]()
     host = Host(InMemoryProxy(clock), tmp_path, kubernetes_node="worker")
-    faults: dict[str, Any] = {name: Watched(build_fault(host, name), did) for name in FAULTS}
+    faults: dict[str, Any] = {name: Watched(build_fault(host, name), did) for name in (*FAULTS, *INTERNAL_FAULTS)}
     monkeypatch.setattr(Watched, "why_not", lambda _: "", raising=False)
     monkeypatch.setattr("raftchaos.faults.executor.permission", lambda _: no)
     executor = FaultExecutor(host, node="a", clock=clock, reaper=Reaper(), proxies=lambda: (), faults=faults)
-    assert set(executor.types) == set(FAULTS)
-    for name in FAULTS:
+    assert set(executor.types) == {*FAULTS, *INTERNAL_FAULTS}
+    for name in executor.types:
         step = ResolvedStep("a", name, (ResolvedFault(name, {}),), 30.0)
         for look in (executor.resolve, executor.foretell):
             with pytest.raises(Refused, match="is not yours"):
