@@ -30,8 +30,8 @@ if (data !== null) {
     const seen = requests[place] === null
       ? "nobody was there to see it"
       : hung.includes(place) ? "nobody was answered, though somebody waited"
-      : `${requests[place]} requests, ${failed[place]} failed; answered within ${latency(p50[place])} (half), `
-        + `${latency(p95[place])} (95 %), ${latency(p99[place])} (99 %)`;
+      : `${requests[place]} requests, ${failed[place]} failed; response time p50 ${latency(p50[place])}, `
+        + `p95 ${latency(p95[place])}, p99 ${latency(p99[place])}`;
     told.textContent = `${clock} UTC: ${seen}`;
   };
   group.addEventListener("pointermove", (event) => {

@@ -9,13 +9,14 @@ const SCALE = 44; // pixels on the right for numbers; .track and the slider have
 
 /**
  * The time is `from` … `to`, in seconds like everything here. `lines` are `[name, kind, values]`, a value for each of `times` (seconds), null where nothing is known; the colour is
- * that of the variable `--kind`. The `spans` are shaded. `onPoint` gets the place that is pointed at, or null.
+ * that of the variable `--kind`. The `spans` are shaded, and a dashed line is at the `mark`, if there is one.
+ * `onPoint` gets the place that is pointed at, or null.
  */
-export function Chart({ label, from, to, times, lines, spans, axis, at, onPoint }) {
+export function Chart({ label, from, to, times, lines, spans, mark, axis, at, onPoint }) {
   const place = useRef(null);
   const plot = useRef(null);
   const now = useRef({});
-  now.current = { from, to, spans, times, lines };
+  now.current = { from, to, spans, mark, times, lines };
   useEffect(() => {
     const box = place.current; // the reference is gone before the last change of size is told
     const colours = matchMedia("(prefers-color-scheme: dark)");
@@ -33,7 +34,7 @@ export function Chart({ label, from, to, times, lines, spans, axis, at, onPoint 
       plot.current.destroy();
     };
   }, []);
-  useEffect(() => plot.current?.setData(data(now.current)), [times, lines]);
+  useEffect(() => plot.current?.setData(data(now.current)), [times, lines, mark]);
   useEffect(() => {
     const left = at == null ? -10 : plot.current.valToPos(times[at], "x");
     plot.current.setCursor({ left, top: -10 }, false);
@@ -59,6 +60,15 @@ function settings(place, now, axis, onPoint) {
       const right = Math.min(u.valToPos(to, "x", true), u.bbox.left + u.bbox.width);
       if (right > left) u.ctx.fillRect(left, u.bbox.top, right - left, u.bbox.height);
     }
+    u.ctx.restore();
+  };
+  const dash = (u) => {
+    if (!now.current.mark) return;
+    const [left, pixel] = [u.valToPos(now.current.mark, "x", true), uPlot.pxRatio];
+    u.ctx.save();
+    u.ctx.fillStyle = colour("bad");
+    for (let top = u.bbox.top; top + 6 * pixel <= u.bbox.top + u.bbox.height; top += 10 * pixel)
+      u.ctx.fillRect(Math.round(left), top, 2 * pixel, 6 * pixel);
     u.ctx.restore();
   };
   return {
@@ -94,6 +104,7 @@ function settings(place, now, axis, onPoint) {
     ],
     hooks: {
       drawClear: [shade],
+      draw: [dash],
       setCursor: [(u) => onPoint(u.cursor.left >= 0 ? u.cursor.idx : null)],
     },
   };

@@ -2,7 +2,7 @@
 import { render } from "preact";
 import { useContext, useEffect, useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { Audit } from "./audit.jsx";
-import { Problem, ask, halt, onSignedOut, tell } from "./api.js";
+import { Problem, ask, halt, onSignedOut, path, tell } from "./api.js";
 import { Composer } from "./composer.jsx";
 import { Fault, Faults } from "./faults.jsx";
 import { MAJORITY, PEER, Reach, follow, useAnswer } from "./live.js";
@@ -15,7 +15,7 @@ import { Session, askTabs, forget, keep, useMay } from "./session.js";
 import { SignIn } from "./signin.jsx";
 import { Task } from "./task.jsx";
 import { Tasks } from "./tasks.jsx";
-import { few, sentence, timeOf } from "./words.js";
+import { few, hasEnded, sentence, timeOf } from "./words.js";
 
 /** The pages by the first part of their address, with their name in the navigation. */
 const PAGES = {
@@ -135,6 +135,7 @@ function Shell({ leave }) {
       </header>
       {status?.halted && <Halted status={status} />}
       {reach < MAJORITY && <Past status={status} away={problem} alone={alone && !problem} ms={pastMs} />}
+      {status?.tasksUnfinished > 0 && Page !== Overview && <Broken but={Page === Task && rest.join("/")} />}
       <main id="main" tabIndex={-1} class={reach < MAJORITY ? "past" : ""}>
         <Guarded key={location.hash}>
           <Page name={rest.join("/")} status={status} away={problem} />
@@ -213,6 +214,22 @@ function Past({ status, away, alone, ms }) {
         {alone && `Nothing can start, and every fault ends by itself within seconds: ${here} at ${status.name}.`}
       </p>
       {alone && <p class="soft">{sentence(status.staleReason)}.</p>}
+    </aside>
+  );
+}
+
+/** Above every page that does not say it itself: the experiments under way whose service broke, `but` the one shown. */
+function Broken({ but }) {
+  const { data } = useAnswer("/tasks?limit=12"); // those under way come first
+  const broken = data?.tasks.filter((task) => task.brokeIn && !hasEnded(task) && task.id !== but) ?? [];
+  if (!broken.length) return null;
+  return (
+    <aside class="notice broken" aria-label="Broken services">
+      {broken.map((task) => (
+        <p role="alert" key={task.id}>
+          <strong>A service broke</strong> in the experiment <a href={path`#/tasks/${task.id}`}>{task.name}</a>.
+        </p>
+      ))}
     </aside>
   );
 }

@@ -46,7 +46,8 @@ function Safe({ status, away, scores }) {
   const may = useMay("operator");
   const { quorum } = status;
   const known = Object.entries(scores).filter(([, score]) => score != null);
-  const sick = known.filter(([name, score]) => score < SICK && name !== status.name);
+  const explained = status.tasksUnfinished > 0; // by the faults of what is under way
+  const sick = known.filter(([name, score]) => score < SICK && name !== status.name && !explained);
   const unsafe = [
     ...status.unsafe,
     ...sick.map(([name, score]) => `the health of ${name} is ${Math.round(score)} of 100`),

@@ -11,6 +11,7 @@ export function Proxies() {
   const { data: all } = useAnswer("/nodes", { seconds: 10 });
   const admin = useMay("admin");
   const rates = useRates(data);
+  const rate = ({ name }) => (rates[name] == null ? "…" : many(rates[name]));
   const others = all?.nodes.filter((node) => node.name !== data?.node && node.proxies.length) ?? [];
   const drop = (proxy) => (
     <Action
@@ -36,7 +37,7 @@ export function Proxies() {
               ["Proxy", (proxy) => proxy.name],
               ["Clients use", (proxy) => <code>{proxy.listen}</code>],
               ["Service", (proxy) => (proxy.upstream ? <code>{proxy.upstream}</code> : "spare")],
-              ["Requests a second", (proxy) => (rates[proxy.name] == null ? "…" : many(rates[proxy.name]))],
+              ["Requests a second", (proxy) => (problem ? "–" : rate(proxy))],
               ["Open connections", (proxy) => many(proxy.stats.active)],
               ["Service not reached", (proxy) => (proxy.stats.upstreamErrors ? many(proxy.stats.upstreamErrors) : "–")],
               ...(admin ? [["Actions", (proxy) => (proxy.partOf ? `part of ${proxy.partOf}` : drop(proxy))]] : []),
@@ -58,7 +59,7 @@ export function Proxies() {
         <Operations title={`Commands and queries on ${data.node}, since it started`} rows={data.operations} />
       )}
       {others.length > 0 && (
-        <Card title="On other nodes">
+        <Card title={data ? "On other nodes" : "On each node"}>
           <Table
             label="Proxies on other nodes"
             keyOf={(node) => node.name}

@@ -67,7 +67,7 @@ export function Schedules() {
                 (one) => (one.suspended ? <State of="paused">suspended</State> : <Moment ms={one.upcomingMs[0]} />),
               ],
               ["Last", last],
-              ["Question", (one) => <span class="soft">{one.description}</span>],
+              ["Question", (one) => (one.description ? <span class="soft">{one.description}</span> : "–")],
               ...(may ? [["Actions", deeds]] : []),
             ]}
           />

@@ -112,7 +112,7 @@ function Verdict({ task, seen }) {
   const ended = hasEnded(task);
   const live = UNDER_WAY[task.status] ?? at(task);
   const why = seen?.sentence && `${sentence(seen.sentence)}.`;
-  const known = pastMs > 0 && !ended ? `At ${timeOf(pastMs)}: ` : "";
+  const known = pastMs > 0 && !ended ? `As of ${timeOf(pastMs)}: ` : "";
   const head = brokeIn
     ? `The service did not survive “${task.steps[brokeIn.step]?.name ?? "a step"}”`
     : ended
@@ -123,12 +123,13 @@ function Verdict({ task, seen }) {
       <p role="status">
         <Outcome task={task} />{" "}
         <strong>
-          {known}
+          {!brokeIn && known}
           {head}
         </strong>
       </p>
       {brokeIn && (why || !ended) && (
         <p>
+          {known}
           {!ended && live} {why}
         </p>
       )}

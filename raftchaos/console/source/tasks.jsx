@@ -61,7 +61,7 @@ export const TaskTable = ({ tasks, none }) => (
     columns={[
       ["Experiment", (task) => <a href={path`#/tasks/${task.id}`}>{task.name}</a>],
       ["Outcome", (task) => <Outcome task={task} />],
-      ["Question", (task) => <span class="soft">{task.description}</span>],
+      ["Question", (task) => (task.description ? <span class="soft">{task.description}</span> : "–")],
       ["Nodes", (task) => (task.targets.length === 1 ? task.targets[0] : count(task.targets.length, "node"))],
       ["Started", (task) => <Moment ms={task.startedMs || task.submittedMs} />],
       ["Took", (task) => (hasEnded(task) && task.startedMs ? span((task.endedMs - task.startedMs) / 1000) : "–")],

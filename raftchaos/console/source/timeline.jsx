@@ -20,6 +20,7 @@ export function Timeline({ task, seen }) {
   const spans = faultSpans(task, openMs);
   const nodes = [...new Set(task.steps.flatMap((step) => step.runs.map((run) => run.node)))].sort(byName);
   const track = { startMs, endMs };
+  const broke = brokeMs && <Bar {...track} from={brokeMs} to={brokeMs} tone="broke" title="Here the service broke" />;
   const begins = task.steps.map((step) => Math.min(...step.runs.map((run) => run.activeMs || Infinity)));
   const [requests, latency] = curves;
   const drawn = curves.filter(({ lines }) => lines.some(([, , values]) => values.some((one) => one != null)));
@@ -30,15 +31,7 @@ export function Timeline({ task, seen }) {
   const told = (values, unit) => (values[at] == null ? "" : `${many(values[at])}${unit}`);
   return (
     <>
-      <div class="lanes">
-        {brokeMs && (
-          <div class="line broke">
-            <span />
-            <div class="track">
-              <Bar {...track} from={brokeMs} to={brokeMs} title="Here the service broke" />
-            </div>
-          </div>
-        )}
+      <div>
         {nodes.length > 0 && (
           <Line name="Steps">
             {task.steps.map((step, place) => {
@@ -68,6 +61,7 @@ export function Timeline({ task, seen }) {
                   />
                 )),
             )}
+            {broke}
           </Line>
         ))}
         {nodes.length > LANES && (
@@ -88,6 +82,7 @@ export function Timeline({ task, seen }) {
               />
             ))}
             <Bar {...track} from={knownMs} to={endMs} tone="waiting" title="not known yet" />
+            {broke}
           </Line>
         ))}
         {drawn.map(({ name, unit, lines }) => (
@@ -108,6 +103,7 @@ export function Timeline({ task, seen }) {
               times={times}
               lines={lines}
               spans={spans}
+              mark={brokeMs && brokeMs / 1000}
               axis={name === drawn.at(-1).name}
               at={moment}
               onPoint={setMoment}

@@ -79,10 +79,11 @@ async def test_a_service_that_breaks_is_told_in_red_and_in_words(lasting: Shop, 
     assert "✕" in await browser.value(sign), "red is not for every eye"
     assert await browser.value("document.title") == "failed: test-parallel · raftchaos"
     await browser.until("/[1-9]\\d* % of .* requests failed/.test(document.querySelector('.verdict').innerText)")
-    await browser.until("document.querySelector('.line.broke .bar')")
+    await browser.until("document.querySelector('.bar.broke')")
     await browser.value("location.hash = '#/'")
     await browser.until("document.querySelector('a.running .state.bad')")
-    await browser.value("history.back()")
+    await browser.value("location.hash = '#/nodes'")
+    await browser.until("document.querySelector('.broken a')?.click() ?? location.hash.startsWith('#/tasks/')")
     await asyncio.to_thread(cluster.wait_task, task, 90)
     await browser.until("document.querySelector('.verdict.bad .state')?.innerText === 'failed'")
     await browser.sees("The service did not survive “gone”")
