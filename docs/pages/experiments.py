@@ -7,10 +7,12 @@ from typing import Final, NamedTuple
 from raftchaos.model.assertions import Assertion
 from raftchaos.model.described import table
 from raftchaos.model.documents import Metadata, OrchestrationSpec, ScenarioSpec
+from raftchaos.model.explore_document import DrawnFault, Explore
 from raftchaos.model.hooks import Hook
 from raftchaos.model.ledger import Ledger
 from raftchaos.model.load_document import Load
 from raftchaos.model.part import Part, fields_of
+from raftchaos.model.proxy_faults.explore import IN_TURNS, PER_REQUEST
 from raftchaos.model.rollouts import Rollout
 from raftchaos.model.safety import Safety
 from raftchaos.model.schedule_document import Schedule
@@ -40,7 +42,7 @@ class _Section(NamedTuple):
 _SECTIONS: Final = (
     _Section(
         "spec",
-        "A document of the kind ChaosOrchestration. Only `steps` is required. Without `steadyState`, "
+        "A document of the kind ChaosOrchestration. Only `steps` is required, or `explore`. Without `steadyState`, "
         "`assertions` or a `ledger` an experiment has no verdict, and only reports what clients saw.",
         OrchestrationSpec,
         """\
@@ -372,6 +374,50 @@ spec:
       durationSeconds: 30
       ramp: {parameter: probability, from: 0.01, to: 0.5, steps: 4}
 """,
+    ),
+    _Section(
+        "explore",
+        "Searches for weak spots: the least that breaks the service. Each request that takes part draws its own "
+        "faults. All nodes take part that have one of the proxies. The search ends when all is settled, when "
+        "`safety.failedRequestsAtMost` is used up, or at the deadline; what is still open then is undecided.\n\n"
+        "The `traffic` probe of the entry says what a failure is: `errorShareBelow` and `latency.belowMs`. It does not "
+        "count requests that have drawn a fault, so it ends the search only if the others suffer. Without one, it is "
+        "added, with the promises of a probe of a load or of all traffic, or else `errorShareBelow: 0.01`. Other "
+        "probes of traffic and health, and those with `requestsPerSecondAbove`, have to hold only before and after the "
+        "search; if everybody takes part, so has that of the entry. Alerts and metrics see all requests, also those "
+        "that take part.\n\n"
+        "| verdict | when |\n|---|---|\n"
+        "| *failed* | there is a weak spot that `known` does not list, or the others suffered |\n"
+        "| *passed* | there is none, every fault and pair has held or is never used by one request, and the header "
+        "arrived at every proxy |\n"
+        "| *inconclusive* | anything else; it says what is missing |\n"
+        "| *observed* | with `lookOnly` |",
+        Explore,
+        """\
+apiVersion: raftchaos.io/v1
+kind: ChaosOrchestration
+metadata: {name: weak-spots}
+spec:
+  steadyState:
+    - name: customers are served
+      type: traffic
+      parameters: {proxy: shop}
+      expect: {errorShareBelow: 0.01, latency: {belowMs: 1000, forShare: 0.99}}
+  explore:
+    entry: shop
+    proxies: [prices, stock, payments, redis]
+    everybody: [redis]
+    known: [[payments.down]]
+  safety: {customersPercent: 5, failedRequestsAtMost: 2000, deadlineSeconds: 1800}
+""",
+    ),
+    _Section(
+        "explore: faults",
+        "One kind of fault. The search chooses the requests that get it, so it has no `proxy`, `match`, `sample`, "
+        f"`probability` or `pulse`. Single requests can get {', '.join(PER_REQUEST)}; proxies in `everybody` also "
+        f"{', '.join(name for name in IN_TURNS if name not in PER_REQUEST)}.",
+        DrawnFault,
+        "",
     ),
     _Section(
         "assertions",

@@ -382,7 +382,7 @@ class Agent:
         task = self._peer.state.tasks.get(run.task)
         if task is None or run.step >= len(task.orchestration.steps):
             return None, 0
-        return task.orchestration.for_nodes[run.step], task.orchestration.seed
+        return task.orchestration.for_nodes[run.step], task.seed
 
     def _spawn(self, run: RunId, work: Coroutine[Any, Any, Any]) -> None:
         assert self._group is not None

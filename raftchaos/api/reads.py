@@ -11,7 +11,7 @@ from aiohttp import web
 from raftchaos import limits
 from raftchaos.api.context import NEWEST_INDEX, Context, answer, look
 from raftchaos.api.requests import number_parameter
-from raftchaos.api.tasks_view import find_task, page_of_tasks
+from raftchaos.api.tasks_view import ended_task, find_task, page_of_tasks
 from raftchaos.api.views import (
     envelope,
     fault_types,
@@ -22,6 +22,7 @@ from raftchaos.api.views import (
     status_view,
 )
 from raftchaos.core.callers import CALLER
+from raftchaos.core.history import load
 from raftchaos.core.measures.operations import busiest
 from raftchaos.core.service_records import Health
 from raftchaos.errors import NotFound
@@ -67,6 +68,9 @@ async def task(context: Context, request: web.Request) -> web.StreamResponse:
     """Return a task with its steps and runs."""
     seen = await look(context, request)
     found = find_task(seen.state, request.match_info["id"], context.now_ms())
+    if found.exploration is not None and found.shed:  # most searches find more than a summary has room for
+        kept = await context.services.records.read(found.id)
+        found = ended_task(load(seen.state.finished[found.id]), kept.asked if kept else None, context.now_ms())
     return answer(msgspec.structs.replace(found, **seen.envelope))
 
 

@@ -24,11 +24,12 @@ from raftchaos.model.api.tasks import (
     TaskView,
 )
 from raftchaos.model.explained import explained
-from raftchaos.model.for_people import fault_view
+from raftchaos.model.for_people import exploration_for_people, fault_view, findings_for_people
 from raftchaos.model.judged import Judged
 from raftchaos.model.problems import nearest
 from raftchaos.model.runs import Run, RunStatus
 from raftchaos.model.tasks import Task
+from raftchaos.model.weak_spots import Exploration, Findings
 
 PENDING = "pending"
 RUNNING = "running"
@@ -115,7 +116,14 @@ def _task_view(task: Task, runs: Sequence[Run], now_ms: int) -> TaskView:
         )
         for index, step in enumerate(task.orchestration.steps)
     ]
-    return TaskView(**asdict(_row(task, runs, now_ms)), steps=tuple(steps), now_ms=now_ms)
+    view = TaskView(**asdict(_row(task, runs, now_ms)), steps=tuple(steps), now_ms=now_ms)
+    return _with_search(view, task.orchestration.explore, task.searched.findings)
+
+
+def _with_search(view: TaskView, exploration: Exploration | None, findings: Findings) -> TaskView:
+    if exploration is None:
+        return view
+    return replace(view, exploration=exploration_for_people(exploration), findings=findings_for_people(findings))
 
 
 def _step_status(runs: Sequence[Run]) -> str:
@@ -146,7 +154,8 @@ def _ended_view(task: FinishedTask, now_ms: int) -> TaskView:
         )
         for step in task.steps
     ]
-    return TaskView(**asdict(_ended_row(task)), steps=tuple(steps), now_ms=now_ms)
+    view = TaskView(**asdict(_ended_row(task)), steps=tuple(steps), now_ms=now_ms)
+    return _with_search(view, task.exploration, task.findings)
 
 
 def _ended_row(task: FinishedTask) -> TaskRow:

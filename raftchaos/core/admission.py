@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.core import answers, capability, targeting
 from raftchaos.core.answers import Answer
+from raftchaos.core.exploring import nodes as searching
 from raftchaos.core.progress import ASSIGNED, slots, takers, width
 from raftchaos.core.state import ClusterState
 from raftchaos.model.judged import SENTENCE
@@ -85,6 +86,9 @@ def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestratio
                 hint="`raftchaos node list` shows the nodes, their status and their labels; correct targetNodes",
             )
         )
+    if orchestration.explore is not None and targets.names:
+        problems += searching.refusals(state.nodes, targets.names, orchestration.explore)
+        targets = targeting.Targets(searching.taking_part(state.nodes, targets.names, orchestration.explore))
     problems += for_others(state.nodes, targets.names, orchestration)
     problems += _no_proxy(state.nodes, orchestration)
     names, incapable = _capable(state.nodes, targets.names, orchestration)
@@ -121,10 +125,11 @@ def frozen(state: ClusterState, wall_ms: int) -> Answer | None:
 
 def reserve(task: Task, nodes: dict[str, Node]) -> int:
     """The most bytes that a task and all runs it may ever have take in a snapshot, apart from pauses."""
-    assigned = task.orchestration.mode in ASSIGNED
+    searches = task.orchestration.explore is not None
+    again = searches or task.orchestration.mode in ASSIGNED
     runs = sum(
         len(slots(task, index, task.iterations))
-        * (1 + step.retries if assigned or step.backoff_seconds is not None else 1)
+        * (1 + step.retries if again or step.backoff_seconds is not None else 1)
         * (1 + limits.REPLACEMENTS if step.retarget else 1)
         * run_size(task, index)
         for index, step in enumerate(task.orchestration.steps)
@@ -135,6 +140,7 @@ def reserve(task: Task, nodes: dict[str, Node]) -> int:
     judged = 3 * SENTENCE + sum(len(probe.name.encode()) + _PROBE_SEEN for probe in task.orchestration.steady_state)
     judged += len(task.orchestration.hooks) * len(HookAt) * _HOOK_CALLED
     judged += sum(len(one.name.encode()) + SENTENCE + _PROBE_SEEN for one in task.orchestration.assertions)
+    judged += limits.EXPLORE_FINDINGS + limits.RUN_REASON if searches else 0
     return (
         _FIXED
         + limits.REASON

@@ -23,6 +23,7 @@ from raftchaos.model.resolved import HookAt, Pod, ResolvedOrchestration
 from raftchaos.model.roles import GIVEN
 from raftchaos.model.runs import Survival
 from raftchaos.model.schedules import Freeze, Moment, Schedule
+from raftchaos.model.weak_spots import Findings
 from raftchaos.records import record
 from raftchaos.records.record import Count, Finite, Integer, Record
 
@@ -219,6 +220,20 @@ class JudgeStep(LeaderCommand, frozen=True):
     """Whether the service has to recover before the next fault."""
     broke_in: BrokeIn | None = None
     """Set if the task ends with that."""
+
+
+class RecordFindings(LeaderCommand, frozen=True):
+    """All that the search of a task knows now; it replaces what the log had."""
+
+    id: str
+    findings: Findings
+
+
+class EndSearch(LeaderCommand, frozen=True):
+    """A search for weak spots is over: its runs are reverted, and the task continues to its end."""
+
+    id: str
+    reason: str
 
 
 class WatchRecovery(LeaderCommand, frozen=True):

@@ -2,8 +2,9 @@
 
 A summary has at most `limits.TASK_ENCODED` bytes. What does not fit is dropped in a fixed order (`SHEDDING`), and the
 summary says so: the runs, then what each probe saw, then what each node's faults did, then the parameters of faults,
-then the names of pods, then the details of steps, then the reasons of nodes, then the names of nodes, the successful
-ones first. How many nodes had which outcome always stays.
+then what a search knows beside its weak spots, then the names of pods, then the details of steps, then the reasons of
+nodes, then the last weak spots, then the names of nodes, the successful ones first. How many nodes had which outcome
+always stays.
 """
 
 from __future__ import annotations
@@ -19,12 +20,14 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.core import reasons
 from raftchaos.core.answers import clip
+from raftchaos.core.exploring import kept
 from raftchaos.core.judging.verdict import Conclusion
 from raftchaos.core.progress import Progress
 from raftchaos.model.judged import Judged
 from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.runs import ANY_NODE, AWAY, Effect, Run, RunId, RunStatus
 from raftchaos.model.statuses import CoordinationMode, TaskStatus, Verdict
+from raftchaos.model.weak_spots import Exploration, Findings
 from raftchaos.records.record import Count, Finite, Record, pack, unpack
 
 NOT_REACHED: Final = "notReached"
@@ -115,6 +118,9 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     approved_by: str = ""
     shed: tuple[str, ...] = ()
     """What was left out for its size."""
+    exploration: Exploration | None = None
+    """Of a search for weak spots."""
+    findings: Findings = Findings()
 
     @property
     def nodes_omitted(self) -> int:
@@ -140,6 +146,8 @@ class _Stage(NamedTuple):
 
     name: str
     shed: Callable[[FinishedTask], FinishedTask]
+    of_search: bool = False
+    """Other tasks have none of it."""
 
 
 def summarize(progress: Progress, end: Conclusion, judged: Judged, ended_ms: int) -> bytes:
@@ -174,6 +182,8 @@ def whole(progress: Progress, end: Conclusion, judged: Judged, ended_ms: int) ->
         recovering_ms=task.recovering_ms,
         judged=judged,
         approved_by=task.approved_by,
+        exploration=wanted.explore,
+        findings=replace(task.searched.findings, memory=b"", turn=None),
     )
 
 
@@ -206,7 +216,7 @@ def _step(progress: Progress, index: int) -> FinishedStep:
         faults=tuple(fault.type for fault in step.faults),
         duration_seconds=step.duration_seconds,
         effects=tuple(_sum([run.effects[place] for run in runs if place < len(run.effects)]) for place in places),
-        parameters=tuple(_short(fault.parameters) for fault in step.faults),
+        parameters=() if progress.task.orchestration.explore else tuple(_short(one.parameters) for one in step.faults),
         pods=tuple(map(str, step.pods)),
     )
 
@@ -276,7 +286,31 @@ def _no_node_effects(task: FinishedTask) -> FinishedTask:
 
 
 def _no_parameters(task: FinishedTask) -> FinishedTask:
-    return replace(task, steps=tuple(replace(step, parameters=()) for step in task.steps))
+    steps = tuple(replace(step, parameters=()) for step in task.steps)
+    return replace(task, steps=steps, exploration=task.exploration and kept.without_parameters(task.exploration))
+
+
+def _no_cells(task: FinishedTask) -> FinishedTask:
+    return replace(task, findings=replace(task.findings, cells=()))
+
+
+def _only_weak_spots(task: FinishedTask) -> FinishedTask:
+    assert task.exploration is not None
+    exploration, findings = kept.only(task.exploration, task.findings, len(task.findings.weak_spots))
+    return replace(task, exploration=exploration, findings=findings)
+
+
+def _few_weak_spots(task: FinishedTask) -> FinishedTask:
+    """Keeps the first ones that fit beside the rest without steps and nodes."""
+    assert task.exploration is not None
+    rest = replace(task, steps=(), nodes={}, shed=tuple(stage.name for stage in SHEDDING))
+    fitting = kept.only(task.exploration, task.findings, 0)
+    for count in range(1, len(task.findings.weak_spots) + 1):
+        more = kept.only(task.exploration, task.findings, count)
+        if len(pack(replace(rest, exploration=more[0], findings=more[1]))) > limits.TASK_ENCODED:
+            break
+        fitting = more
+    return replace(task, exploration=fitting[0], findings=fitting[1])
 
 
 def _no_pods(task: FinishedTask) -> FinishedTask:
@@ -332,10 +366,13 @@ SHEDDING: Final = (
     _Stage("probes", _no_probes),
     _Stage("node effects", _no_node_effects),
     _Stage("parameters", _no_parameters),
+    _Stage("cells", _no_cells, of_search=True),
+    _Stage("candidates", _only_weak_spots, of_search=True),
     _Stage("pods", _no_pods),
     _Stage("assertions", _no_assertions),
     _Stage("step details", _short_steps),
     _Stage("node details", _no_node_details),
+    _Stage("weak spots", _few_weak_spots, of_search=True),
     _Stage("steps", _few_steps),
     _Stage("nodes", _few_nodes),
 )
@@ -347,6 +384,8 @@ def _fit(task: FinishedTask) -> bytes:
     for stage in SHEDDING:
         if len(data) <= limits.TASK_ENCODED:
             break
+        if stage.of_search and task.exploration is None:
+            continue
         task = stage.shed(replace(task, shed=(*task.shed, stage.name)))
         data = pack(task)
     return data

@@ -207,6 +207,10 @@ class Progress:
 
 def slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
     """The state of a slot with these attempts."""
+    return (_of_step if task.orchestration.explore is None else _of_search)(task, step, attempts)
+
+
+def _of_step(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
     if not attempts:
         return SlotState.EMPTY
     last = attempts[-1]
@@ -234,6 +238,18 @@ def slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotS
     if _may_move(task, last) and tried <= step.retries:
         return SlotState.AGAIN
     return SlotState.LOST
+
+
+def _of_search(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
+    """A search needs no node in particular, so none fails it; one that was lost takes part again."""
+    if attempts and not attempts[-1].ended:
+        return SlotState.OPEN
+    if attempts and attempts[-1].status is RunStatus.REVERT_FAILED:
+        return SlotState.FAILED
+    lost = sum(1 for run in attempts if run.reason != reasons.PAUSED)
+    if task.searched.over or lost > step.retries or (attempts and attempts[-1].status is RunStatus.SUCCEEDED):
+        return SlotState.SUCCEEDED if any(run.active_ms for run in attempts) else SlotState.SKIPPED
+    return SlotState.AGAIN if attempts else SlotState.EMPTY
 
 
 def _after_cut(step: ResolvedStep, run: Run) -> SlotState:

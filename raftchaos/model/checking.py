@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from raftchaos.model.checking_assertions import check_assertion
 from raftchaos.model.checking_conditions import check_conditions, named_in, with_conditions
+from raftchaos.model.checking_explore import check_either, with_search
 from raftchaos.model.checking_faults import Scenarios, Use, scenario_faults, with_values
 from raftchaos.model.checking_nested import Inner, Inners, check_number, inner_of, inner_steps, names_in, within
 from raftchaos.model.checking_pods import check_pods, rules_of, with_pods
@@ -150,6 +151,9 @@ def _orchestration(
     """None if there is a problem. `alone`: it is no step of another one, whose deadline would hold for it."""
     before = len(problems.found)
     spec = _inner(document.data, "spec")
+    whole = Use(document.origin, (*document.prefix, "spec"), problems)
+    if isinstance(document.data.get("spec"), Mapping):
+        check_either(whole, spec)
     faults = [
         inner_steps(use, step, inners)
         if isinstance(step.get("orchestration"), str)
@@ -157,7 +161,6 @@ def _orchestration(
         for use, step in _named(document, "steps", "a step", problems)
     ]
     if names_in(spec):
-        whole = Use(document.origin, (*document.prefix, "spec"), problems)
         check_number(whole, sum(len(found) for found in faults if found is not None))
     probes = [probe_says(use, probe) for use, probe in _named(document, "steadyState", "a probe", problems)]
     hooks = [probe_says(use, hook) for use, hook in _named(document, "hooks", "a hook", problems)]
@@ -171,7 +174,10 @@ def _orchestration(
     resolved = _resolved(document.model, known, [said for said in probes if said is not None], inners)
     called = zip(document.model.spec.hooks, hooks, strict=True)
     resolved = replace(resolved, hooks=tuple(resolved_hook(hook, said) for hook, said in called if said is not None))
-    whole = Use(document.origin, (*document.prefix, "spec"), problems)
+    if document.model.spec.explore is not None:
+        if (searching := with_search(whole, document.model.spec, resolved)) is None:
+            return None
+        resolved = searching
     _check_pulses(document, document.model, known, problems)
     check_pods(whole, document.model.spec, [step.pod_rules for step in resolved.steps])
     if alone:

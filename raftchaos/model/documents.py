@@ -12,6 +12,7 @@ from msgspec import Meta
 
 from raftchaos import limits
 from raftchaos.model.assertions import Assertion
+from raftchaos.model.explore_document import Explore
 from raftchaos.model.hooks import Hook
 from raftchaos.model.load_document import Load
 from raftchaos.model.part import Checked, Part, Rule
@@ -79,7 +80,10 @@ class OrchestrationSpec(Part):
         Meta(max_length=limits.LOADS),
         "Requests that a service gets from the acceptance of the task until its end.",
     ] = []
-    steps: Annotated[list[Step], Meta(min_length=1, max_length=limits.STEPS), "What is done, one after another."]
+    steps: Annotated[list[Step], Meta(min_length=1, max_length=limits.STEPS), "What is done, one after another."] = []
+    explore: Annotated[
+        Explore | None, "Instead of steps: a search for the least that breaks the service, {entry, proxies, …}."
+    ] = None
     hooks: Annotated[
         list[Hook], Meta(max_length=limits.HOOKS), "What is done before the first fault and at the end."
     ] = []

@@ -24,6 +24,8 @@ class EventType(StrEnum):
     """A schedule was due, and has started a task or not."""
     HOOK_CALLED = "hookCalled"
     """A hook of a task was called, and has worked or not."""
+    WEAK_SPOT_FOUND = "weakSpotFound"
+    """A search has proved one."""
     HALTED = "halted"
     RESUMED = "resumed"
     TOKEN_CREATED = "tokenCreated"

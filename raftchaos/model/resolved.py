@@ -21,6 +21,7 @@ from raftchaos.model.load import LoadParameters
 from raftchaos.model.mandate import Mandate
 from raftchaos.model.pod_probes import PodProbe
 from raftchaos.model.statuses import CoordinationMode
+from raftchaos.model.weak_spots import Exploration
 from raftchaos.records.record import Count, Finite, Integer, Record, is_plain, pack
 
 SEED_MAX: Final = 2**53 - 1  # the largest integer that every JSON reader keeps exactly
@@ -338,6 +339,8 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     variables: Mapping[str, Any] = field(default_factory=dict)
     """Those that the conditions of its steps name."""
     mandate: Mandate | None = None
+    explore: Exploration | None = None
+    """It is a search for weak spots. Its only step has the fault `explore`, which tells the proxies the same."""
 
     def __post_init__(self) -> None:
         if not is_plain(self.variables, limits.DOCUMENT_DEPTH):

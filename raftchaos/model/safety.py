@@ -10,11 +10,14 @@ from raftchaos import limits
 from raftchaos.model.part import ONCE, Part
 from raftchaos.model.probes import health
 from raftchaos.model.resolved import Askers, Phase, ResolvedProbe, SafetyLimits
-from raftchaos.model.values import NodeCount, WholePercent
+from raftchaos.model.values import NodeCount, SomePercent, WholePercent
 
 SELF_HARM: Final = "selfHarm"
 """The net that refuses faults which would cut a peer off from its own cluster or from loopback, or name nothing, or
 fill the disk of the machine or of the peer itself."""
+
+CUSTOMERS_PERCENT: Final = 5.0
+FAILED_REQUESTS: Final = 2_000
 
 DISARM: Final = f"say `safety: {{disarm: [{SELF_HARM}]}}` (by hand `--disarm {SELF_HARM}`) if it is meant so"
 
@@ -38,10 +41,20 @@ class Safety(Part):
         "100, before the first fault and until the last one is reverted. Three readings of 5 s in a row that are "
         "lower or unknown are a breach.",
     ] = None
+    customers_percent: Annotated[
+        SomePercent | None,
+        "Of a search (`explore`): the percentage of the requests at its entry that may take part, above 0, at most "
+        "100; absent: 5, with a `load` 100.",
+    ] = None
+    failed_requests_at_most: Annotated[
+        Annotated[int, Meta(ge=1, le=1_000_000_000)] | None,
+        "Of a search: it ends when its faults have made this many requests fail; absent: 2000.",
+    ] = None
     deadline_seconds: Annotated[
         float,
         Meta(gt=0, le=limits.DEADLINE),
-        "A task that takes longer is ended and its faults are reverted; in seconds, at most a week, default 3600.",
+        "A task that takes longer is ended and its faults are reverted; in seconds, at most a week, default 3600. "
+        "For a search that is a normal end, after a day at most.",
     ] = limits.DEADLINE_DEFAULT
     require_approval: Annotated[
         bool,

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from raftchaos.model.judged import Judged
-from raftchaos.model.resolved import HookAt, ResolvedOrchestration
+from raftchaos.model.resolved import HookAt, ResolvedOrchestration, seed_of_name
 from raftchaos.model.statuses import FINAL, TaskStatus
+from raftchaos.model.weak_spots import Searched
 from raftchaos.records.record import Count, Record
 
 
@@ -66,6 +67,14 @@ class Task(Record, frozen=True):
     """The one that its pods were last looked up for; a later one may have begun."""
     joins: tuple[Count, ...] = ()
     """In a rollout: the first stage of each target. A stage is an iteration."""
+    searched: Searched = Searched()
+    """Of a search for weak spots."""
+
+    @property
+    def seed(self) -> int:
+        """Of its faults. The tickets of one search must mean nothing to the next one of the same document."""
+        wanted = self.orchestration
+        return wanted.seed if wanted.explore is None else seed_of_name(f"{wanted.seed}/{self.id}")
 
     @property
     def iterations(self) -> int:

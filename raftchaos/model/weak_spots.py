@@ -193,3 +193,15 @@ class Findings(Record, frozen=True, omit_defaults=True):
     ending: Ending = Ending.NONE
     memory: bytes = b""
     """What only the search reads. People never get it."""
+
+
+class Searched(Record, frozen=True, omit_defaults=True):
+    """How far the search of a task is."""
+
+    findings: Findings = Findings()
+    over: str = ""
+    """Why no proxy takes part any more, a word of `core.reasons`; empty while the search continues."""
+    last_turn: Place | None = None
+    """The last fault that everybody had: the others are judged some seconds after they have suffered."""
+    turn_ended_ms: Count = 0
+    """When that was over; 0: not before the search was."""

@@ -67,11 +67,21 @@ def _namespaces(part: Spec, path: Path) -> Iterator[tuple[Path, str]]:
 
 def risks(found: ResolvedOrchestration) -> Iterator[str]:
     """What its author may not have thought of, in sentences of at most 120 characters."""
-    if not found.steady_state:
+    if not found.steady_state and found.explore is None:
         yield "without spec.steadyState the verdict cannot say whether the service survives"
     everywhere = found.targets == TargetRule() and not any(step.pod_rules for step in found.steps)
-    if everywhere and found.limits == SafetyLimits() and found.mode is CoordinationMode.PARALLEL:
+    if (
+        everywhere
+        and found.explore is None
+        and found.limits == SafetyLimits()
+        and found.mode is CoordinationMode.PARALLEL
+    ):
         yield "all nodes may have faults at the same time: spec.safety.maxNodes limits them"
+    if found.explore is not None and not found.explore.look_only:
+        if found.explore.customers_share == 1:
+            yield "all requests at the entry may get faults: spec.safety.customersPercent limits them"
+        if any(one.everybody for one in found.explore.candidates):
+            yield "all customers get the faults of the proxies in spec.explore.everybody, in turns"
     if SELF_HARM in found.disarmed:
         yield "spec.safety.disarm lets faults cut peers off and fill their disks"
     for step in found.steps:

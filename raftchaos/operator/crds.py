@@ -30,7 +30,7 @@ _TOGETHER: Final[Rules] = {
         "when with else": "!has(self.__else__) || has(self.when)",  # a word of CEL
         **_PODS,
     },
-    "OrchestrationSpec": _PODS,
+    "OrchestrationSpec": {"either steps or explore": "has(self.steps) != has(self.explore)", **_PODS},
     "TargetPods": {
         **_COUNT,
         "names, selector or namespace": (

@@ -35,8 +35,6 @@ spec:
           spec:
             description: What is done, where, and how far it may go.
             type: object
-            required:
-            - steps
             properties:
               description:
                 description: The question that the experiment answers, for people.
@@ -607,6 +605,103 @@ spec:
                     message: when with else
                   - rule: '!has(self.targetPods) || !has(self.targetServices)'
                     message: targetPods or targetServices, not both
+              explore:
+                description: 'Instead of steps: a search for the least that breaks the service, {entry, proxies, …}.'
+                type: object
+                required:
+                - entry
+                - proxies
+                properties:
+                  entry:
+                    description: The proxy in front of the service. It decides who takes part, and sees whether they were
+                      served.
+                    type: string
+                  proxies:
+                    description: The proxies in front of what the service depends on; these get the faults.
+                    type: array
+                    minItems: 1
+                    maxItems: 64
+                    x-kubernetes-list-type: set
+                    items:
+                      type: string
+                  faults:
+                    description: 'What is tried at each proxy, each {name, type, parameters}; absent: `down` (http_error with
+                      status 503) and `slow` (latency of 3000 ms).'
+                    type: array
+                    minItems: 1
+                    maxItems: 16
+                    items:
+                      description: A kind of fault that a search tries at its proxies.
+                      type: object
+                      required:
+                      - type
+                      - name
+                      properties:
+                        type:
+                          description: A fault type, see `raftchaos fault types`.
+                          type: string
+                          minLength: 1
+                        parameters:
+                          description: Parameters of the fault.
+                          type: object
+                          maxProperties: 64
+                          x-kubernetes-preserve-unknown-fields: true
+                        name:
+                          description: What findings call it, such as `down`; unique in the search.
+                          type: string
+                          pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
+                          minLength: 1
+                          maxLength: 63
+                        proxies:
+                          description: 'Only at these of the search''s proxies; absent: at all.'
+                          type: array
+                          maxItems: 64
+                          x-kubernetes-list-type: set
+                          items:
+                            type: string
+                  atOnce:
+                    description: How many faults a weak spot may need, 1 to 3; default 2.
+                    type: integer
+                    default: 2
+                    minimum: 1
+                    maximum: 3
+                  identity:
+                    description: The header that services copy into their own requests; default baggage.
+                    type: string
+                    default: baggage
+                  everybody:
+                    description: Those of `proxies` whose requests carry no such header, as of Redis or SQL. All requests
+                      get their faults, in turns, and reset_peer stands for http_error there.
+                    type: array
+                    maxItems: 64
+                    x-kubernetes-list-type: set
+                    items:
+                      type: string
+                  known:
+                    description: Accepted weak spots, each a list of PROXY.FAULT, as `[[payments.down]]`. They are not tried,
+                      and no failure.
+                    type: array
+                    maxItems: 200
+                    items:
+                      type: array
+                      minItems: 1
+                      maxItems: 3
+                      items:
+                        type: string
+                        maxLength: 256
+                  errorTexts:
+                    description: A response of the entry whose beginning has one of these texts has failed, whatever its status.
+                    type: array
+                    maxItems: 16
+                    items:
+                      type: string
+                      minLength: 1
+                      maxLength: 256
+                  lookOnly:
+                    description: Whether it only looks, without any fault, which proxies the header reaches and which of them
+                      one request uses together; default false. Probes, assertions and hooks are left out then.
+                    type: boolean
+                    default: false
               hooks:
                 description: What is done before the first fault and at the end.
                 type: array
@@ -741,9 +836,21 @@ spec:
                     maximum: 100
                     minimum: 0
                     exclusiveMinimum: true
+                  customersPercent:
+                    description: 'Of a search (`explore`): the percentage of the requests at its entry that may take part,
+                      above 0, at most 100; absent: 5, with a `load` 100.'
+                    type: number
+                    maximum: 100
+                    minimum: 0
+                    exclusiveMinimum: true
+                  failedRequestsAtMost:
+                    description: 'Of a search: it ends when its faults have made this many requests fail; absent: 2000.'
+                    type: integer
+                    minimum: 1
+                    maximum: 1000000000
                   deadlineSeconds:
                     description: A task that takes longer is ended and its faults are reverted; in seconds, at most a week,
-                      default 3600.
+                      default 3600. For a search that is a normal end, after a day at most.
                     type: number
                     default: 3600.0
                     maximum: 604800.0
@@ -960,6 +1067,8 @@ spec:
                   - rule: '!has(self.count) || !has(self.percent)'
                     message: count or percent, not both
             x-kubernetes-validations:
+            - rule: has(self.steps) != has(self.explore)
+              message: either steps or explore
             - rule: '!has(self.targetPods) || !has(self.targetServices)'
               message: targetPods or targetServices, not both
           status:

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from raftchaos.core import answers, commands
 from raftchaos.core.answers import Answer
-from raftchaos.core.applying import access, halts, nodes, outbox, runs, scenarios, schedules, tasks
+from raftchaos.core.applying import access, halts, nodes, outbox, runs, scenarios, schedules, searches, tasks
 from raftchaos.core.applying.draft import Context, Draft
 from raftchaos.core.commands import Command
 from raftchaos.core.state import ClusterState
@@ -41,6 +41,8 @@ HANDLERS: dict[type[Command], Handler] = {
     commands.ReplacePods: tasks.replace_pods,
     commands.WindDownTask: tasks.wind_down_task,
     commands.JudgeStep: tasks.judge_step,
+    commands.RecordFindings: searches.record_findings,
+    commands.EndSearch: searches.end_search,
     commands.WatchRecovery: tasks.watch_recovery,
     commands.FinishTask: tasks.finish_task,
     commands.PlanRuns: runs.plan_runs,

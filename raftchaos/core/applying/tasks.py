@@ -8,6 +8,7 @@ from raftchaos import limits
 from raftchaos.core import admission, answers, commands, history, reasons
 from raftchaos.core.answers import Answer
 from raftchaos.core.applying.draft import Draft
+from raftchaos.core.exploring.verdict import conclude_search
 from raftchaos.core.judging.verdict import conclude, first_failure
 from raftchaos.core.progress import Progress
 from raftchaos.core.state import ClusterState
@@ -123,7 +124,7 @@ def pause_task(draft: Draft, command: commands.PauseTask) -> Answer:
     if grown > admission.free(draft.base):
         return answers.refuse(answers.REFUSED, f"the replicated state has no room for {grown} bytes of new attempts")
     draft.move_task(task, command.kind, TaskStatus.PAUSED, reserved=task.reserved + grown)
-    _stop_runs(draft, task.id, command.kind, reasons.PAUSED)
+    stop_runs(draft, task.id, command.kind, reasons.PAUSED)
     return answers.ok(task=task.id, status=str(TaskStatus.PAUSED))
 
 
@@ -218,7 +219,7 @@ def judge_step(draft: Draft, command: commands.JudgeStep) -> Answer:
     resting_ms = draft.context.wall_ms if command.rest else task.resting_ms
     draft.tasks.put(task.id, replace(task, judged=judged, resting_ms=resting_ms))
     if broke:
-        _stop_runs(draft, task.id, command.kind, reasons.BROKE)
+        stop_runs(draft, task.id, command.kind, reasons.BROKE)
     return answers.ok(task=task.id)
 
 
@@ -293,10 +294,11 @@ def wind_down(draft: Draft, task: Task, cause: str, final: TaskStatus, reason: s
     if task.final is not None:
         final, reason = task.final, task.reason
     draft.move_task(task, cause, TaskStatus.REVERTING, final=final, reason=reason)
-    _stop_runs(draft, task.id, cause, run_reason)
+    stop_runs(draft, task.id, cause, run_reason)
 
 
-def _stop_runs(draft: Draft, task: str, cause: str, reason: str) -> None:
+def stop_runs(draft: Draft, task: str, cause: str, reason: str) -> None:
+    """Skip what is planned, and revert what is live."""
     for run in draft.runs_of(task):
         if run.status is RunStatus.PLANNED:
             draft.move_run(run, cause, RunStatus.SKIPPED, reason=reason)
@@ -307,7 +309,7 @@ def _stop_runs(draft: Draft, task: str, cause: str, reason: str) -> None:
 def finish(draft: Draft, task: Task, cause: str, judged: Judged = _UNJUDGED) -> TaskStatus:
     """Move a task whose runs have all ended to the history."""
     progress = Progress(task, draft.runs_of(task.id))
-    end = conclude(progress, judged)
+    end = conclude(progress, judged) if task.orchestration.explore is None else conclude_search(progress, judged)
     for failed in (one for one in task.called if one.told and one.at is HookAt.END):
         name = answers.quoted(task.orchestration.hooks[failed.hook].asks.name)
         end = end._replace(reason="; ".join(filter(None, (end.reason, f"the last hook {name} failed: {failed.told}"))))

@@ -32,8 +32,9 @@ REGISTER = commands.RegisterNode.kind
 REMOVE = commands.RemoveNode.kind
 
 JUDGE = commands.JudgeStep.kind
+END_SEARCH = commands.EndSearch.kind
 
-STOPPING = (CANCEL, PAUSE, WIND_DOWN, HALT, JUDGE)
+STOPPING = (CANCEL, PAUSE, WIND_DOWN, HALT, JUDGE, END_SEARCH)
 """Commands that end a task or a stage of it, or interrupt it: its planned runs are skipped, its live ones revert."""
 
 

@@ -19,7 +19,7 @@ from raftchaos.core.answers import listing, quoted
 from raftchaos.core.state import ClusterState
 from raftchaos.model.nodes import Trouble
 from raftchaos.model.pod_probes import SPARED
-from raftchaos.model.proxy_faults import PROXY_FAULTS
+from raftchaos.model.proxy_faults import DONE_BY_PROXIES, PROXY_FAULTS
 from raftchaos.model.runs import NOT_READY, RESTARTS, Run, RunStatus
 from raftchaos.model.tasks import Task
 from raftchaos.records.record import Count, unpack
@@ -103,7 +103,7 @@ def _loads(task: Task, runs: Iterable[Run], node: str, trouble: Trouble) -> bool
     return any(
         run.node == node
         and 0 < run.active_ms <= trouble.since_ms
-        and any(fault.type not in PROXY_FAULTS for fault in task.orchestration.steps[run.id.step].faults)
+        and any(fault.type not in DONE_BY_PROXIES for fault in task.orchestration.steps[run.id.step].faults)
         for run in runs
     )
 

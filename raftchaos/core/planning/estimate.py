@@ -54,6 +54,9 @@ def overview(task: Task, runs: Iterable[Run], now_ms: int) -> Overview:
         behind += weights[index] * _share(state, progress.attempts(index, slot), now_ms) / places[index]
     before = progress.iteration - 1
     share = (before + min(behind / sum(weights), 1.0)) / task.iterations if task.targets else 1.0
+    findings = task.searched.findings
+    if findings.remaining_seconds is not None and findings.seconds:  # most searches end long before their deadline
+        share = max(share, findings.seconds / (findings.seconds + max(findings.remaining_seconds, 0.0)))
     return Overview(share, tuple(map(step_status, states, places)))
 
 

@@ -7,7 +7,17 @@ from dataclasses import dataclass, field
 
 from raftchaos.core import capability, reasons
 from raftchaos.core.answers import quoted
-from raftchaos.core.commands import Command, FinishTask, OmitRuns, PlanRuns, SkipRun, WatchRecovery, WindDownTask
+from raftchaos.core.commands import (
+    Command,
+    EndSearch,
+    FinishTask,
+    OmitRuns,
+    PlanRuns,
+    SkipRun,
+    WatchRecovery,
+    WindDownTask,
+)
+from raftchaos.core.exploring.nodes import entry_is_gone
 from raftchaos.core.judging import search
 from raftchaos.core.judging.steady_state import Judge
 from raftchaos.core.judging.verdict import first_failure, step_failure
@@ -37,6 +47,8 @@ def next_commands(round_: Round, progress: Progress) -> list[Command]:
     """The next commands for a running task; none while it waits. An iteration with a failure is the last one, and so is
     a stage of a rollout of which it is unknown whether the service survived it."""
     task = progress.task
+    if task.orchestration.explore is not None:
+        return _searching(round_, progress)
     found = _MODES[task.orchestration.mode](round_, progress)
     if found is not None:
         return found
@@ -46,6 +58,23 @@ def next_commands(round_: Round, progress: Progress) -> list[Command]:
     if not _held(round_, progress):
         return []
     return _MODES[task.orchestration.mode](round_, progress.at(progress.iteration + 1)) or []
+
+
+def _searching(round_: Round, progress: Progress) -> list[Command]:
+    """Each target takes part in a search for weak spots whenever it can, until the search is over."""
+    task, nodes = progress.task, round_.state.nodes
+    if task.searched.over:
+        return finish(round_, progress)
+    if task.searched.findings.ending or (task.touched and round_.now_ms >= task.deadline_ms):
+        return [EndSearch(round_.state.term, task.id, reasons.SEARCHED)]
+    if task.started_ms and entry_is_gone(round_.state, progress, round_.now_ms):
+        return [EndSearch(round_.state.term, task.id, reasons.NO_ENTRY)]
+    due = [
+        (0, name, name)
+        for name, state in progress.states(0).items()
+        if state in (SlotState.EMPTY, SlotState.AGAIN) and name in nodes and nodes[name].schedulable
+    ]
+    return _plan(round_, progress, due) if due else []
 
 
 def _held(round_: Round, progress: Progress) -> bool:

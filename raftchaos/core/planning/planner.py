@@ -49,7 +49,8 @@ def _plan_task(round_: Round, progress: Progress) -> list[Command]:
         return after_hooks(round_, progress, [FinishTask(round_.state.term, task.id, task.judged)])
     if task.status in (TaskStatus.REVERTING, TaskStatus.RECOVERING):
         return after_hooks(round_, progress, finish(round_, progress))
-    if round_.now_ms >= task.deadline_ms:
+    searches = task.orchestration.explore is not None and task.touched and task.status is TaskStatus.RUNNING
+    if round_.now_ms >= task.deadline_ms and not searches:  # for a search that is a normal end
         return [_wind_down(round_, task, TaskStatus.FAILED, _deadline_text(round_, progress))]
     if task.status in (TaskStatus.PAUSED, TaskStatus.AWAITING_APPROVAL):
         return []

@@ -10,7 +10,7 @@ from raftchaos.core.answers import listing, quoted
 from raftchaos.core.measures.spans import active_ms, apart, pulse_of
 from raftchaos.core.wording.numbers import many, seconds
 from raftchaos.model.judged import ProbeSeen
-from raftchaos.model.proxy_faults import PROXY_FAULTS, declared
+from raftchaos.model.proxy_faults import EXPLORE, PROXY_FAULTS, declared
 from raftchaos.model.resolved import Phase, ResolvedStep
 from raftchaos.model.runs import Run
 from raftchaos.model.tasks import Task
@@ -39,6 +39,8 @@ def _lasted(steps: Sequence[ResolvedStep], runs: Iterable[Run], now_ms: int = 0)
 def cause(step: ResolvedStep, runs: Iterable[Run]) -> str:
     """That of a step with these runs: "while redis refused connections", "under cpu_load on node-2"."""
     kinds = sorted({fault.type for fault in step.faults})
+    if kinds == [EXPLORE]:
+        return "after searching"
     named = step.faults[0].parameters  # a finished run does not know its targets any more
     proxies = [named["calls"]] if named.get("calls") else named.get("proxy")
     if not proxies or kinds[0] not in PROXY_FAULTS or len(step.faults) > 1:

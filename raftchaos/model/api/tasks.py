@@ -11,6 +11,7 @@ from raftchaos.model.api.parts import Answer, Body, Part, Reason
 from raftchaos.model.mandate import Mandate
 from raftchaos.model.runs import Effect, RunStatus
 from raftchaos.model.statuses import CoordinationMode, TaskStatus, Verdict
+from raftchaos.model.weak_spots import Exploration, Findings
 
 _DOCUMENTS: Final = "#/components/schemas/"
 _NAMED: Final = {"anyOf": [{"$ref": _DOCUMENTS + kind} for kind in ("ChaosScenario", "ChaosOrchestration")]}
@@ -293,6 +294,10 @@ class TaskView(TaskRow, frozen=True, kw_only=True):
     steps: tuple[StepView, ...]
     now_ms: int
     """The wall clock of the peer."""
+    exploration: Exploration | None = None
+    """What it searches, if it is a search for weak spots."""
+    findings: Findings | None = None
+    """What that has found so far. Of a task that has ended some may be left out: see `shed`."""
 
 
 class Tasks(Answer, frozen=True):

@@ -1,0 +1,50 @@
+"""Which nodes take part in a search for weak spots: each with those of its proxies that it has."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from raftchaos.core import answers
+from raftchaos.core.answers import Answer
+from raftchaos.core.progress import UNSETTLED, Progress, SlotState
+from raftchaos.core.state import ClusterState
+from raftchaos.model.nodes import Node
+from raftchaos.model.weak_spots import Exploration
+
+_PATIENCE: Final = 60_000  # ms in which a peer is restarted, or a node comes back
+
+
+def _proxies(exploration: Exploration) -> set[str]:
+    return {exploration.entry, *(candidate.proxy for candidate in exploration.candidates)}
+
+
+def taking_part(nodes: Mapping[str, Node], names: Sequence[str], exploration: Exploration) -> tuple[str, ...]:
+    """Those of these nodes that have any of its proxies."""
+    wanted = _proxies(exploration)
+    return tuple(name for name in names if not wanted.isdisjoint(nodes[name].proxies))
+
+
+def refusals(nodes: Mapping[str, Node], names: Sequence[str], exploration: Exploration) -> list[Answer]:
+    """Refuses a search with a proxy that none of these nodes has."""
+    there = {proxy for name in names for proxy in nodes[name].proxies}
+    missing = sorted(_proxies(exploration) - there)
+    if not missing:
+        return []
+    has = f"they have: {answers.listing(sorted(there))}" if there else "they have none"
+    told = f"no target of the search has the proxy {answers.listing(missing)} ({has})"
+    hint = "correct the name or targetNodes, or add the proxy: `raftchaos proxy add`"
+    return [answers.refuse(answers.REFUSED, told, hint=hint)]
+
+
+def entry_is_gone(state: ClusterState, progress: Progress, now_ms: int) -> bool:
+    """Whether no node with the entry of a search takes part, and none has come back in time."""
+    task = progress.task
+    assert task.orchestration.explore is not None
+    entry = task.orchestration.explore.entry
+    entries = [name for name in task.targets if name in state.nodes and entry in state.nodes[name].proxies]
+    waited = {name: found for name in entries if (found := progress.state(0, name)) in UNSETTLED}
+    if any(found is SlotState.OPEN or state.nodes[name].schedulable for name, found in waited.items()):
+        return False
+    ends = (run.ended_ms for run in progress.runs if run.node in waited)
+    return not waited or now_ms - max(task.started_ms, task.resting_ms, state.leader_ms, *ends) >= _PATIENCE

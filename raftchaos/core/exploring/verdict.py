@@ -1,0 +1,202 @@
+"""The verdict of a search for weak spots.
+
+A weak spot that was proved stays one, however the task ends: *failed*. So it is if those suffered who had drawn no
+fault. *Passed* needs an answer for every fault and pair. Anything else is *inconclusive*, with what is missing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import combinations
+from typing import Final
+
+from raftchaos.core import reasons
+from raftchaos.core.answers import listing
+from raftchaos.core.judging.verdict import Conclusion, conclude
+from raftchaos.core.progress import Progress
+from raftchaos.core.wording.numbers import many
+from raftchaos.model.judged import Judged
+from raftchaos.model.runs import RunStatus
+from raftchaos.model.statuses import ASSERTION, UNDECIDED, TaskStatus, Verdict
+from raftchaos.model.weak_spots import Cell, Doubt, Ending, Exploration, Faults, Findings, Passing, State
+
+_NAMED: Final = 3  # proxies
+_AFTER_A_TURN: Final = 30_000  # ms in which it may still be why the others are found to suffer
+_PASSING: Final = {
+    Passing.DROPPED: "the header {header} does not arrive at {proxies}: let services pass it on, or use `everybody`",
+    Passing.REWRITTEN: "the header {header} is rewritten on the way to {proxies}: let services pass it on unchanged",
+    Passing.SOMETIMES: "only some requests bring the header {header} to {proxies}: look at retries and thread pools",
+    Passing.NOT_HTTP: "no HTTP is spoken at {proxies}: use `everybody`",
+    Passing.UNUSED: "no request used {proxies}: send some that do, or shorten `proxies`",
+}
+_DOUBTS: Final = {
+    Doubt.ERROR_TEXT: "responses have a good status and look like errors: name their text in `errorTexts`",
+    Doubt.FAILS_SOMETIMES: "requests fail too often to hold, too seldom for a weak spot: try that with `steps`",
+    Doubt.RARE: "too few requests used them: send more, or raise `customersPercent`",
+}
+
+
+def conclude_search(progress: Progress, judged: Judged) -> Conclusion:
+    """The end of a search whose runs have all ended, and whose other customers the leader has judged."""
+    task, usual = progress.task, conclude(progress, judged)
+    exploration, findings = task.orchestration.explore, task.searched.findings
+    assert exploration is not None
+    if usual.status is TaskStatus.REVERT_FAILED or not task.targets:
+        return usual
+    status = task.final or TaskStatus.COMPLETED
+    found = _found(exploration, findings)
+    broke = status is TaskStatus.ABORTED and reasons.of_text(task.reason) == reasons.STEADY_STATE
+    if broke or judged.broken:
+        told = (usual.reason if broke else judged.broken).removeprefix(f"{reasons.STEADY_STATE}: ")
+        suffered = f"those who had drawn no fault suffered{_turn(progress, exploration)}: {told}"
+        return Conclusion(status, Verdict.FAILED, _joined(f"{reasons.STEADY_STATE}: {suffered}", found))
+    if found:
+        early = task.reason if task.reason != reasons.CANCELLED else ""  # its status says that
+        return Conclusion(status, Verdict.FAILED, _joined(found, _cost(findings), early))
+    if task.final is not None:
+        return usual
+    return Conclusion(status, *_without_weak_spots(progress, exploration, judged))
+
+
+def _without_weak_spots(progress: Progress, exploration: Exploration, judged: Judged) -> tuple[Verdict, str]:
+    findings = progress.task.searched.findings
+    decided = {one.held: one.told for one in reversed(judged.assertions)}
+    if False in decided:
+        return Verdict.FAILED, f"{ASSERTION}: {decided[False]}"
+    if not findings.requests:
+        idle = f"no request came to the proxy {exploration.entry}: let customers connect to it, or add `load`"
+        return Verdict.INCONCLUSIVE, _joined(*_lost(progress)) or idle
+    if exploration.look_only:
+        looked = f"looked at {_count(findings.requests, 'request')} in {_length(findings.seconds)}, without any fault"
+        return Verdict.OBSERVED, _joined(looked, *_not_reached(exploration, findings))
+    none = f"no {'new ' if exploration.known else ''}weak spot in {_length(findings.seconds)}"
+    cells = list(_to_settle(exploration, findings))
+    if missing := _joined(*_not_reached(exploration, findings), *_unsettled(progress, exploration, cells)):
+        return Verdict.INCONCLUSIVE, f"{none}, but {missing}"
+    # A doubt for lack of answers is none here: the more requests take part, the fewer others there are.
+    if judged.unknown and any(probe.whole.bad or probe.unknown for probe in judged.probes):
+        return Verdict.INCONCLUSIVE, f"{reasons.UNKNOWN}: {judged.unknown}; {none}"
+    if None in decided:
+        return Verdict.INCONCLUSIVE, f"{UNDECIDED}: {decided[None]}; {none}"
+    held = sum(cell.state is State.HELD for cell in cells)
+    apart = f", {many(len(cells) - held)} are never used by one request" if held < len(cells) else ""
+    return Verdict.PASSED, f"{none}: {many(held)} of {_sets(exploration, cells)} held{apart}; {_cost(findings)}"
+
+
+def _found(exploration: Exploration, findings: Findings) -> str:
+    """The weak spots that nobody has accepted; empty if there is none."""
+    spots = [spot.faults for spot in findings.weak_spots if not _contains(spot.faults, set(exploration.known))]
+    if not spots:
+        return ""
+    least = _name(exploration, min(spots, key=len))
+    return (
+        f"{_count(len(spots), 'weak spot')} in {_length(findings.seconds)}{', such as' if spots[1:] else ':'} {least}"
+    )
+
+
+def _cost(findings: Findings) -> str:
+    failed = many(findings.failed) if findings.failed else "none"
+    return f"of {_count(findings.participants, 'request')} that took part {failed} failed"
+
+
+def _turn(progress: Progress, exploration: Exploration) -> str:
+    """The fault for everybody that was under way, as the end of a sentence; empty if there was none."""
+    searched = progress.task.searched
+    if searched.last_turn is None or 0 < searched.turn_ended_ms < progress.off_ms - _AFTER_A_TURN:
+        return ""
+    return (
+        f" {'after' if searched.turn_ended_ms else 'while'} everybody had {exploration.candidates[searched.last_turn]}"
+    )
+
+
+def _not_reached(exploration: Exploration, findings: Findings) -> Iterator[str]:
+    for passing, told in _PASSING.items():
+        if proxies := [proxy for proxy, found in _passing(exploration, findings).items() if found is passing]:
+            yield told.format(header=exploration.header, proxies=listing(proxies, _NAMED))
+
+
+def _passing(exploration: Exploration, findings: Findings) -> dict[str, Passing]:
+    """The proxies at which not every request can get the faults that it has drawn, and why."""
+    seen = {reach.proxy: reach.passing for reach in findings.reach}
+    found = {}
+    for place, one in enumerate(exploration.candidates):
+        passing = seen.get(one.proxy, Passing.UNUSED)
+        works = passing is not Passing.UNUSED if one.everybody else passing is Passing.ARRIVES
+        if not works and (place,) not in exploration.known:
+            found[one.proxy] = passing
+    return found
+
+
+def _to_settle(exploration: Exploration, findings: Findings) -> Iterator[Cell]:
+    """What is known of each fault and pair that is not accepted, and that a request can have."""
+    said, known = {cell.faults: cell for cell in findings.cells}, set(exploration.known)
+    for size in range(1, min(exploration.at_once, 2) + 1):
+        for faults in combinations(range(len(exploration.candidates)), size):
+            candidates = [exploration.candidates[place] for place in faults]
+            apart = len({one.proxy for one in candidates}) == size and sum(one.everybody for one in candidates) <= 1
+            if apart and not _contains(faults, known):
+                yield said.get(faults) or Cell(faults, State.OPEN, 0, 0)
+
+
+def _unsettled(progress: Progress, exploration: Exploration, cells: list[Cell]) -> Iterator[str]:
+    """What has no answer, and what to do; without that for which `_not_reached` gives the reason."""
+    findings = progress.task.searched.findings
+    unreached = _passing(exploration, findings)
+    left = [
+        cell
+        for cell in cells
+        if cell.state not in (State.HELD, State.NEVER_TOGETHER)
+        and not any(exploration.candidates[place].proxy in unreached for place in cell.faults)
+    ]
+    if not left:
+        return
+    doubt = next((doubt for doubt in _DOUBTS if any(cell.doubt is doubt for cell in left)), Doubt.RARE)
+    first = next((cell for cell in left if cell.doubt is doubt), left[0])
+    if progress.task.searched.over == reasons.NO_ENTRY:
+        why = _joined(*_lost(progress)) or _ended_by_time(findings)
+    elif doubt is Doubt.ERROR_TEXT or findings.ending not in (Ending.BUDGET, Ending.NONE):
+        why = _DOUBTS[doubt]
+    else:
+        why = _ended_by_time(findings)
+    are = "are undecided, such as" if left[1:] else "is undecided,"
+    yield f"{many(len(left))} of {_sets(exploration, cells)} {are} {_name(exploration, first.faults)}: {why}"
+
+
+def _ended_by_time(findings: Findings) -> str:
+    if findings.ending is Ending.BUDGET:
+        return f"{_count(findings.failed, 'request')} failed, and no more may: raise `failedRequestsAtMost`"
+    more = f" by about {_length(findings.remaining_seconds)}" if findings.remaining_seconds else ""
+    return f"the deadline came first: raise `deadlineSeconds`{more}, or `customersPercent`"
+
+
+def _lost(progress: Progress) -> Iterator[str]:
+    """Why no entry was left, if the search ended for that."""
+    lost = [run for run in progress.runs if run.status is not RunStatus.SUCCEEDED and run.reason != reasons.NO_ENTRY]
+    if progress.task.searched.over == reasons.NO_ENTRY and lost:
+        last = max(lost, key=lambda run: run.ended_ms)
+        yield f"{reasons.NO_ENTRY}, the last loss was {last.node}: {last.reason or last.status}"
+
+
+def _contains(faults: Faults, known: set[Faults]) -> bool:
+    return any(part in known for size in range(1, len(faults) + 1) for part in combinations(faults, size))
+
+
+def _name(exploration: Exploration, faults: Faults) -> str:
+    return " + ".join(str(exploration.candidates[place]) for place in faults)
+
+
+def _sets(exploration: Exploration, cells: list[Cell]) -> str:
+    pairs = exploration.at_once > 1 and any(len(cell.faults) > 1 for cell in cells)
+    return f"{many(len(cells))} faults and pairs" if pairs else _count(len(cells), "fault")
+
+
+def _count(count: int, what: str) -> str:
+    return f"{many(count)} {what}{'s' * (count != 1)}"
+
+
+def _length(seconds: float) -> str:
+    return f"{seconds:.0f} s" if seconds < 120 else f"{seconds / 60:.0f} min"
+
+
+def _joined(*parts: str) -> str:
+    return "; ".join(filter(None, parts))

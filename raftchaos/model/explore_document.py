@@ -1,0 +1,85 @@
+"""explore: a search for weak spots, as documents say it."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Meta
+
+from raftchaos import limits
+from raftchaos.model.part import ONCE, Checked, Part
+from raftchaos.model.steps import ScenarioFault
+from raftchaos.model.values import Name, ProxyName, Token
+
+_KINDS: Final = 16
+_KNOWN: Final = 200
+_ERROR_TEXTS: Final = 16
+_OF_HTTP: Final = ("authorization", "connection", "content-length", "cookie", "host", "transfer-encoding", "upgrade")
+
+_Proxies = Annotated[list[ProxyName], Meta(max_length=limits.EXPLORE_PROXIES), ONCE]
+
+
+def _no_identity(header: str) -> str:
+    if header.lower() == "none":
+        return "a header that services pass on, such as baggage; proxies that get none belong into `everybody`"
+    if header.lower() in ("traceparent", *_OF_HTTP):
+        return "a header that may get one more member, such as baggage"
+    return ""
+
+
+class DrawnFault(ScenarioFault):
+    """A kind of fault that a search tries at its proxies."""
+
+    name: Annotated[Name, "What findings call it, such as `down`; unique in the search."]
+    proxies: Annotated[_Proxies, "Only at these of the search's proxies; absent: at all."] = []
+
+
+DEFAULT_FAULTS: Final = (
+    DrawnFault(name="down", type="http_error", parameters={"statusCode": 503}),
+    DrawnFault(name="slow", type="latency", parameters={"latencyMs": 3000}),
+)
+
+
+class Explore(Part):
+    """A search for the least that breaks a service: each request that takes part draws its own faults."""
+
+    entry: Annotated[
+        ProxyName, "The proxy in front of the service. It decides who takes part, and sees whether they were served."
+    ]
+    proxies: Annotated[
+        _Proxies, Meta(min_length=1), "The proxies in front of what the service depends on; these get the faults."
+    ]
+    faults: Annotated[
+        list[DrawnFault],
+        Meta(min_length=1, max_length=_KINDS),
+        "What is tried at each proxy, each {name, type, parameters}; absent: `down` (http_error with status 503) and "
+        "`slow` (latency of 3000 ms).",
+    ] = []
+    at_once: Annotated[
+        int, Meta(ge=1, le=limits.EXPLORE_AT_ONCE), "How many faults a weak spot may need, 1 to 3; default 2."
+    ] = 2
+    identity: Annotated[
+        Token, Checked(_no_identity), "The header that services copy into their own requests; default baggage."
+    ] = "baggage"
+    everybody: Annotated[
+        _Proxies,
+        "Those of `proxies` whose requests carry no such header, as of Redis or SQL. All requests get their faults, in "
+        "turns, and reset_peer stands for http_error there.",
+    ] = []
+    known: Annotated[
+        list[
+            Annotated[list[Annotated[str, Meta(max_length=256)]], Meta(min_length=1, max_length=limits.EXPLORE_AT_ONCE)]
+        ],
+        Meta(max_length=_KNOWN),
+        "Accepted weak spots, each a list of PROXY.FAULT, as `[[payments.down]]`. They are not tried, and no failure.",
+    ] = []
+    error_texts: Annotated[
+        list[Annotated[str, Meta(min_length=1, max_length=limits.MATCH_TEXT)]],
+        Meta(max_length=_ERROR_TEXTS),
+        "A response of the entry whose beginning has one of these texts has failed, whatever its status.",
+    ] = []
+    look_only: Annotated[
+        bool,
+        "Whether it only looks, without any fault, which proxies the header reaches and which of them one request uses "
+        "together; default false. Probes, assertions and hooks are left out then.",
+    ] = False
