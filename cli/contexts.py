@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 import os
-from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+
+from msgspec import Struct
+from msgspec.structs import asdict
 
 from raftchaos.address import DEFAULT_API, INSECURE, parse_peers
 from raftchaos.cli.connection import PEER_VARIABLE
@@ -19,8 +21,7 @@ if TYPE_CHECKING:
 TOKEN_VARIABLE = "RAFTCHAOS_TOKEN"
 
 
-@dataclass(frozen=True, slots=True)
-class Login:
+class Login(Struct, frozen=True):
     """One cluster."""
 
     peers: list[str]

@@ -114,8 +114,6 @@ async def submit(
     client: Client, chosen: Sequence[Document], documents: Sequence[Document], *, end_all: bool
 ) -> list[TaskView]:
     """Submits all. If one is refused, those before it continue, unless they are to `end_all`."""
-    from raftchaos.cli.waiting import end
-
     views: list[TaskView] = []
     for orchestration in chosen:
         try:
@@ -123,6 +121,8 @@ async def submit(
         except RaftchaosError as error:
             before = [view.id for view in views]
             if before and end_all:
+                from raftchaos.cli.waiting import end
+
                 await end(client, before)
             elif before:
                 error.message += f" (submitted before it: {', '.join(before)})"

@@ -10,11 +10,11 @@ import socket
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 import h11
+from msgspec import Struct
 
 from raftchaos.address import parse_address
 from raftchaos.errors import TooLarge
@@ -34,8 +34,7 @@ class NoAnswer(Exception):
     """The connection ended before the whole answer came; whether the request took effect is unknown."""
 
 
-@dataclass(frozen=True, slots=True)
-class Place:
+class Place(Struct, frozen=True):
     """Where to connect: HOST:PORT, over TLS if there is a context for it, or through a Unix socket instead."""
 
     address: str

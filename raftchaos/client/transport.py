@@ -7,11 +7,11 @@ import os
 import time
 from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping
 from contextlib import AsyncExitStack, contextmanager
-from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import urlencode
 
 import msgspec
+from msgspec import Struct, field
 
 from raftchaos import limits
 from raftchaos.address import DEFAULT_API, INSECURE, parse_peers
@@ -43,8 +43,7 @@ class Broken(RaftchaosError):
     spec = OutcomeUnknown.spec
 
 
-@dataclass(frozen=True, slots=True)
-class Request:
+class Request(Struct, frozen=True):
     """One request, as it is sent to every peer that is tried."""
 
     method: str
@@ -65,8 +64,7 @@ class Request:
     """Bytes of the largest answer that is read."""
 
 
-@dataclass(frozen=True, slots=True)
-class Reply:
+class Reply(Struct, frozen=True):
     """The answer to a request that was relayed."""
 
     status: int

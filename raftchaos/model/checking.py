@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from raftchaos.model.checking_assertions import check_assertion
@@ -46,8 +46,7 @@ _OTHERS: Final = ("chaos-mesh.org/", "litmuschaos.io/")
 """Whose documents people try first."""
 
 
-@dataclass(frozen=True, slots=True)
-class Document:
+class Document(Struct, frozen=True):
     """A document of a known kind: its data with the values of its expressions, where it was written, and its model
     (None if its form is wrong)."""
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from functools import partial
 from types import MappingProxyType
 from typing import Any, Final
+
+from msgspec import Struct
 
 from raftchaos import limits
 from raftchaos.errors import InvalidDocument
@@ -29,8 +30,7 @@ _OF_PODS: Final = {name: f"`targetPods: {{{name}: …}}`" for name in ("containe
 """What is said with the pods, though other tools have it beside the fault."""
 
 
-@dataclass(frozen=True, slots=True)
-class Use:
+class Use(Struct, frozen=True):
     """A list of faults or a step in a document, and where problems with it are told."""
 
     origin: Origin

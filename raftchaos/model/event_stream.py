@@ -6,7 +6,7 @@ it reads to a `Decoder`.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from raftchaos.errors import RaftchaosError
 
@@ -14,8 +14,7 @@ LINE: int = 256 * 1024
 """The longest line that a reader takes; far more than any event of ours."""
 
 
-@dataclass(frozen=True, slots=True)
-class Message:
+class Message(Struct, frozen=True):
     """One message of a stream. `id` is what a reader sends as Last-Event-ID to continue after it."""
 
     event: str

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from functools import cache
 from typing import Any, Final, NamedTuple, dataclass_transform, get_args
 
@@ -43,8 +42,7 @@ class Written(NamedTuple):
     would be right."""
 
 
-@dataclass(frozen=True, eq=False)
-class Schema:
+class Schema(Struct, frozen=True, eq=False):
     """What JSON schemas say of a value, if its type does not tell it."""
 
     said: Mapping[str, Any]

@@ -6,8 +6,10 @@ import difflib
 import json
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
-from dataclasses import dataclass, field
 from typing import Any, Final
+
+from msgspec import Struct, field
+from msgspec.structs import asdict
 
 from raftchaos import limits
 from raftchaos.errors import InvalidDocument
@@ -26,8 +28,7 @@ _CHOICES_SHOWN = 12
 _COMPARED = 100  # words that a typo is compared with, which takes up to a quarter of a millisecond each
 
 
-@dataclass(frozen=True, slots=True)
-class Problem:
+class Problem(Struct, frozen=True):
     """One problem. `line` counts from 1 and is None for data that did not come as text."""
 
     file: str
@@ -39,14 +40,7 @@ class Problem:
 
     def to_dict(self) -> dict[str, Any]:
         """As data for programs."""
-        return {
-            "file": self.file,
-            "path": self.path,
-            "line": self.line,
-            "found": self.found,
-            "expected": self.expected,
-            "suggestion": self.suggestion,
-        }
+        return asdict(self)
 
     def __str__(self) -> str:
         where = self.file if self.line is None else f"{self.file}:{self.line}"
@@ -54,8 +48,7 @@ class Problem:
         return f"{where}: {self.path}: found {self.found}, expected {self.expected}{meant}"
 
 
-@dataclass(frozen=True, slots=True)
-class Origin:
+class Origin(Struct, frozen=True):
     """Where a document came from: a file's name, and the line on which each value starts, if it was text.
 
     `spoiled` are paths that could not be read: their problem is told once, and nothing else at or below them.
@@ -79,8 +72,7 @@ class Origin:
         return bool(self.spoiled) and any(path[:end] in self.spoiled for end in range(len(path) + 1))
 
 
-@dataclass(slots=True)
-class Problems:
+class Problems(Struct):
     """Problems as they are found."""
 
     found: list[Problem] = field(default_factory=list)

@@ -2,25 +2,29 @@
 
 from __future__ import annotations
 
-from datetime import datetime
+from datetime import datetime, tzinfo
 from typing import Annotated, Any, Final
-from zoneinfo import ZoneInfo
 
 from msgspec import Meta
 
 from raftchaos import limits
 from raftchaos.model.part import Part, Rule, Schema, Written
 from raftchaos.model.schedules import When
-from raftchaos.model.timetable import following
 
 _NOW: Final = 1_800_000_000_000
 """Any moment: whether a cron line can be read does not depend on it."""
 _LONGEST: Final = 366 * 86_400.0
 
 
-def _zone(name: str) -> bool:
+def _zone(name: str) -> tzinfo:
+    from zoneinfo import ZoneInfo  # late: most documents have no schedule
+
+    return ZoneInfo(name)
+
+
+def _is_zone(name: str) -> bool:
     try:
-        ZoneInfo(name)
+        _zone(name)
     except (KeyError, OSError, ValueError):
         return False
     return True
@@ -56,7 +60,7 @@ class Schedule(Part):
     time_zone: Annotated[
         str,
         Meta(max_length=60),
-        Rule(_zone, "a time zone such as Europe/Berlin"),
+        Rule(_is_zone, "a time zone such as Europe/Berlin"),
         "Time zone of all this, such as Europe/Berlin; default UTC.",
     ] = "UTC"
     starting_deadline_seconds: Annotated[
@@ -73,6 +77,8 @@ class Schedule(Part):
     ] = 10
 
     def unfit(self) -> str:
+        from raftchaos.model.timetable import following
+
         said = [name for name in ("cron", "at", "mean_seconds_between") if getattr(self, name) is not None]
         if len(said) != 1:
             return "one of cron, at and meanSecondsBetween"
@@ -91,7 +97,7 @@ class Schedule(Part):
         at_ms = 0  # there is none
         if self.at is not None:
             moment = datetime.fromisoformat(self.at)
-            moment = moment if moment.tzinfo else moment.replace(tzinfo=ZoneInfo(self.time_zone))
+            moment = moment if moment.tzinfo else moment.replace(tzinfo=_zone(self.time_zone))
             at_ms = max(1, int(moment.timestamp() * 1000))
         mean = self.mean_seconds_between or 0.0
         return When(self.cron or "", at_ms, mean, self.window or "", self.time_zone)

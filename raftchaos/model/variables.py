@@ -9,8 +9,10 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
 from typing import Any, Final, NamedTuple
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.model.problems import Origin, Path, Problems
@@ -115,8 +117,7 @@ def rendered(
     return {**data, "spec": filled}, replace(origin, spoiled=origin.spoiled | rendering.spoiled)
 
 
-@dataclass(slots=True)
-class _Rendering:
+class _Rendering(Struct):
     """Fills in one document."""
 
     origin: Origin

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass, field
 from typing import Any, Final
 
 import yaml
+from msgspec import Struct, field
 
 from raftchaos import limits
 from raftchaos.model.problems import Origin, Path, Problems, shown
@@ -29,7 +29,6 @@ _WORDS: Final[dict[str, object]] = {
     "true": True, "True": True, "TRUE": True, "false": False, "False": False, "FALSE": False,
     ".nan": float("nan"), ".NaN": float("nan"), ".NAN": float("nan"),
 }  # fmt: skip
-_UNPRINTABLE = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ud800-\udfff\ufffe\uffff]")
 
 # The parser in C, where libyaml was there when PyYAML was built.
 _LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -39,8 +38,7 @@ class _TooDeep(Exception):
     """The text nests deeper than any document does; the rest of it is not read."""
 
 
-@dataclass(frozen=True, slots=True)
-class RawDocument:
+class RawDocument(Struct, frozen=True):
     """One document as plain data (dicts with text keys, lists, texts, numbers, booleans, None) and where it is."""
 
     data: Any
@@ -49,7 +47,7 @@ class RawDocument:
 
 def read_yaml(text: str, file: str, problems: Problems) -> list[RawDocument]:
     """The documents of a text that are not empty, as far as they can be read; what is wrong goes to `problems`."""
-    unprintable = _UNPRINTABLE.search(text)
+    unprintable = yaml.reader.Reader.NON_PRINTABLE.search(text)
     if unprintable is not None:
         line = text.count("\n", 0, unprintable.start()) + 1
         found = f"the control character U+{ord(unprintable.group()):04X}"
@@ -75,8 +73,7 @@ def read_yaml(text: str, file: str, problems: Problems) -> list[RawDocument]:
     return [document for document in reader.documents if document.data is not None]
 
 
-@dataclass(slots=True)
-class _Reader:
+class _Reader(Struct):
     """Builds the documents from the events. One for each text."""
 
     file: str

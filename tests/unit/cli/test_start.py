@@ -41,7 +41,7 @@ EXAMPLE = str(Path(__file__).parents[3] / "examples" / "minimal.yaml")
         (["halt", "--peer", "127.0.0.1:1"], ASKING, "no peer answered"),
         (
             ["validate", EXAMPLE],
-            ("raftchaos.model.faults.partition", "pydantic", "aiohttp", "asyncio", "http.client"),
+            ("raftchaos.model.faults.partition", "pydantic", "aiohttp", "asyncio", "http.client", "zoneinfo"),
             "is valid",
         ),
     ],
