@@ -10,6 +10,7 @@ from docs.pages.experiments import experiments_page
 from docs.pages.faults import faults_page
 from docs.pages.metrics import metrics_page
 from docs.pages.probes import probes_page
+from docs.pages.statuses import statuses_page
 from raftchaos.operator.crds import as_yaml, crds
 
 ROOT: Final = Path(__file__).parents[2]
@@ -23,6 +24,7 @@ def generated() -> dict[str, str]:
         "docs/faults.md": faults_page(),
         "docs/metrics.md": metrics_page(),
         "docs/probes.md": probes_page(),
+        "docs/statuses.md": statuses_page(),
         "deploy/kubernetes/crds/raftchaos.yaml": as_yaml(crds()),
     }
 

@@ -15,13 +15,6 @@ LARGEST = 1e100  # whose square is a number too
 _UNEVEN = 1e-6  # of a step: what rounding may do to seconds since the epoch
 
 
-def measured(value: float) -> float:
-    """A number from outside as a reading: NaN if it is infinite or beyond 1e100, 0 if it is below 1e-100."""
-    if not abs(value) <= LARGEST:
-        return math.nan
-    return value if abs(value) * LARGEST >= 1 else 0.0
-
-
 @dataclass(frozen=True, slots=True, eq=False)
 class Series:
     """Values at equal steps of time. Raises UsageError if the parts do not fit each other.

@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 from aiohttp import web
 
 from raftchaos import limits
+from raftchaos.address import is_address
 from raftchaos.clock import Clock
 from raftchaos.core.callers import CALLER, CERTIFICATE, INSECURE, SOCKET, TOKEN, Caller
 from raftchaos.core.measures.minutes import MinuteCounts
@@ -198,13 +199,7 @@ def _may_hurry(request: web.Request, caller: Caller) -> bool:
     return caller.allows(Role.OPERATOR) and not (caller.way == CERTIFICATE and request.method == "GET")
 
 
-@lru_cache(_HOSTS)
-def _is_address(host: str) -> bool:
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
+_is_address = lru_cache(_HOSTS)(is_address)
 
 
 def _place_of(url: str) -> str:

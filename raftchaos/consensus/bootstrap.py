@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shutil
 from pathlib import Path
-from typing import Final
 
 from raftchaos.consensus.entries import NOOP, Configuration, LogEntry, encode_configuration
 from raftchaos.consensus.snapshot import Key, Snapshot, SnapshotStore
@@ -12,8 +11,6 @@ from raftchaos.consensus.storage import DiskLog
 from raftchaos.consensus.synced import SyncedLog
 from raftchaos.errors import Conflict, MachineUnusable
 from raftchaos.files import corrupt, sync_folder, write_new
-
-FILES: Final = ("log", "vote", "snapshot")
 
 
 def raft_directory(data_dir: Path) -> Path:

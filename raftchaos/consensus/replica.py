@@ -18,7 +18,6 @@ from raftchaos.consensus.entries import decode_command
 from raftchaos.consensus.handshake import Identity
 from raftchaos.consensus.listeners import Listeners
 from raftchaos.consensus.node import PeerNode
-from raftchaos.consensus.offload import Offload
 from raftchaos.consensus.proposals import Proposals
 from raftchaos.consensus.queries import Queries
 from raftchaos.consensus.raft import Raft
@@ -56,7 +55,6 @@ class Replica:
         scheduler: Scheduler,
         clock: Clock,
         rng: random.Random,
-        offload: Offload | None = None,
     ) -> None:
         """For simulations, which bring their own log, network, scheduler and clock. `open` makes the real ones."""
         self.config, self.name = config, config.name
@@ -73,7 +71,7 @@ class Replica:
         self._restored = False
         self._raft: Raft | None = None
         self._driver = Driver(scheduler, self._failed, lambda late: self.meter.tick_late(late))
-        snapshots.offload = log.offload = offload or self._driver.offload
+        snapshots.offload = log.offload = self._driver.offload
         self.waiting = Waiting()
         if snapshot is not None:
             try:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from typing import Any, Final
 
 from raftchaos import limits
@@ -14,7 +13,6 @@ from raftchaos.consensus.snapshot import Key, Snapshot, SnapshotStore
 from raftchaos.consensus.state import Progress, RaftState
 from raftchaos.errors import DataCorrupt
 
-logger = logging.getLogger(__name__)
 Message = dict[str, Any]
 
 TRAIL_ENTRIES: Final = 1_000  # kept behind a snapshot, so that a follower a little behind needs no snapshot

@@ -1,5 +1,5 @@
-"""What must hold for every state, whatever was applied. Checked after every command in tests and simulations, and
-occasionally in production."""
+"""What must hold for every state, whatever was applied. Tests and simulations check it after every command; a peer
+checks the references of each snapshot."""
 
 from __future__ import annotations
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import ipaddress
 import socket
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 from raftchaos import limits
+from raftchaos.address import is_address
 from raftchaos.api.toxiproxy.errors import (
     Json,
     bad_body,
@@ -381,8 +381,4 @@ def _numbered(address: str) -> str:
 
 
 def _in_numbers(listen: str) -> bool:
-    try:
-        ipaddress.ip_address(listen.rpartition(":")[0].strip("[]"))
-    except ValueError:
-        return False
-    return True
+    return is_address(listen.rpartition(":")[0].strip("[]"))

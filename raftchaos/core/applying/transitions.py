@@ -1,11 +1,10 @@
 """The life cycles of runs and tasks as data: every move that `apply` may make is in these tables.
 
-The diagrams in the documentation are generated from them. A cause is the kind of the command that moves.
+docs/statuses.md is generated from them. A cause is the kind of the command that moves.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import NamedTuple
 
 from raftchaos.core import commands
@@ -143,25 +142,3 @@ def check_task(before: TaskStatus | None, cause: str, after: TaskStatus) -> None
     """Raises `IllegalMove` if a task may not make this move."""
     if not task_may(before, cause, after):
         raise IllegalMove(f"a task cannot go from {before} to {after} because of {cause}")
-
-
-def run_diagram() -> str:
-    """The life cycle of a run as a mermaid state diagram."""
-    return _diagram((str(move.before or "[*]"), move.cause, str(move.after)) for move in RUN_MOVES)
-
-
-def task_diagram() -> str:
-    """The life cycle of a task as a mermaid state diagram."""
-    return _diagram((str(move.before or "[*]"), move.cause, str(move.after)) for move in TASK_MOVES)
-
-
-def _diagram(moves: Iterable[tuple[str, str, str]]) -> str:
-    """One arrow for each pair of statuses, its causes in the order of the table; ends where no arrow leaves."""
-    arrows: dict[tuple[str, str], list[str]] = {}
-    for before, cause, after in moves:
-        arrows.setdefault((before, after), []).append(cause)
-    leaving = {before for before, _ in arrows}
-    ends = dict.fromkeys(after for _, after in arrows if after not in leaving)
-    lines = [f"    {before} --> {after}: {', '.join(causes)}" for (before, after), causes in arrows.items()]
-    lines += [f"    {end} --> [*]" for end in ends]
-    return "\n".join(["stateDiagram-v2", *lines]) + "\n"

@@ -25,7 +25,6 @@ from raftchaos.model.parameters.network import NamespaceParameters
 from raftchaos.model.safety import SELF_HARM
 
 P = TypeVar("P", bound=NamespaceParameters)
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)

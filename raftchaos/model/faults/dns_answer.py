@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import ipaddress
 import re
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta
 
+from raftchaos.address import is_address
 from raftchaos.model.parameters import FaultType
 from raftchaos.model.parameters.network import NamespaceParameters
 from raftchaos.model.part import ONE_OR_MORE, Rule
@@ -19,17 +19,9 @@ _LABEL: Final = r"[A-Za-z0-9_](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?"
 _NAME: Final = re.compile(rf"(?=.{{1,253}}\Z)(?:\*|(?:\*\.)?(?:{_LABEL}\.)*{_LABEL})")
 
 
-def _is_address(text: str) -> bool:
-    try:
-        ipaddress.ip_address(text)
-    except ValueError:
-        return False
-    return True
-
-
 _Name = Annotated[str, Rule(_NAME.fullmatch, "a name such as db.example.com, *.example.com for all below it, or *")]
 _Addresses = Annotated[
-    list[Annotated[str, Rule(_is_address, "an IP address")]],
+    list[Annotated[str, Rule(is_address, "an IP address")]],
     Meta(min_length=1, max_length=_FAULT_ADDRESSES),
     ONE_OR_MORE,
 ]

@@ -194,15 +194,6 @@ def test_a_move_that_is_not_in_the_table_is_a_defect() -> None:
         transitions.check_task(TaskStatus.COMPLETED, "halt", TaskStatus.HALTED)
 
 
-def test_the_diagrams_are_drawn_from_the_tables() -> None:
-    run, task = transitions.run_diagram(), transitions.task_diagram()
-    assert run.startswith("stateDiagram-v2\n    [*] --> planned: planRuns\n    planned --> granted: startRun\n")
-    assert "    reverting --> succeeded: runFinished\n" in run
-    assert "    succeeded --> [*]\n" in run
-    assert "    paused --> running: resumeTask\n" in task
-    assert "    revertFailed --> [*]\n" in task
-
-
 # ---- history
 
 
