@@ -98,7 +98,7 @@ def command(
     texts = {file: _text(file, document) for file, document in files.items()}
     problems = _checked(texts, peer.proxies)
     problems += [
-        f"{proxy.upstream} is {clusters[proxy.upstream]}, which tells clients the addresses of its servers: these get "
+        f"{proxy.upstream} is {clusters[proxy.upstream]}, which announces the addresses of its servers: these get "
         f"proxies at {proxy.cluster}, so that clients stay behind them; `cluster` in {config} says so"
         for proxy in peer.proxies
         if proxy.cluster and proxy.upstream in clusters

@@ -46,11 +46,11 @@ FIRST: dict[str, str] = {
     "task": "List, show, watch, approve, cancel, rerun, pause and resume tasks.",
     "fault": "List fault types and active faults; inject and revert faults.",
     "proxy": "List, add and remove the proxies of a peer.",
-    "exec": "Run a program whose HTTPS calls go through the proxies of the peer.",
     "report": "Write the report of a finished task: HTML, Markdown, JUnit and others.",
 }
 MORE: dict[str, str] = {
     "doctor": "Show what does not work on this machine, and how to fix it.",
+    "exec": "Run a program whose HTTPS calls go through the proxies of the peer.",
     "top": "Watch the cluster and its running experiments in the terminal.",
     "node": "List, show, drain, promote and remove nodes; create a cluster from a survivor.",
     "schedule": "List, show, suspend, resume, trigger and delete scheduled experiments.",

@@ -62,7 +62,7 @@ def list_(peers: str, output: str) -> None:
     "--tls",
     default="",
     metavar="starttls|refuse",
-    help="For PostgreSQL and MySQL: terminate their TLS with --certificate, or tell clients that there is none.",
+    help="For PostgreSQL and MySQL: terminate their TLS with --certificate, or decline it.",
 )
 @click.option(
     "--cluster",

@@ -16,7 +16,7 @@ REQUEST = b"GET / HTTP/1.1\r\nHost: service\r\nConnection: close\r\n\r\n"
 
 async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """The service under test: answers every request with "ok"."""
-    with contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):  # whoever asks may leave before the end
+    with contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):  # a client may leave before the end
         await reader.readuntil(b"\r\n\r\n")
         writer.write(ANSWER)
         await writer.drain()

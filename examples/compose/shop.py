@@ -11,7 +11,7 @@ PATIENCE = float(os.environ["PATIENCE"])
 
 
 def count() -> int:
-    """The number of this customer. Raises OSError or ValueError if Redis does not tell."""
+    """The number of this customer. Raises OSError or ValueError if Redis does not answer."""
     with socket.create_connection((HOST, int(PORT)), PATIENCE) as redis:
         redis.sendall(b"INCR customers\r\n")
         return int(redis.recv(100)[1:])

@@ -36,7 +36,7 @@ _ANSWERS: Final = 5
 """That it gives meanwhile."""
 
 _OFTEN: Final = (
-    "one good answer is enough there; here a probe must hold for seconds, so a service that answers well only at times "
+    "one good answer is enough there; here a probe must hold for seconds, so a service that is healthy only at times "
     "does not pass"
 )
 

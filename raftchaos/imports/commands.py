@@ -211,7 +211,7 @@ def _systemctl(words: list[str]) -> Action | None:
         return Action([("process_restart", {"unit": unit})], seconds=1, unread=unread)
     name, key = unit.removesuffix(".service"), f"unit {unit}"
     if verb in ("stop", "kill"):
-        told = f"the processes called {name} stand still, and go on afterwards"
+        told = f"the processes called {name} are paused, and continue afterwards"
         return Action([("process_pause", {"name": name})], key=key, told=told, unread=unread)
     return Action(ends=key) if verb == "start" else None
 
@@ -229,7 +229,7 @@ def _docker(words: list[str]) -> Action | None:
         killed: list[Fault] = [("process_kill", {"container": name, "signal": "SIGTERM"}) for name in names]
         return Action(killed, seconds=1, told="its restart policy must start it again", unread=unread)
     if verb in ("pause", "stop", "kill"):  # what has ended could not continue afterwards
-        told = "" if verb == "pause" else "the container stands still, and goes on afterwards"
+        told = "" if verb == "pause" else "the container is paused, and continues afterwards"
         return Action([("process_pause", {"container": name}) for name in names], key=key, told=told, unread=unread)
     return Action(ends=key) if verb in ("unpause", "start", "up") else None
 

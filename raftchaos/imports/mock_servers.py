@@ -19,7 +19,7 @@ def configured(config: Part) -> list[Fault]:
         return []
     for name in ("circuit_breaker", "bulkhead"):
         if name in config:
-            config.lose("this protects their server; `assertions` tell whether a circuit breaker of yours opens", name)
+            config.lose("this protects their server; `assertions` check whether a circuit breaker of yours opens", name)
     found: list[Fault] = []
     for name, make in _SECTIONS.items():
         section = config.part(name)
@@ -69,7 +69,7 @@ def _shaped(said: Part) -> list[Fault]:
     found: list[Fault] = []
     if lost := said.number("packet_loss_percent"):
         found.append(("http_abort", {"probability": lost / 100}))
-        said.decide("so many requests are broken off: what a proxy relays has no packets", "packet_loss_percent")
+        said.decide("this share of the requests is aborted: what a proxy relays has no packets", "packet_loss_percent")
     if much := said.number("bandwidth_limit_bps"):  # bytes
         found.append(("bandwidth", {"kilobytesPerSecond": whole(much / 1000), "sharedBy": "proxy"}))
     if most := said.number("max_connections"):

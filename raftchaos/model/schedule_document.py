@@ -66,10 +66,10 @@ class Schedule(Part):
     starting_deadline_seconds: Annotated[
         float,
         Meta(gt=0, le=limits.STEP_DURATION),
-        "If it could not start in time, because the cluster had no majority, it starts at most so much later, in "
+        "If it could not start in time, because the cluster had no majority, it starts at most this much later, in "
         "seconds, above 0, at most a day; default 300. Of several missed times only the last one counts.",
     ] = limits.STARTING_DEADLINE
-    suspend: Annotated[bool, "Whether it rests; default false."] = False
+    suspend: Annotated[bool, "Whether it is suspended; default false."] = False
     history_limit: Annotated[
         int,
         Meta(ge=1, le=limits.FIRINGS),

@@ -7,7 +7,7 @@ spec:
     url: "http://shop.example/"           # your service
     proxy: provider                       # to the model
     seconds: 30                           # of each step
-  description: Does the service tell half an answer from a whole one?
+  description: Does the service distinguish half an answer from a whole one?
   steadyState:
     - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
   steps:

@@ -21,7 +21,7 @@ spec:
     spec:
       serviceAccountName: raftchaos-operator
       securityContext: {runAsNonRoot: true, runAsUser: 65532, seccompProfile: {type: RuntimeDefault}}
-      topologySpreadConstraints: # over the nodes, as far as there are so many
+      topologySpreadConstraints: # over the nodes, if there are enough
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway

@@ -20,7 +20,7 @@ spec:
     spec:
       serviceAccountName: raftchaos
       securityContext: {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
-      topologySpreadConstraints: # over the nodes, as far as there are so many
+      topologySpreadConstraints: # over the nodes, if there are enough
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway

@@ -67,7 +67,7 @@ class FlagFile(CatalogueFault[FlagFileParameters]):
         return undo(self.undo_steps(key, target)[0])
 
     async def observe(self) -> list[tuple[str, str]] | None:
-        """Nothing tells where such files may be."""
+        """Such files may be anywhere, so none are found."""
         return None
 
 

@@ -32,11 +32,11 @@ class KubernetesExpected(AnswersExpected):
     ready_at_least: Annotated[_Count, "Minimum number that are ready; default 1."] = 1
     not_ready_at_most: Annotated[
         _Count | None,
-        "Maximum number that are not ready, except those of finished jobs; absent: as many as there are.",
+        "Maximum number that are not ready, except those of finished jobs; absent: any number.",
     ] = None
     restarts_at_most: Annotated[
         _Count | None,
-        "Since the first question their containers have started again at most so often; absent: as often as they like.",
+        "Maximum number of restarts of their containers since the probe began; absent: any number.",
     ] = None
 
 

@@ -44,7 +44,7 @@ class LatencyParameters(EitherFaultParameters):
     ] = 100.0
     jitter_ms: Annotated[
         Milliseconds,
-        "How much the delays differ: by at most so much from latencyMs (uniform), or their standard deviation "
+        "How much the delays differ: by at most this much from latencyMs (uniform), or their standard deviation "
         "(normal, pareto), never below zero; in milliseconds, 0 to 600000; default 0.",
     ] = 0.0
     distribution: Annotated[

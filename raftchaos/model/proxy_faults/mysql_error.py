@@ -38,7 +38,7 @@ class MySqlErrorParameters(StatementFaultParameters):
         Written(_named),
         "read_only (1290, the default): a replica refuses to write; deadlock (1213): the transaction is rolled back; "
         "lock_wait_timeout (1205), interrupted (1317), disk_full (1021); too_many_connections (1040): logins fail. "
-        "Only statements that write fail, unless `match` names others. The number does as well as the name.",
+        "Only statements that write fail, unless `match` names others. The number may replace the name.",
     ] = "read_only"
 
 

@@ -54,7 +54,7 @@ class PostgreSqlErrorParameters(StatementFaultParameters):
         "deadlock_detected, lock_not_available, query_canceled, disk_full: a statement fails; admin_shutdown: the "
         "server ends all sessions, also idle ones; cannot_connect_now, too_many_connections: it refuses new ones. Only "
         "statements that write fail, unless `match` names others. "
-        "The code does as well as the name: 25006, 57P01.",
+        "The code may replace the name: 25006, 57P01.",
     ] = "read_only_sql_transaction"
 
 
