@@ -15,8 +15,8 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
+from raftchaos.model.proxy_faults import PROXY_FAULTS
 from raftchaos.proxy import http2
-from raftchaos.proxy.faults import FAULTS
 from tests.system.faults.harms import HARMS, HELPERS, kill_helper
 from tests.system.harness import Cluster, PeerProcess, free_port, orchestration, wait_until
 from tests.unit.proxy import kafka_world
@@ -43,7 +43,7 @@ FELT: dict[str, dict[str, Any]] = {
     "postgresql_error": {"error": "cannot_connect_now"},
 }
 """Parameters under which every client notices the fault at once, where those of its example are too weak."""
-PARAMETERS = {name: FELT[name] if name in FELT else complete(name, {}) for name in FAULTS}
+PARAMETERS = {name: FELT[name] if name in FELT else complete(name, {}) for name in PROXY_FAULTS}
 ASKED = b"GET /?query=%7Ba%7D HTTP/1.1\r\nHost: a\r\n\r\n"
 UPGRADE = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
 SWITCHED = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n\x81\x02hi"

@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftchaos import limits
+from raftchaos.model.proxy_faults import PROXY_FAULTS
 from raftchaos.proxy.chance import draw
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from raftchaos.proxy.faults import FAULTS
@@ -53,7 +54,7 @@ responses = st.one_of(
 
 
 def inert_faults() -> list[Fault]:
-    return [fault(kind, probability=0) for kind in sorted(FAULTS)]
+    return [fault(kind, probability=0) for kind in PROXY_FAULTS]
 
 
 @given(

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from raftchaos.proxy.faults import FAULTS
+from raftchaos.model.proxy_faults import PROXY_FAULTS
 from tests.system.faults.proxy.streams import DATA, echoed, eventually, get, inject, listening
 from tests.unit.proxy.proxy_world import World
 
@@ -77,7 +77,7 @@ async def test_a_fault_goes_within_a_second_and_disturbs_nothing_else(
             await asyncio.gather(busy, return_exceptions=True)
 
 
-@pytest.mark.parametrize("kind", sorted(FAULTS))
+@pytest.mark.parametrize("kind", PROXY_FAULTS)
 async def test_whoever_kills_the_proxy_the_fault_is_whole_again_and_goes_at_its_end(world: World, kind: str) -> None:
     run = await inject(world, kind)
     pid = world.process.pid
