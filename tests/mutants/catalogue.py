@@ -77,7 +77,7 @@ MUTANTS = (
     Mutant("halt check in apply", "core.applying.runs:_not_allowed", "halts", CORE),
     Mutant("limit of nodes in apply", "core.counting:BlastRadius.must_wait", "tight", CORE),
     Mutant("overlapping targets in apply", "core.counting:BlastRadius.must_wait", "shared", CORE),
-    Mutant("a one-shot fault may be attempted again", "core.progress:slot_state", "may_have_happened",
+    Mutant("a one-shot fault may be attempted again", "core.progress:_of_step", "may_have_happened",
            "unit/core/test_core_parts.py"),
     Mutant("sequential in apply", "core.counting:BlastRadius.must_wait", "SEQUENTIAL", CORE),
     Mutant("unreverted runs count", "core.counting:counted", "unreverted", CORE,
