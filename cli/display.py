@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 BAR = 24
 OTHER_LINES = 5  # of the screen: the task, what it waits for, what is hidden, the command, and one to breathe
 FEWEST_LINES = 5
+SEARCH_LINE = 15  # seconds between two lines about the progress of a search
 
 
 class Display(Protocol):
@@ -39,8 +40,8 @@ def task_display() -> Iterator[Display]:
     from rich.console import Console
     from rich.live import Live
 
-    bars = Bars()
     console = Console(file=obeying(sys.stderr))
+    bars = Bars(lambda line: console.print(plain(line), highlight=False))
     with Live(console=console, get_renderable=bars.render, refresh_per_second=8, transient=True):
         yield bars
 
@@ -50,12 +51,32 @@ def to_stderr(line: str) -> None:
     print(line, file=sys.stderr, flush=True)
 
 
+class Search:
+    """Follows a search for weak spots: says each one once, when it is found."""
+
+    def __init__(self, say: Callable[[str], None]) -> None:
+        self._say = say
+        self._said: dict[str, int] = {}
+
+    def update(self, view: TaskView) -> tuple[float, str] | None:
+        """Returns how far it is, 0 to 1 and in a line; None unless it is a search that runs."""
+        if view.exploration is None or view.findings is None or view.status in FINAL or not view.started_ms:
+            return None
+        from raftchaos.report.weak_spots import found, progress, weak_spots
+
+        for spot in weak_spots(view.exploration, view.findings)[self._said.get(view.id, 0) :]:
+            self._said[view.id] = spot.number
+            self._say(found(spot))
+        return progress(view.exploration, view.findings)
+
+
 class Lines:
     """A line for each change of the task or of a run."""
 
     def __init__(self, say: Callable[[str], None] = to_stderr) -> None:
         self._say = say
         self._known: dict[str, str] = {}
+        self._search = Search(say)
 
     def update(self, view: TaskView) -> None:
         """Writes what differs from what was told before."""
@@ -68,6 +89,8 @@ class Lines:
             reason = f" ({explained(run.reason)})" if run.reason else ""
             place = f"step {step.index + 1}/{count} {step.name}"
             self._tell(run.id, run.status, f"{place}: {run.node} {run.status}{reason}")
+        if (far := self._search.update(view)) and view.findings:
+            self._tell("search", str(view.findings.seconds // SEARCH_LINE), far[1])
         if ended:
             self._tell("task", view.status, f"task {view.id}: {view.status}")
 
@@ -80,7 +103,10 @@ class Lines:
 class Bars:
     """A bar for each run; between the changes it grows by this machine's clock."""
 
-    def __init__(self) -> None:
+    def __init__(self, say: Callable[[str], None] = to_stderr) -> None:
+        """`say` takes the lines that stay above the bars."""
+        self._search = Search(say)
+        self._far: tuple[float, str] | None = None
         self._view: TaskView | None = None
         self._ahead_ms = 0.0
 
@@ -88,6 +114,7 @@ class Bars:
         """Takes the task; the next refresh shows it."""
         # how far the peer's wall clock is ahead of ours
         self._ahead_ms = view.now_ms - time.time() * 1000 if view.now_ms else self._ahead_ms
+        self._far = self._search.update(view)
         self._view = view
 
     def render(self) -> RenderableType:
@@ -102,6 +129,9 @@ class Bars:
         if view is None:
             grid.add_row("waiting for the cluster")
             return grid
+        if far := self._far:  # its runs last until the deadline, which says nothing of how far it is
+            grid.add_row(f"[bold]{plain(view.id)}[/]", word(view.status), bar(far[0]))
+            return Group(grid, plain(under_way(view) or far[1]))
         now = time.time() * 1000 + self._ahead_ms
         grid.add_row(f"[bold]{plain(view.id)}[/]", word(view.status), bar(behind(view, now)), "")
         shown, hidden = fitting(list(runs_of(view)), shutil.get_terminal_size().lines - OTHER_LINES)

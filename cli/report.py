@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -11,7 +12,7 @@ import click
 from raftchaos.cli.connection import ask
 from raftchaos.cli.names import TASKS, by_id
 from raftchaos.cli.options import peer_option
-from raftchaos.cli.output import emit, harmless
+from raftchaos.cli.output import as_yaml, emit, harmless, say
 from raftchaos.errors import UsageError
 from raftchaos.report import FORMATS, form_of, rendered
 
@@ -29,15 +30,23 @@ if TYPE_CHECKING:
 )
 @click.option("--output", "files", type=click.Path(path_type=Path), multiple=True, metavar="FILE", help="The file; "
               "default: stdout. Repeatable.")  # fmt: skip
+@click.option("--experiment", "number", type=click.IntRange(min=1), metavar="N", help="In place of the report: an "
+              "experiment that shows weak spot N of a search again, on stdout.")  # fmt: skip
 @peer_option
-def command(task: str, form: str | None, files: tuple[Path, ...], peers: str) -> None:
+def command(task: str, form: str | None, files: tuple[Path, ...], number: int | None, peers: str) -> None:
     """Write the report of the finished task TASK: its verdict, what was done, and what all nodes saw.
 
     \b
     Examples:
       raftchaos report checkout-resilience-1a2b3c4d --output report.html
       raftchaos report checkout-resilience-1a2b3c4d --format junit
+      raftchaos report weak-spots-1a2b3c4d --experiment 2 > payments-and-redis.yaml
     """
+    if number is not None:
+        if form or files:
+            raise UsageError("found --experiment with --format or --output", hint="save it with `> FILE.yaml`")
+        _experiment(ask(peers, lambda client: by_id(client, task, partial(client.report, so_far=True))), number)
+        return
     for file in files:
         check(file, form)
     found = ask(peers, lambda client: by_id(client, task, client.report))
@@ -45,6 +54,15 @@ def command(task: str, form: str | None, files: tuple[Path, ...], peers: str) ->
         emit(rendered(found, form=form or "markdown"))
     for file in files:
         write([found], file, form)
+
+
+def _experiment(report: TaskReport, number: int) -> None:
+    from raftchaos.report.regression import regression
+
+    made = regression(report, number)
+    emit("".join(f"# {line}\n" for line in made.remarks) + as_yaml([made.document]))
+    if made.incomplete:
+        say(f"note: {made.remarks[-1]}")
 
 
 def check(file: Path, form: str | None = None) -> None:

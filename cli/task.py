@@ -64,7 +64,11 @@ def show_(task: str, verbose: bool, peers: str, output: str) -> None:
     Example:
       raftchaos task show checkout-resilience-1a2b3c4d
     """
-    view = ask(peers, lambda client: by_id(client, task, client.task))
+
+    async def whole(client: Client) -> TaskView:
+        return await client.with_findings(await by_id(client, task, client.task))
+
+    view = ask(peers, whole)
     show(output, view, *task_parts(view, verbose=verbose))
 
 

@@ -128,7 +128,7 @@ def task_parts(view: TaskView, *, verbose: bool = False) -> list[RenderableType]
     parts += pods_part(view.steps) + conditions_part(view.steps)
     if view.shed:
         parts.append(f"[dim]{', '.join(view.shed)}: see `raftchaos report {plain(view.id)}`[/]")
-    return [*parts, *_service_parts(view), *_verdict_part(view)]
+    return [*parts, *_service_parts(view), *search_parts(view), *_verdict_part(view)]
 
 
 def mode_of(view: TaskView | PreviewAnswer) -> str:
@@ -147,6 +147,27 @@ def _service_parts(view: TaskView) -> list[RenderableType]:
     clients = [f"requests through the proxies: {plain(view.service.clients)}"] if view.service.clients else []
     asserted = (f"assertion {word(_HELD[one.held])}: {plain(one.told)}" for one in view.service.assertions)
     return [*([rows] if rows.row_count else []), *times_part(view.service.probes), *clients, *asserted]
+
+
+def search_parts(view: TaskView) -> list[RenderableType]:
+    """What a search for weak spots has found so far."""
+    if view.exploration is None:
+        return []
+    from raftchaos.report.weak_spots import in_a_line, summary_of
+
+    if (search := summary_of(view)) is None:
+        return []
+    lines = ["", plain(search.total)]
+    for spot in search.weak_spots:
+        lines += [f"[red]{spot.number:2}[/]  [bold]{plain(spot.name)}[/] {plain(spot.effect)}"]
+        lines += [f"      {plain(spot.evidence)}"]
+    lines += [f"[yellow] ![/]  {plain(in_a_line(note))}" for note in search.warnings]
+    lines += ["", *(plain(in_a_line(note)) for note in search.others), *filter(None, [search.risk])]
+    if search.progress:
+        lines.append(plain(search.progress))
+    if search.weak_spots:
+        lines.append(f"as an experiment: `raftchaos report {plain(view.id)} --experiment 1 > weak-spot.yaml`")
+    return [*lines, ""]
 
 
 def times_part(probes: Sequence[ProbeOutcome]) -> list[RenderableType]:

@@ -31,6 +31,7 @@ from raftchaos.model.explained import verdict_words
 from raftchaos.model.statuses import FINAL
 from raftchaos.records.record import INTEGER, pack, to_plain, unpack
 from raftchaos.report import rendered
+from raftchaos.report.weak_spots import summary_of
 
 LOGGER = logging.getLogger(__name__)
 _PAGE: Final = {  # the page itself says what it may load
@@ -165,4 +166,5 @@ def _report(
         anomalies=None,
         nodes=tuple(ReportedNode(one.node, one.version) for one in sorted(records, key=lambda one: one.node)),
         missing=tuple(MissingNode(node, why) for node, why in sorted(missing.items())),
+        search=summary_of(task),
     )

@@ -12,7 +12,7 @@ from raftchaos import limits
 from raftchaos.client.calls import Calls, Json, new_id, part
 from raftchaos.client.transport import ATTEMPT, PAUSE, PREFIX, Broken, Request
 from raftchaos.client.ways import NotSent
-from raftchaos.errors import Busy, OutcomeUnknown, Unreachable
+from raftchaos.errors import Busy, OutcomeUnknown, RaftchaosError, Unreachable
 from raftchaos.model.api.report import TaskReport
 from raftchaos.model.api.tasks import CancelBody, PreviewAnswer, PreviewBody, RerunBody, TaskBody, Tasks, TaskView
 from raftchaos.model.event_stream import Message
@@ -110,13 +110,24 @@ class TaskCalls(Calls):
                     if on_update:
                         on_update(view)
                     if _ended(view):
-                        return view
+                        break
                     await _first_of(changed, listening)
                     changed.clear()
                     view = await self._task_in_time(task)
             finally:
                 listening.cancel()
                 await asyncio.wait([listening], timeout=LAST_WORDS)  # Ctrl-C ends the wait, whatever the stream does
+        return await self.with_findings(view)
+
+    async def with_findings(self, task: TaskView) -> TaskView:
+        """A search for weak spots with all that it has found: once it has ended, the cluster keeps little of that, and
+        its report has the rest. Any other task, and one whose report cannot be had, is returned as it is."""
+        if task.exploration is None or not task.shed:
+            return task
+        try:
+            return (await self.report(task.id)).task
+        except RaftchaosError:
+            return task  # its `shed` says what it lacks
 
     async def _listen(self, task: str, after: str, changed: asyncio.Event) -> None:
         """Sets `changed` at every event of the task, until it has ended."""

@@ -10,6 +10,7 @@ from raftchaos.model.api.faults import FaultTypeView
 from raftchaos.model.api.tasks import PlannedStep, PreviewAnswer, TaskRow, TaskView
 from raftchaos.model.explained import explained, verdict_words
 from raftchaos.model.statuses import FINAL
+from raftchaos.report.weak_spots import in_lines, summary_of
 
 
 @dataclass(frozen=True)
@@ -178,12 +179,16 @@ class Task:
     why: str
     progress: float
     """How much of it is over, 0 to 1."""
+    findings: list[str]
+    """What a search for weak spots has found so far, a line each; empty in a list of tasks."""
 
     @classmethod
     def of(cls, view: TaskRow | TaskView) -> Task:
         ended = view.status in FINAL
         why = verdict_words(view) if ended else explained(view.reason)
-        return cls(view.id, view.status, ended, view.verdict or "", why, round(view.progress, 2))
+        search = summary_of(view) if isinstance(view, TaskView) else None
+        findings = in_lines(search) if search else []
+        return cls(view.id, view.status, ended, view.verdict or "", why, round(view.progress, 2), findings)
 
 
 @dataclass(frozen=True)

@@ -21,6 +21,8 @@ _UNMET: Final = {
     Claim.ANOMALIES: "See what else the fault has reached.",
 }
 """What to do if an assertion does not hold."""
+_OF_THE_SERVICE: Final = (ASSERTION, UNDECIDED, InterruptReason.STEADY_STATE, InterruptReason.NOT_WELL)
+"""Reasons that mean the same for a search as for any experiment."""
 
 
 class Advice(NamedTuple):
@@ -33,6 +35,25 @@ class Advice(NamedTuple):
 
 def advice(report: TaskReport) -> list[Advice]:
     """What to do next."""
+    task, search = report.task, report.search
+    if search is None or task.status is TaskStatus.REVERT_FAILED:
+        return _of_steps(report)
+    if search.weak_spots:
+        return [
+            Advice(
+                "Save an experiment for each weak spot, by its number: it fails now, and passes once that is fixed.",
+                f"raftchaos report {task.id} --experiment 1 > weak-spot.yaml",
+            ),
+            Advice("List those that you accept in explore.known. Then search again: one weak spot can hide others."),
+        ]
+    if task.verdict is Verdict.PASSED:
+        return [Advice("Search again after each release.", "raftchaos run FILE --report report.xml")]
+    if task.status in (TaskStatus.CANCELLED, TaskStatus.HALTED) or task.reason.partition(":")[0] in _OF_THE_SERVICE:
+        return _of_steps(report)
+    return [Advice("See what the search can reach, and how long it needs.", "raftchaos run FILE --dry-run")]
+
+
+def _of_steps(report: TaskReport) -> list[Advice]:
     task = report.task
     again = Advice(
         "Then run the same experiment again and compare.", f"raftchaos compare {task.id} NEW-TASK --fail-on worse"

@@ -13,7 +13,7 @@ import msgspec
 import yaml
 
 from raftchaos._version import VERSION
-from raftchaos.model.api.report import ProbeState, ReportedProbe, TaskReport
+from raftchaos.model.api.report import NoteKind, ProbeState, ReportedProbe, TaskReport
 from raftchaos.model.explained import explained
 from raftchaos.model.statuses import Verdict
 from raftchaos.report import charts, words
@@ -23,6 +23,13 @@ from raftchaos.report.markup import Markup, tag
 _SCRIPT: Final = Markup(Path(__file__).with_name("page.js").read_text())
 _NOT_REACHED: Final = "notReached"  # the status of a step that did not begin
 _OPEN: Final = 6  # runs that are shown at once: more would hide what follows them
+_NOTES: Final = {
+    **dict.fromkeys((NoteKind.RETRIES, NoteKind.WAITS, NoteKind.NOT_SEARCHED), ("!", Verdict.INCONCLUSIVE)),
+    **dict.fromkeys((NoteKind.UNDECIDED, NoteKind.OPEN), ("?", Verdict.INCONCLUSIVE)),
+    **dict.fromkeys((NoteKind.NEVER_TOGETHER, NoteKind.KNOWN, NoteKind.OUTLOOK), ("–", Verdict.OBSERVED)),
+    NoteKind.HELD: ("✓", Verdict.PASSED),
+}
+"""The sign of each, and whose colour it has."""
 _KEYS: Final = [
     part
     for kind, told in charts.STATES.items()
@@ -96,7 +103,42 @@ def _top(report: TaskReport) -> Iterable[Markup | None]:
         "Stopped after": words.stopped(report),
         "Recovered after": words.length(recovered / 1000) if recovered else "",
     }
+    if task.exploration:
+        facts["What was broken"] = words.few([*map(str, task.exploration.candidates)])
     yield _facts(facts)
+
+
+def _weak_spots(report: TaskReport) -> Markup | None:
+    if report.search is None:
+        return None
+    search = report.search
+    spots = [
+        tag("li", tag("b", spot.name), f" {spot.effect}", tag("p", spot.evidence, class_="hint"))
+        for spot in search.weak_spots
+    ]
+    notes = [
+        tag(
+            "li",
+            tag("b", _NOTES[note.kind][0], aria_hidden="true"),
+            tag("strong", *_coded(note.subject)),
+            *_coded(f": {note.text}."),
+            *((" ", tag("span", *_coded(words.sentence(note.advice)), class_="hint")) if note.advice else ()),
+            class_=_NOTES[note.kind][1],
+        )
+        for note in (*search.warnings, *search.others)
+    ]
+    return _section(
+        "Weak spots",
+        tag("p", words.sentence(search.total)),
+        tag("ol", *spots, class_="spots") if spots else None,
+        tag("ul", *notes, class_="signs") if notes else None,
+        tag("p", search.risk, class_="hint") if search.risk else None,
+    )
+
+
+def _coded(text: str) -> list[str]:
+    """With what stands between backticks as code."""
+    return [tag("code", part) if place % 2 else part for place, part in enumerate(text.split("`"))]
 
 
 def _clients(report: TaskReport) -> Markup | None:
@@ -248,7 +290,7 @@ def _asked(report: TaskReport) -> Markup:
     return _section("What was asked for", done, listed, tag("details", seed, tag("pre", text)))
 
 
-_PARTS: Final = (_clients, _assertions, _timeline, _next, _operations, _anomalies, _state, _nodes, _asked)
+_PARTS: Final = (_weak_spots, _clients, _assertions, _timeline, _next, _operations, _anomalies, _state, _nodes, _asked)
 
 
 def _facts(facts: Mapping[str, str]) -> Markup:

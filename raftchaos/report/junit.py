@@ -1,22 +1,24 @@
 """The report as JUnit's XML, for the test pages of GitLab, Jenkins, GitHub and others.
 
-There is a test case for the verdict, one for each probe, assertion and step. What failed the experiment is a failure,
-what nobody could tell is an error, what did not take place is skipped.
+There is a test case for the verdict, one for each weak spot, probe, assertion and step. What failed the experiment is a
+failure, what nobody could tell is an error, what did not take place is skipped.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Final
 from xml.etree import ElementTree as XML
 
-from raftchaos.model.api.report import ReportedProbe, TaskReport
+from raftchaos.model.api.report import NoteKind, ReportedProbe, TaskReport
 from raftchaos.model.api.tasks import StepView
 from raftchaos.model.explained import explained
 from raftchaos.model.runs import RunStatus
 from raftchaos.model.statuses import Verdict
 from raftchaos.report import words
+from raftchaos.report.weak_spots import in_a_line
 
 _NO_XML: Final = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 """Characters that XML does not know."""
@@ -43,6 +45,7 @@ def _suite(report: TaskReport) -> XML.Element:
     task = report.task
     cases = [
         _case("verdict", "experiment", (task.ended_ms - task.submitted_ms) / 1000, _verdict(report)),
+        *_search(report),
         *(_case(probe.name, "steady state", 0.0, _probe(report, probe)) for probe in report.probes),
         *(
             _case(one.name, "assertions", 0.0, (_OUTCOMES.get(words.OUTCOMES[one.held], ""), one.told))
@@ -64,6 +67,22 @@ def _suite(report: TaskReport) -> XML.Element:
         suite.append(case)
     XML.SubElement(suite, "system-out").text = f"{task.id}: {words.headline(report)}"
     return suite
+
+
+def _search(report: TaskReport) -> Iterator[XML.Element]:
+    """A weak spot has the same name in each run, so that CI can say since when it fails."""
+    if report.search is None:
+        return
+    for spot in report.search.weak_spots:
+        again = f"raftchaos report {report.task.id} --experiment {spot.number}"
+        told = f"{spot.name} {spot.effect}: {spot.evidence}. `{again}` writes an experiment that shows it again"
+        yield _case(spot.name, "weak spots", 0.0, ("failure", told))
+    for note in (*report.search.warnings, *report.search.others):
+        unproved = note.kind not in (NoteKind.HELD, NoteKind.RETRIES, NoteKind.WAITS, NoteKind.OUTLOOK)
+        case = _case(note.subject, f"search.{note.kind}", 0.0, ("skipped" if unproved else "", in_a_line(note)))
+        if not unproved:
+            XML.SubElement(case, "system-out").text = in_a_line(note)
+        yield case
 
 
 def _case(name: str, group: str, seconds: float, outcome: tuple[str, str]) -> XML.Element:

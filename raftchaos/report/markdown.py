@@ -6,10 +6,11 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from raftchaos.model.api.report import TaskReport
+from raftchaos.model.api.report import SearchSummary, TaskReport
 from raftchaos.model.explained import explained
 from raftchaos.report import words
 from raftchaos.report.advice import advice
+from raftchaos.report.weak_spots import in_a_line
 
 _SPECIAL: Final = re.compile(r"([\\`*_{}\[\]<>#|~&])")
 
@@ -25,6 +26,8 @@ def _lines(report: TaskReport) -> Iterator[str]:
     yield from ("", f"**{_text(words.headline(report))}**")
     if task.description:
         yield from ("", _text(task.description))
+    if report.search:
+        yield from _search(report.search)
     if phases := words.phases(report):
         yield from ("", "## What clients saw", "")
         heads = ["", "requests a second", "failed", "p50", "p95"]
@@ -69,11 +72,30 @@ def _lines(report: TaskReport) -> Iterator[str]:
         yield from ("", f"The report lacks what {_text(missing.name)} has seen: {_text(missing.reason)}.")
 
 
+def _search(search: SearchSummary) -> Iterator[str]:
+    yield from ("", "## Weak spots", "", _text(words.sentence(search.total)))
+    if search.weak_spots:
+        yield ""
+    for spot in search.weak_spots:
+        yield f"{spot.number}. **{_text(spot.name)}** {_text(spot.effect)}. {_text(words.sentence(spot.evidence))}"
+    for title, notes in (("Warnings", search.warnings), ("Other faults and pairs", search.others)):
+        if notes:
+            yield from ("", f"## {title}", "")
+            yield from (f"- {_coded(in_a_line(note))}" for note in notes)
+    if search.risk:
+        yield from ("", search.risk)
+
+
 def _table(heads: Sequence[str], rows: Sequence[Sequence[str]]) -> Iterator[str]:
     for row in (heads, ["---"] * len(heads)):
         yield f"| {' | '.join(row)} |"
     for row in rows:
         yield f"| {' | '.join(map(_text, row))} |"
+
+
+def _coded(text: str) -> str:
+    """A line in which only what stands between backticks is markup."""
+    return "".join(f"`{part}`" if place % 2 else _text(part) for place, part in enumerate(text.split("`")))
 
 
 def _text(text: str) -> str:

@@ -30,8 +30,12 @@ _RUNS: Final = 200  # in a table
 
 def headline(report: TaskReport) -> str:
     """The verdict, with its reason as a sentence."""
-    said = report.sentence
-    return f"{said[:1].upper()}{said[1:]}{'' if said.endswith('.') else '.'}" if said else "Nobody knows why."
+    return sentence(report.sentence) if report.sentence else "Nobody knows why."
+
+
+def sentence(said: str) -> str:
+    """With a capital letter and a full stop."""
+    return f"{said[:1].upper()}{said[1:]}{'' if said.endswith('.') else '.'}"
 
 
 def moment(wall_ms: int) -> str:

@@ -92,6 +92,60 @@ class ReportedNode(Part, frozen=True):
     """Release of its raftchaos."""
 
 
+class ReportedWeakSpot(Part, frozen=True):
+    """A weak spot, for people."""
+
+    number: int
+    """The first that was found is 1."""
+    name: str
+    """Its faults: `prices down + catalogue down`."""
+    effect: str
+    """What it does to which endpoints."""
+    evidence: str
+    """How many requests failed with it, and with each set that lacks one of its faults."""
+
+
+class NoteKind(StrEnum):
+    """What a note of a search is about."""
+
+    RETRIES = "retries"
+    WAITS = "waits"
+    NOT_SEARCHED = "notSearched"
+    """A proxy at which the faults of single requests cannot be injected, or not always."""
+    HELD = "held"
+    UNDECIDED = "undecided"
+    OPEN = "open"
+    NEVER_TOGETHER = "neverTogether"
+    KNOWN = "known"
+    OUTLOOK = "outlook"
+    """What a search would meet, from one that only looked."""
+
+
+class SearchNote(Part, frozen=True):
+    """What a search has learned beside weak spots."""
+
+    kind: NoteKind
+    subject: str
+    text: str
+    advice: str = ""
+    """What to do about it."""
+
+
+class SearchSummary(Part, frozen=True):
+    """The `findings` of a search for weak spots, for people."""
+
+    total: str
+    """How many weak spots it has found, in what time, at what cost."""
+    weak_spots: tuple[ReportedWeakSpot, ...]
+    warnings: tuple[SearchNote, ...]
+    others: tuple[SearchNote, ...]
+    """What is known of the faults and pairs that are no weak spots."""
+    risk: str
+    """How certain it is; empty if nothing was proved."""
+    progress: str = ""
+    """How far it is; empty once it has ended."""
+
+
 class TaskReport(Answer, frozen=True, kw_only=True):
     """The report of a task."""
 
@@ -116,3 +170,5 @@ class TaskReport(Answer, frozen=True, kw_only=True):
     operations: dict[str, tuple[OperationView, ...]] = field(default_factory=dict)
     """Commands and queries through the proxies of the peers, the busiest first: `before` the first fault, while
     `faults` were active, and `after` the last one."""
+    search: SearchSummary | None = None
+    """Only of a search for weak spots that has begun."""

@@ -1,0 +1,325 @@
+"""What a search for weak spots has found, in words: for the terminal, every form of a report, the console and MCP."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import combinations
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos.model.api.report import NoteKind, ReportedWeakSpot, SearchNote, SearchSummary
+from raftchaos.model.api.tasks import TaskView
+from raftchaos.model.statuses import FINAL
+from raftchaos.model.weak_spots import (
+    HELD,
+    RISK,
+    Arm,
+    Cell,
+    Doubt,
+    Ending,
+    Exploration,
+    Faults,
+    Findings,
+    Passing,
+    Reach,
+    State,
+    WeakSpot,
+)
+from raftchaos.report.words import few, length, many
+
+_CELLS: Final = "cells"  # in `shed`
+_NOTABLE: Final = 1.5  # times as many requests: less is noise
+_UNSETTLED: Final = (State.OPEN, State.SUSPECTED)
+_MARKED: Final = (Passing.ARRIVES, Passing.SOMETIMES)
+_WHOLE: Final = {2: "both", 3: "all three"}
+_PASS_ON: Final = "let each service on the way to it copy the header `{header}` into its own requests"
+_PASSING: Final = {
+    Passing.SOMETIMES: (
+        "the header arrives only with some requests, so weak spots may be missed",
+        "look for retries, thread pools and queues that lose the header `{header}`",
+    ),
+    Passing.DROPPED: ("the header is dropped on the way, so it is not searched", _PASS_ON),
+    Passing.REWRITTEN: ("the header is rewritten on the way, so it is not searched", f"{_PASS_ON}, unchanged"),
+    Passing.NOT_HTTP: (
+        "it does not speak HTTP, so it is not searched",
+        "name it in `explore.everybody`: then all requests get its faults, in turns",
+    ),
+    Passing.UNUSED: (
+        "no request used it, so it is not searched",
+        "let your service connect to this proxy, and send requests that need it",
+    ),
+}
+_DOUBTS: Final = {
+    Doubt.RARE: (
+        "too few requests used them",
+        "send more such requests with `load`, or raise `customersPercent` or `deadlineSeconds`",
+    ),
+    Doubt.FAILS_SOMETIMES: (
+        "some requests failed, too many to hold and too few to prove a weak spot",
+        "inject them for all requests, in an experiment with `steps`",
+    ),
+    Doubt.ERROR_TEXT: (
+        "responses have a good status, but their text looks like an error",
+        "if it is one, name the text in `explore.errorTexts`, or let the service answer with a status of 500 or above",
+    ),
+    Doubt.NONE: ("the evidence is not enough", "search for longer"),
+}
+
+
+def summary_of(task: TaskView) -> SearchSummary | None:
+    """Of a search that has begun; None of any other task."""
+    if task.exploration is None or task.findings is None or not task.started_ms:
+        return None
+    search = _summary(task.exploration, task.findings)
+    if task.status not in FINAL:
+        return replace(search, progress=progress(task.exploration, task.findings)[1])
+    return replace(search, others=()) if _CELLS in (task.shed or ()) else search  # or all would seem open
+
+
+def _summary(exploration: Exploration, findings: Findings) -> SearchSummary:
+    if exploration.look_only:
+        return _looked(exploration, findings)
+    cells = _cells(exploration, findings)
+    proved = findings.weak_spots or any(cell.state is State.HELD for cell in cells)
+    risk = (
+        f"The chance that any weak spot is false is at most {_percent(RISK)}, "
+        "and so is the chance that anything only seems to hold."
+    )
+    return SearchSummary(
+        total=_total(findings),
+        weak_spots=weak_spots(exploration, findings),
+        warnings=(*_strains(exploration, findings), *_not_searched(exploration, findings.reach)),
+        others=tuple(_others(exploration, cells)),
+        risk=risk if proved else "",
+    )
+
+
+def weak_spots(exploration: Exploration, findings: Findings) -> tuple[ReportedWeakSpot, ...]:
+    """In the order in which they were found."""
+    return tuple(
+        ReportedWeakSpot(
+            number,
+            name_of(exploration, spot.faults),
+            _effect(spot),
+            " | ".join(_arm(exploration, spot, arm) for arm in spot.arms),
+        )
+        for number, spot in enumerate(findings.weak_spots, start=1)
+    )
+
+
+def progress(exploration: Exploration, findings: Findings) -> tuple[float, str]:
+    """How much of a running search is behind it, 0 to 1, and the same in a line."""
+    if exploration.look_only:
+        return 0.0, f"looking, without any fault: {_count(findings.requests, 'request')} so far"
+    if not findings.requests:
+        return 0.0, f"waiting for requests at the proxy {exploration.entry}"
+    cells = _cells(exploration, findings)
+    settled = sum(cell.state not in _UNSETTLED for cell in cells)
+    suspected = [name_of(exploration, cell.faults) for cell in cells if cell.state is State.SUSPECTED]
+    parts = [
+        f"{many(settled)} of {many(len(cells))} faults and pairs settled",
+        _count(len(findings.weak_spots), "weak spot"),
+        f"suspected: {few(suspected)}" if suspected else "",
+        "" if findings.turn is None else f"now for everybody: {exploration.candidates[findings.turn]}",
+        f"{_about(findings.remaining_seconds)} left" if findings.remaining_seconds else "",
+    ]
+    return settled / max(len(cells), 1), "; ".join(filter(None, parts))
+
+
+def in_lines(search: SearchSummary) -> list[str]:
+    """All of it as plain text."""
+    notes = map(in_a_line, (*search.warnings, *search.others))
+    return [search.total, *map(found, search.weak_spots), *notes, *filter(None, [search.risk, search.progress])]
+
+
+def found(spot: ReportedWeakSpot) -> str:
+    """A weak spot in one line."""
+    return f"weak spot {spot.number}: {spot.name} {spot.effect} ({spot.evidence})"
+
+
+def in_a_line(note: SearchNote) -> str:
+    """A note with its subject and its advice."""
+    return f"{note.subject}: {note.text}{note.advice and f'; {note.advice}'}"
+
+
+def name_of(exploration: Exploration, faults: Faults) -> str:
+    """A set of faults: `prices down + catalogue down`."""
+    return " + ".join(str(exploration.candidates[place]) for place in faults)
+
+
+def _looked(exploration: Exploration, findings: Findings) -> SearchSummary:
+    """What a search would meet."""
+    if not findings.requests:
+        advice = "let customers connect to it, or add `load`"
+        nobody = SearchNote(NoteKind.NOT_SEARCHED, exploration.entry, "no request came to the entry", advice)
+        return SearchSummary(f"looked for {length(findings.seconds)}, without any fault", (), (nobody,), (), "")
+    total = f"looked at {_count(findings.requests, 'request')} in {length(findings.seconds)}, without any fault"
+    notes = (SearchNote(NoteKind.OUTLOOK, subject, text) for subject, text in _outlook(exploration, findings) if text)
+    return SearchSummary(total, (), tuple(_not_searched(exploration, findings.reach)), tuple(notes), "")
+
+
+def _outlook(exploration: Exploration, findings: Findings) -> Iterator[tuple[str, str]]:
+    turns = [reach.proxy for reach in findings.reach if _in_turns(exploration, reach)]
+    marked = [reach.proxy for reach in findings.reach if reach.passing in _MARKED and reach.proxy not in turns]
+    yield f"the header `{exploration.header}` arrives at", ", ".join(marked) or "no proxy"
+    yield "faults for all requests, in turns, at", ", ".join(turns)
+    if not (marked or turns):
+        yield "the search", "would find nothing, as no fault can reach a request"
+        return
+    apart = {
+        frozenset(exploration.candidates[place].proxy for place in cell.faults)
+        for cell in findings.cells
+        if cell.state is State.NEVER_TOGETHER
+    }
+    for place, proxy in enumerate(marked):
+        beside = (other for other in marked[place + 1 :] if frozenset((proxy, other)) not in apart)
+        yield f"one request uses {proxy} together with", ", ".join(beside)
+    yield (
+        "never used by one request",
+        few([" + ".join(two) for two in combinations(marked, 2) if frozenset(two) in apart]),
+    )
+    left = findings.remaining_seconds
+    yield "the search will take", "unknown, as there were too few requests" if left is None else _about(left)
+
+
+def _total(findings: Findings) -> str:
+    spent = "; that is all that `failedRequestsAtMost` allows" if findings.ending is Ending.BUDGET else ""
+    return (
+        f"{_count(len(findings.weak_spots), 'weak spot')} in {length(findings.seconds)}; "
+        f"{many(findings.participants)} of {_count(findings.requests, 'request')} took part, "
+        f"and {many(findings.failed) if findings.failed else 'none'} of them failed with a fault{spent}"
+    )
+
+
+def _is_late(spot: WeakSpot) -> bool:
+    return bool(spot.arms) and 2 * spot.arms[0].late > spot.arms[0].failed
+
+
+def _effect(spot: WeakSpot) -> str:
+    endpoints = few(spot.endpoints) or "the service"
+    return f"makes {endpoints} too slow" if _is_late(spot) else f"breaks {endpoints}"
+
+
+def _arm(exploration: Exploration, spot: WeakSpot, arm: Arm) -> str:
+    whole = arm.faults == spot.faults
+    if whole:
+        label = _WHOLE.get(len(arm.faults), "with it")
+    elif len(arm.faults) == 1:
+        label = f"only {name_of(exploration, arm.faults)}"
+    else:
+        lacking = tuple(place for place in spot.faults if place not in arm.faults)
+        label = f"without {name_of(exploration, lacking) if arm.faults else 'it'}"
+    counts = f"{label}: {many(arm.failed)} of {many(arm.requests)}"
+    if not _is_late(spot):
+        return f"{counts} failed" if whole else counts
+    median = length(arm.median_ms / 1000) if arm.median_ms >= 1000 else f"{arm.median_ms:.0f} ms"
+    return f"{counts} late or failed, median {median}" if whole else f"{counts}, {median}"
+
+
+def _strains(exploration: Exploration, findings: Findings) -> Iterator[SearchNote]:
+    for strain in findings.strains:
+        fault = exploration.candidates[strain.fault]
+        if strain.calls_with >= _NOTABLE * strain.calls_without > 0:
+            yield SearchNote(
+                NoteKind.RETRIES,
+                str(fault),
+                f"retries multiply: 1 failed request to {fault.proxy} becomes "
+                f"{_times(strain.calls_with / strain.calls_without)}",
+                "retry at one level of the call chain only, with growing pauses",
+            )
+        if strain.open_factor >= _NOTABLE:
+            yield SearchNote(
+                NoteKind.WAITS,
+                str(fault),
+                f"waits pile up: {_times(strain.open_factor)} times as many requests would be open if all had it",
+                "shorten the time-out, or try it for all requests: pools and queues may fill",
+            )
+
+
+def _in_turns(exploration: Exploration, reach: Reach) -> bool:
+    named = any(one.everybody and one.proxy == reach.proxy for one in exploration.candidates)
+    return named and reach.passing is not Passing.UNUSED
+
+
+def _not_searched(exploration: Exploration, reaches: Iterable[Reach]) -> Iterator[SearchNote]:
+    for reach in reaches:
+        if reach.passing in _PASSING and not _in_turns(exploration, reach):
+            text, advice = _PASSING[reach.passing]
+            yield SearchNote(NoteKind.NOT_SEARCHED, reach.proxy, text, advice.format(header=exploration.header))
+
+
+def _cells(exploration: Exploration, findings: Findings) -> list[Cell]:
+    """One for each fault and pair that the search has to settle, also for those of which it says nothing yet."""
+    candidates, known = exploration.candidates, set(exploration.known)
+    broken = {spot.faults for spot in findings.weak_spots}
+    said = {cell.faults: cell for cell in findings.cells}
+    places = range(len(candidates))
+    sets: list[Faults] = [(place,) for place in places]
+    if exploration.at_once > 1:
+        sound = [place for place in places if (place,) not in known and (place,) not in broken]
+        sets += [
+            (one, other)
+            for one, other in combinations(sound, 2)
+            if candidates[one].proxy != candidates[other].proxy
+            and not (candidates[one].everybody and candidates[other].everybody)
+        ]
+    return [
+        said.get(faults) or Cell(faults, State.BROKEN if faults in broken else State.OPEN, 0, 0)
+        for faults in sets
+        if faults not in known
+    ]
+
+
+def _others(exploration: Exploration, cells: Sequence[Cell]) -> Iterator[SearchNote]:
+    def named(chosen: Sequence[Cell]) -> str:
+        return few([name_of(exploration, cell.faults) for cell in chosen])
+
+    if held := [cell for cell in cells if cell.state is State.HELD]:
+        text = f"{_sets(held)}: less than {_percent(HELD)} of the requests that meet one of them fail"
+        yield SearchNote(NoteKind.HELD, "held", text)
+    for doubt, (why, advice) in _DOUBTS.items():
+        if unsure := [cell for cell in cells if cell.state is State.UNDECIDED and cell.doubt is doubt]:
+            unsure.sort(key=lambda cell: (-cell.failed, cell.touched))
+            worst = [f"{name_of(exploration, one.faults)} ({_seen(one)})" for one in unsure]
+            yield SearchNote(NoteKind.UNDECIDED, "undecided", f"{_sets(unsure)}, as {why}: {few(worst)}", advice)
+    if left := [cell for cell in cells if cell.state in _UNSETTLED]:
+        left.sort(key=lambda cell: cell.state is not State.SUSPECTED)
+        yield SearchNote(NoteKind.OPEN, "not settled", f"{_sets(left)}: {named(left)}")
+    apart = [cell for cell in cells if cell.state is State.NEVER_TOGETHER]
+    if alone := [cell for cell in apart if len(cell.faults) == 1]:
+        yield SearchNote(NoteKind.NEVER_TOGETHER, "never reached", f"{_sets(alone)}: {named(alone)}")
+    if pairs := [cell for cell in apart if len(cell.faults) > 1]:
+        yield SearchNote(NoteKind.NEVER_TOGETHER, "never used by one request", f"{_sets(pairs)}: {named(pairs)}")
+    if exploration.known:
+        accepted = few([name_of(exploration, faults) for faults in exploration.known])
+        yield SearchNote(NoteKind.KNOWN, "known, and not tried", accepted)
+
+
+def _seen(cell: Cell) -> str:
+    return f"{many(cell.failed)} of {many(cell.touched)} failed" if cell.failed else _count(cell.touched, "request")
+
+
+def _sets(cells: Sequence[Cell]) -> str:
+    """`4 faults and 5 pairs`."""
+    pairs = sum(len(cell.faults) > 1 for cell in cells)
+    counts = ((len(cells) - pairs, "single fault"), (pairs, "pair"))
+    return " and ".join(_count(count, thing) for count, thing in counts if count) or "no fault"
+
+
+def _count(count: int, thing: str) -> str:
+    return f"{many(count) if count else 'no'} {thing}{'s' * (count > 1)}"
+
+
+def _percent(share: float) -> str:
+    return f"{100 * share:g} %"
+
+
+def _times(factor: float) -> str:
+    return many(round(factor)) if factor >= 10 else f"{factor:.1f}".removesuffix(".0")
+
+
+def _about(seconds: float) -> str:
+    """An estimate, no more exact than it is."""
+    unit = 10 if seconds < 100 else 60 if seconds < 1800 else 600
+    return f"about {length(max(unit, round(seconds / unit) * unit))}"

@@ -1,0 +1,171 @@
+"""What a search has found is said in every form, and each weak spot becomes an experiment."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from junitparser import JUnitXml
+from msgspec.structs import replace
+
+from raftchaos.cli.display import Lines
+from raftchaos.cli.output import as_yaml
+from raftchaos.errors import NotFound, UsageError
+from raftchaos.mcp.answers import Task
+from raftchaos.model.api.report import TaskReport
+from raftchaos.model.loading import load_documents, resolve
+from raftchaos.model.resolved import Phase, ResolvedOrchestration
+from raftchaos.model.statuses import TaskStatus
+from raftchaos.model.weak_spots import Cell, Doubt, Findings, Passing, Reach, State
+from raftchaos.report import rendered
+from raftchaos.report.regression import regression
+from raftchaos.report.weak_spots import in_lines
+from tests.unit.report import reports
+from tests.unit.report.searches import CATALOGUE_DOWN, FINDINGS, PRICES_DOWN, SEARCH, STOCK_DOWN, searched
+from tests.unit.report.test_formats import HOSTILE, Page
+
+
+def said(report: TaskReport) -> str:
+    assert report.search is not None
+    return "\n".join(in_lines(report.search)).replace("\N{NO-BREAK SPACE}", " ")
+
+
+@pytest.mark.parametrize(
+    "expected",
+    [
+        "4 weak spots in 11 min; 16 500 of 330 000 requests took part, and 143 of them failed with a fault",
+        "1: stock down breaks GET /checkout (with it: 18 of 19 failed | without it: 0 of 19)",
+        "(both: 18 of 19 failed | only prices down: 0 of 19 | only catalogue down: 0 of 19)",
+        "too slow (both: 18 of 19 late or failed, median 1.4 s | only prices slow: 0 of 19, 700 ms",
+        "(all three: 18 of 19 failed | without redis down: 0 of 19 | without stock slow: 0 of 19",
+        "1 failed request to stock becomes 9;",
+        "stock slow: waits pile up: 14 times as many",
+        "mail: the header is dropped",
+        "held: 1 single fault and 1 pair: less than 10 %",
+        "too few requests used them: prices slow + stock slow (31 requests); send more",
+        "looks like an error: catalogue down + stock slow (500 requests)",
+        # of 9 faults 2 are settled; of the 28 pairs of the 8 that are not broken 3 share a proxy, and 7 are settled
+        "not settled: 7 single faults and 19 pairs: catalogue slow + stock slow, ",
+        "never used by one request: 1 pair: prices down + mail down",
+        "known, and not tried: mail slow",
+        "at most 5 %",
+    ],
+)
+def test_a_search_says(expected: str) -> None:
+    assert expected in said(searched())
+
+
+@pytest.mark.parametrize("passing", Passing)
+def test_a_proxy_is_named_unless_its_faults_reach_requests(passing: Passing) -> None:
+    text = said(searched(Findings(reach=(Reach("mail", passing, 9, 0), Reach("redis", passing, 9, 0)))))
+    assert ("\nmail: " in text) == (passing is not Passing.ARRIVES)
+    assert ("\nredis: " in text) == (passing is Passing.UNUSED), "its faults are for everybody"
+    assert "at most 5 %" not in text, "nothing was proved"
+
+
+@pytest.mark.parametrize("doubt", Doubt)
+def test_what_is_undecided_comes_with_advice(doubt: Doubt) -> None:
+    search = searched(Findings(cells=(Cell((PRICES_DOWN,), State.UNDECIDED, 500, 30, doubt),))).search
+    assert search is not None
+    assert "prices down (30 of 500 failed)" in search.others[0].text
+    assert search.others[0].advice
+
+
+def test_a_look_says_what_a_search_would_meet() -> None:
+    apart = (Cell((CATALOGUE_DOWN, STOCK_DOWN), State.NEVER_TOGETHER, 0, 0),)
+    look = SEARCH + "    lookOnly: true\n"
+    assert said(searched(replace(FINDINGS, weak_spots=(), cells=apart), look)).splitlines()[2:] == [
+        "the header `baggage` arrives at: prices, catalogue, stock",
+        "faults for all requests, in turns, at: redis",
+        "one request uses prices together with: catalogue, stock",
+        "never used by one request: catalogue + stock",
+        "the search will take: about 3 min",
+    ]
+    assert "no request came to the entry" in said(searched(Findings(seconds=60.0), look))
+
+
+def test_what_the_cluster_has_forgotten_is_not_called_open() -> None:
+    task = searched(replace(FINDINGS, cells=())).task
+    assert "not settled" in str(Task.of(task).findings)
+    assert "not settled" not in str(Task.of(replace(task, shed=("cells",))).findings)
+
+
+def test_every_form_has_the_findings_as_text_only() -> None:
+    report = searched(replace(FINDINGS, weak_spots=(replace(FINDINGS.weak_spots[1], endpoints=(HOSTILE,)),)))
+    page = Page(rendered(report, form="html"))
+    assert f"prices down + catalogue down breaks {HOSTILE}" in page.text
+    assert "--experiment 1" in page.text
+    assert "1. **prices down + catalogue down** breaks \\</script\\>" in rendered(report, form="markdown")
+    assert json.loads(rendered(report, form="json"))["search"]["weakSpots"][0]["number"] == 1
+    assert "weak spot 1: prices down + catalogue down" in Task.of(report.task).findings[1]
+
+
+def test_junit_has_a_case_for_each_finding() -> None:
+    (suite,) = JUnitXml.fromstring(rendered(searched(), form="junit").encode())
+    failed = [case.name for case in suite if case.classname.endswith(".weak spots") and case.is_failure]
+    assert (len(failed), failed[1]) == (4, "prices down + catalogue down")
+    assert {"mail", "undecided", "not settled"} <= {case.name for case in suite if case.is_skipped}
+    assert "held" in {case.name for case in suite if case.is_passed}
+
+
+def test_each_weak_spot_is_said_once_when_it_is_found() -> None:
+    lines: list[str] = []
+    display = Lines(lines.append)
+    for count in (0, 1, 1, 3):
+        task = searched(replace(FINDINGS, weak_spots=FINDINGS.weak_spots[:count])).task
+        display.update(replace(task, status=TaskStatus.RUNNING))
+    assert [line[:11] for line in lines if line.startswith("weak")] == ["weak spot 1", "weak spot 2", "weak spot 3"]
+    assert len([line for line in lines if "settled" in line]) == 1
+
+
+def again(number: int, document: str = SEARCH) -> ResolvedOrchestration:
+    made = regression(searched(document=document), number)
+    (wanted,) = resolve(load_documents(as_yaml([made.document]), "again.yaml"))
+    return wanted
+
+
+@pytest.mark.parametrize("number", [1, 2, 3, 4])
+def test_the_experiment_of_a_weak_spot_has_its_faults_and_watches_customers(number: int) -> None:
+    wanted, exploration = again(number), searched().task.exploration
+    assert exploration is not None
+    faults = [exploration.candidates[place] for place in FINDINGS.weak_spots[number - 1].faults]
+    (step,), (probe,) = wanted.steps, wanted.steady_state
+    for fault, candidate in zip(step.faults, faults, strict=True):
+        assert (fault.type, fault.parameters["proxy"]) == (candidate.type, [candidate.proxy])
+        assert candidate.parameters.items() <= fault.parameters.items()
+    assert probe.during == tuple(Phase)
+    assert (probe.expect["errorShareBelow"], probe.expect["latency"]["belowMs"]) == (0.01, 1000)
+
+
+def test_the_experiment_keeps_what_the_search_said_beside_its_faults() -> None:
+    document = SEARCH.replace(
+        "  explore:",
+        """\
+    - {name: all, type: traffic, expect: {errorShareBelow: 0.1}}
+    - {name: up, type: tcp, parameters: {address: "db:1"}, from: {selector: {a: b}}, timeoutSeconds: 3}
+  environment: prod
+  targetNodes: {names: [node-1], onNoTargets: skip}
+  recoverWithinSeconds: 9
+  hooks: [{name: note, at: [end], type: http, parameters: {url: "http://log/"}, timeoutSeconds: 1}]
+  safety: {maxNodes: 1, requireApproval: true}
+  explore:""",
+    )
+    (search,), wanted = resolve(load_documents(document, "search.yaml")), again(1, document)
+    for name in ("load", "environment", "targets", "on_no_targets", "recover_within_seconds", "hooks", "limits"):
+        assert getattr(wanted, name) == getattr(search, name), name
+    assert wanted.require_approval
+    assert wanted.steady_state[1:] == search.steady_state[1:]
+    assert Phase.CHAOS not in wanted.steady_state[1].during, "it counts the injected errors, so it could never pass"
+
+
+def test_an_experiment_says_that_it_lacks_secrets() -> None:
+    made = regression(searched(document=SEARCH.replace("/checkout", "/checkout?key=sesame")), 1)
+    assert (made.incomplete, "sesame" in str(made)) == (True, False)
+    assert not regression(searched(), 1).incomplete
+
+
+def test_only_what_was_found_has_an_experiment() -> None:
+    with pytest.raises(NotFound, match="no weak spot 5: it has found 4"):
+        regression(searched(), 5)
+    with pytest.raises(UsageError, match="no search"):
+        regression(reports.failed(), 1)
