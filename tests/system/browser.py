@@ -16,7 +16,7 @@ import aiohttp
 
 from raftchaos.http_client import http_session
 
-_CODES = {"Tab": 9, "Enter": 13, "Escape": 27, " ": 32}
+_CODES = {"Tab": 9, "Enter": 13, "Escape": 27, " ": 32, "End": 35, "ArrowLeft": 37, "ArrowDown": 40}
 
 
 class Browser:

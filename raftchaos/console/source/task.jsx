@@ -3,6 +3,7 @@ import { go, path, tell } from "./api.js";
 import { PEER, Reach, useAnswer } from "./live.js";
 import { Action, Card, Moment, Outcome, State, Table, Title, Waiting } from "./parts.jsx";
 import { Operations } from "./proxies.jsx";
+import { Search } from "./search.jsx";
 import { useMay } from "./session.js";
 import { Timeline } from "./timeline.jsx";
 import { byName, count, few, hasEnded, many, settings, span, spaced, sentence, timeOf, toneOf } from "./words.js";
@@ -35,6 +36,7 @@ export function Task({ name: id }) {
         {task.name}
       </Title>
       <Verdict task={task} seen={seen} />
+      {seen?.search && <Search task={seen.task} search={seen.search} />}
       <Card title="What happened when" class="timeline">
         {seen ? (
           <Timeline task={whole} seen={seen} />
@@ -110,7 +112,7 @@ function Verdict({ task, seen }) {
   const { pastMs } = useContext(Reach);
   const { brokeIn, verdict } = task;
   const ended = hasEnded(task);
-  const live = UNDER_WAY[task.status] ?? at(task);
+  const live = UNDER_WAY[task.status] ?? (seen?.search?.progress ? sentence(seen.search.progress) : at(task));
   const why = seen?.sentence && `${sentence(seen.sentence)}.`;
   const known = pastMs > 0 && !ended ? `As of ${timeOf(pastMs)}: ` : "";
   const head = brokeIn

@@ -1,0 +1,80 @@
+"""A search for weak spots on the page of its task."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from itertools import combinations
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from raftchaos.model.api.report import TaskReport
+from raftchaos.model.weak_spots import Cell, State
+from tests.system.browser import Browser
+from tests.system.console.test_page import Link
+from tests.system.harness import Shop, orchestration, outage
+from tests.unit.report.searches import FINDINGS, SEARCH, searched
+
+STATES = (*[State.HELD] * 6, State.OPEN, State.NEVER_TOGETHER, State.HELD, State.HELD, State.UNDECIDED)
+
+
+def large() -> TaskReport:
+    """Of 80 faults, in every state: a real search would need many minutes for that."""
+    more = "".join(f", service-{number}" for number in range(35))
+    pairs = [pair for pair in combinations(range(10, 80), 2) if pair[0] // 2 != pair[1] // 2]
+    cells = [Cell(pair, STATES[sum(pair) * pair[0] % len(STATES)], 150, 0) for pair in pairs]
+    return searched(
+        replace(FINDINGS, cells=(*FINDINGS.cells, *cells)), SEARCH.replace("mail, redis", f"mail, redis{more}")
+    )
+
+
+async def shown(browser: Browser, task: str, report: TaskReport) -> None:
+    """Opens the page of a task, which gets this in place of its own report."""
+    text = json.dumps(msgspec.json.encode(report).decode())
+    await browser.value(
+        f"window.real ??= fetch; window.fetch = async (url, more) => url.includes('/report') ? new Response({text})"
+        f" : real(url, more); location.hash = '#/tasks/{task}'"
+    )
+    await browser.until("document.querySelector('.matrix')")
+
+
+async def test_a_matrix_of_80_faults(lasting: Shop, browser: Browser, link: Link, packages: Path) -> None:
+    """It is read by keyboard, without colours, and on a phone."""
+    task = await asyncio.to_thread(lasting.cluster.submit, orchestration("parallel", [outage("down", 1)]))
+    await browser.open(link(lasting.cluster))
+    await browser.sees("voters")
+    await shown(browser, task, large())
+    await browser.sees("both: 18 of 19 failed | only prices down: 0 of 19")
+    signs = await browser.value(
+        "Object.fromEntries([...document.querySelectorAll('[role=gridcell]')]"
+        ".map((one) => [one.classList[0], one.textContent]))"
+    )
+    assert signs.keys() == {*State, "known", "untried"}
+    assert len(set(signs.values())) == len(signs)
+
+    await browser.value("document.querySelector('.matrix').focus()")
+    chosen = "document.getElementById(document.activeElement.getAttribute('aria-activedescendant')).ariaLabel"
+    for keys, told in (
+        ((), "prices down alone: held; 0 of 150 requests failed"),
+        (("ArrowDown", "End"), "prices down + prices slow: not tried; both are at the same proxy"),
+        (("ArrowDown", "End", "ArrowLeft"), "prices down + catalogue down: broken, weak spot 2"),
+    ):
+        for key in keys:
+            await browser.press(key)
+        await browser.sees(told)
+        assert await browser.value(chosen) == told
+    await browser.press("Tab")
+    assert not await browser.value("document.activeElement.closest('.matrix') !== null"), "it is one stop"
+    await browser.width(375)
+    await browser.until("document.documentElement.scrollWidth <= 375")
+
+    await browser.value("location.hash = '#/'")
+    await browser.until("!document.querySelector('.matrix')")
+    await shown(browser, task, searched())  # the same markup, in a size that axe reads in a second
+    await browser.value((packages / "node_modules" / "axe-core" / "axe.min.js").read_text() + ";1")
+    for dark in (False, True):
+        await browser.dark(dark)
+        axe = "axe.run('.findings').then((found) => found.violations.map((one) => [one.id, one.nodes[0].html]))"
+        assert await browser.value(axe) == []
