@@ -11,7 +11,7 @@ messages of the same sizes that are not HTTP, which it only relays: the differen
 the CPU time of the way's process for one request with its response. `times` divides ours by another way's of the same
 round. Injected latency is that of 256 connections that ask 2000 times a second together, few enough that none waits for
 a processor; the error is what comes on top of it and of an untouched round trip. `HTTPS` is TLS on both sides.
-`workers` are four proxies spread over one, two and four processes, each held to a twentieth of a core (as root). At
+`workers` is a proxy in one, two and four processes; for the rate each is held to a twentieth of a core (as root). At
 last three real peers are watched while 1000 connections ask through the proxy of their leader. Takes eight minutes;
 `--only` measures what has these words in its name. `followed` is what the followers of Redis and Kafka take.
 """
@@ -260,8 +260,8 @@ async def run(arguments: argparse.Namespace) -> None:
     others = [f"times {name}" for name in names if name != "raftchaos"]
     tables = [table(["", "", *names, *others], rows(found, names))] if found else []
     if workers:
-        rates = [cell(spread(rounds)["per_second"]) for rounds in workers.values()]
-        tables.append(table([WORKERS, *workers], [["requests/s", *rates]]))
+        columns = [spread(rounds) for rounds in workers.values()]
+        tables.append(table([WORKERS, *workers], [[row, *(cell(one[row]) for one in columns)] for row in columns[0]]))
         found[WORKERS] = workers
     if not arguments.only or any(words in FOLLOWED for words in arguments.only):
         found[FOLLOWED] = by_protocol(arguments.rounds)

@@ -218,9 +218,9 @@ class ProxyControl(Protocol):
         """The process runs, answers, and has the whole wanted table."""
         ...
 
-    def socket_of(self, proxy: str) -> str:
-        """Path of the control socket of the process that has this proxy; undo plans name it, so that the reaper finds
-        the process without main."""
+    def sockets_of(self, proxy: str) -> list[str]:
+        """Paths of the control sockets of the processes that have this proxy; undo plans name them, so that the reaper
+        finds the processes without main."""
         ...
 
     def set_lease(self, end: float, lease: str = NODE_LEASE) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from collections import OrderedDict
 from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
@@ -18,13 +17,10 @@ from raftchaos.proxy.http1 import request_body, response_body
 from raftchaos.proxy.http1_messages import Exchange
 from raftchaos.proxy.toxic import Client, Fault, Toxic
 
-_PROXY_CLIENTS: Final = 10_000  # clients or routes of which a fault keeps a count; then the oldest is forgotten
-
 _REASONS = {status.value: status.phrase for status in HTTPStatus}
 TEXT: Final = "text/plain; charset=utf-8"
 _OF_ONE_BODY: Final = (b"Content-Encoding", b"Content-MD5", b"Digest", b"Content-Digest", b"ETag", b"Content-Range")
 F = TypeVar("F", bound="HttpFault")
-T = TypeVar("T")
 
 
 class HttpFault(Fault):
@@ -221,18 +217,3 @@ class ResponseToxic(ChangingToxic):
 
     http: ClassVar[bool] = False
     responds: ClassVar[bool] = True
-
-
-class Table(Generic[T]):
-    """A state for each client or route; when full, drops the least recently used."""
-
-    def __init__(self) -> None:
-        self._states: OrderedDict[str, T] = OrderedDict()
-
-    def get(self, key: str, new: T) -> T:
-        """The state of a key; `new` if there is none."""
-        state = self._states.setdefault(key, new)
-        self._states.move_to_end(key)
-        if len(self._states) > _PROXY_CLIENTS:
-            self._states.popitem(last=False)
-        return state

@@ -17,12 +17,16 @@ from raftchaos import limits
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.core.proxied import LEASES, NODE_LEASE, FaultSpec
 from raftchaos.errors import FaultRefused
+from raftchaos.proxy.ledger import Ledger
 from raftchaos.proxy.schedule import Schedule, schedule_of
 from raftchaos.proxy.toxic import Fault
 
 _PROXY_RUNS_REMEMBERED: Final = 10_000  # ended runs that are refused when they are asked for again
 
 Effects = dict[str, int]
+
+_SEEN: Final = "seen"
+"""How many connections a fault saw in a process where it counted nothing, though it may have in others."""
 
 _LEAVING: Final = ""
 """The key of what another one takes the place of, while that begins."""
@@ -49,6 +53,13 @@ def merged(effects: Iterable[Mapping[str, int]]) -> Effects:
         for name, amount in effect.items():
             total[name] = total.get(name, 0) + amount
     return total
+
+
+def of_all_processes(effects: Iterable[Mapping[str, int]]) -> Effects:
+    """The effect of one fault, as a single process would report it."""
+    total = merged(effects)
+    seen = total.pop(_SEEN, 0)
+    return {**total, "connections": seen} if seen and not any(total.values()) else total
 
 
 class FaultTable:
@@ -130,12 +141,12 @@ class FaultTable:
 
     # ---- changing
 
-    def inject(self, spec: FaultSpec, proxies: Iterable[str], now: float) -> None:
-        """Begin a fault, or replace the one with its key if the values differ. Raises FaultRefused; then the old one
-        stays."""
+    def inject(self, spec: FaultSpec, proxies: Iterable[str], now: float, ledger: Ledger | None = None) -> None:
+        """Begin a fault, or replace the one with its key if the values differ; `ledger` is what it shares with other
+        processes. Raises FaultRefused; then the old one stays."""
         self._check_lease(spec, now)
         self.take_lease(spec.lease_end, now, spec.lease)
-        self._begin(spec, set(proxies), now)
+        self._begin(spec, set(proxies), now, ledger)
 
     def replace(self, wanted: Sequence[FaultSpec], proxies: Iterable[str], now: float) -> dict[str, str]:
         """Make these the only faults; those that are active already continue unchanged.
@@ -177,7 +188,7 @@ class FaultTable:
         if spec.lease_end <= now:
             raise FaultRefused(f"{spec.key}: its lease ended {now - spec.lease_end:.3f} s ago")
 
-    def _begin(self, spec: FaultSpec, proxies: set[str], now: float) -> None:
+    def _begin(self, spec: FaultSpec, proxies: set[str], now: float, ledger: Ledger | None = None) -> None:
         key = spec.key
         before = self._active.get(key)
         if before is not None and before.spec.same_fault(spec):
@@ -195,6 +206,8 @@ class FaultTable:
         except ValueError as error:
             raise FaultRefused(f"{spec.fault}: {error}") from None
         fault.effect.delays, fault.spares = self._delays, spec.spares
+        if ledger is not None:
+            fault.ledger, fault.effect.seen_as = ledger, _SEEN
         if before is not None:  # it ends after the new one has begun behind it, so that its held data moves there
             before.fault.replaced()
             self._active[_LEAVING] = self._active.pop(key)

@@ -112,9 +112,9 @@ class ProxyLink:
         """The process that was given everything is still there."""
         return self._present is not None and self._present is self._machine.proxy
 
-    def socket_of(self, proxy: str) -> str:
+    def sockets_of(self, proxy: str) -> list[str]:
         """By which the reaper finds the process."""
-        return self._machine.proxy_socket
+        return [self._machine.proxy_socket]
 
     async def run(self, on_ready: Callable[[], None]) -> None:
         """Keep a process there, and give a new one everything that is wanted while the lease runs."""

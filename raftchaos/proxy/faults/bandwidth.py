@@ -24,7 +24,7 @@ class BandwidthToxic(ConnectionToxic["Bandwidth"]):
 
     def __init__(self, fault: Bandwidth, position: int) -> None:
         super().__init__(fault, position)
-        self._free = fault.free if fault.shared else [0.0, 0.0]
+        self._free = fault.ledger.numbers if fault.shared else [0.0, 0.0]  # by direction: when the link is free again
 
     def window(self, direction: int) -> int:
         return int(min(max(limits.PROXY_SHAPED / 4, self.fault.rate * _WINDOW_SECONDS), limits.PROXY_DELAYED))
@@ -34,13 +34,19 @@ class BandwidthToxic(ConnectionToxic["Bandwidth"]):
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
         fault = self.fault
-        free = max(self._free[direction], at)
+        if fault.shared:
+            with fault.ledger.lock:
+                free = max(self._free[direction], at)
+                self._free[direction] = free + len(data) / fault.rate
+        else:
+            free = max(self._free[direction], at)
         chunks: Chunks = []
         for start in range(0, len(data), fault.slice):
             piece = data[start : start + fault.slice] if len(data) > fault.slice else data
             free += len(piece) / fault.rate  # when its last byte arrives
             chunks.append((free, piece))
-        self._free[direction] = free
+        if not fault.shared:
+            self._free[direction] = free
         if free - at >= _FELT:
             fault.effect.touch("bytes", len(data))
         return chunks
@@ -58,8 +64,6 @@ class Bandwidth(ConnectionFault):
         self.rate = 1000 * parameters.kilobytes_per_second
         self.slice = max(_SLICE_LEAST, int(self.rate * _SLICE_SECONDS))
         self.shared = parameters.shared_by == "proxy"
-        self.free = [0.0, 0.0]
-        """By direction: when what all connections share is free again."""
         self.directions = DIRECTIONS[parameters.direction]
 
     def touch(self, position: int, client: Client, now: float) -> BandwidthToxic:

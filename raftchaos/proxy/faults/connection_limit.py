@@ -19,7 +19,7 @@ class ConnectionLimitToxic(ConnectionToxic["ConnectionLimit"]):
 
     def closed(self) -> None:
         if self.ending is None:
-            self.fault.open -= 1
+            self.fault.ledger.hold(-1)
 
 
 class ConnectionLimit(ConnectionFault):
@@ -30,14 +30,13 @@ class ConnectionLimit(ConnectionFault):
     def __init__(self, parameters: ConnectionLimitParameters, seed: int) -> None:
         super().__init__(parameters, seed)
         self._most = parameters.max_connections
-        self.open = 0
-        """How many are open now that count."""
 
     def touch(self, position: int, client: Client, now: float) -> ConnectionLimitToxic:
         toxic = ConnectionLimitToxic(self, position)
-        if client.fresh and self.open >= self._most:
-            self.effect.touch("connections")
-            toxic.ending = Ending.RESET
-        else:
-            self.open += 1
+        with self.ledger.lock:
+            if client.fresh and self.ledger.held() >= self._most:
+                self.effect.touch("connections")
+                toxic.ending = Ending.RESET
+            else:
+                self.ledger.hold(1)
         return toxic

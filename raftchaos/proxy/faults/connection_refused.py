@@ -37,12 +37,16 @@ class ConnectionRefused(ConnectionFault):
         super().__init__(parameters, seed)
         self.refuses = self.probability == 1 and self.sample is None and parameters.match is None
         """Whether it is for all connections."""
-        self.met = parameters.unseen
+        self._unseen = parameters.unseen
+
+    @property
+    def met(self) -> bool:
         """Whether somebody has come, or nobody asks."""
+        return self._unseen or bool(self.ledger.numbers[0])
 
     def meet(self, count: int) -> None:
         """This many connections were reset."""
-        self.met = True
+        self.ledger.numbers[0] = 1
         self.effect.touch("connections", count)
 
     def touch(self, position: int, client: Client, now: float) -> ConnectionRefusedToxic | None:

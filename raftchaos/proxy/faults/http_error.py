@@ -10,7 +10,7 @@ from raftchaos.proxy.calls import Call
 from raftchaos.proxy.chance import draw
 from raftchaos.proxy.heads import RequestHead
 from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.http_fault import TEXT, HttpFault, HttpToxic, Table
+from raftchaos.proxy.http_fault import TEXT, HttpFault, HttpToxic
 from raftchaos.proxy.matching import Key
 from raftchaos.proxy.toxic import Answer, Client, Toxic
 
@@ -50,8 +50,6 @@ class HttpError(HttpFault):
         self._passes = parameters.passes_in_row or 0
         self._per = Key(parameters.per)
         self._errors_made: dict[tuple[int, bool, bool], bytes] = {}
-        self._left = 0  # errors of the present burst
-        self._counts: Table[list[int]] = Table()  # requests of each client
 
     def error(self, status: int, request: RequestHead) -> bytes:
         """The answer with this status; each of the few that there are is made once."""
@@ -70,23 +68,32 @@ class HttpError(HttpFault):
 
     def picks_request(self, position: int, count: int, client: Client, exchange: Exchange | Call) -> bool:
         """Of the matching requests in the sample, those that the pattern picks."""
-        if self._pattern == "burst" and self._left and self.match.request(exchange.head):
+        if self._pattern == "burst":
+            with self.ledger.lock:
+                return self._in_burst(position, count, client, exchange)
+        if not super().picks_request(position, count, client, exchange):
+            return False
+        if self._pattern == "sequential":
+            return self._turn(self._per.of(client.address, position, exchange.head) or "") or self.passed()
+        return True
+
+    def _in_burst(self, position: int, count: int, client: Client, exchange: Exchange | Call) -> bool:
+        left = self.ledger.numbers  # the first: errors of the present burst
+        if left[0] and self.match.request(exchange.head):
             if not self.takes_in(position, client, exchange):
                 return False
-            self._left -= 1
+            left[0] -= 1
             return True
         if not super().picks_request(position, count, client, exchange):
             return False
-        if self._pattern == "burst":
-            self._left = self._errors - 1
-        elif self._pattern == "sequential":
-            return self._turn(self._per.of(client.address, position, exchange.head) or "") or self.passed()
+        left[0] = self._errors - 1
         return True
 
     def _turn(self, client: str) -> bool:
         """Whether the pattern has an error for this client's next request."""
-        counts = self._counts.get(client, [0])
-        number_, counts[0] = counts[0], counts[0] + 1
+        with self.ledger.lock:
+            counts = self.ledger.of(client, 0)
+            number_, counts[0] = counts[0], counts[0] + 1
         if self._passes:
             number_ %= self._errors + self._passes
         return number_ < self._errors

@@ -1,4 +1,4 @@
-"""A peer whose proxies are spread over two processes: what holds for one holds for both."""
+"""A peer whose proxies are served by two processes: what holds for one holds for both."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ import pytest
 from raftchaos import limits
 from raftchaos.subprocesses.launch import free_port
 from tests.system.harness import Cluster, PeerProcess, orchestration, outage, wait_until, words_of
-from tests.system.traffic import Sampler, Upstream, probe
+from tests.system.traffic import Upstream, probe
 
 BOUND = 3 * (limits.LEASE + limits.REVERT)
 
 
 class Node:
-    """A peer with the proxies `a` and `b`, each in a process of its own."""
+    """A peer with the proxies `a` and `b`, both in both processes."""
 
     def __init__(self, cluster: Cluster, upstream: Upstream) -> None:
         self.cluster = cluster
@@ -25,13 +25,21 @@ class Node:
             1, lambda _: [{"name": n, "listen": f"127.0.0.1:{p}", "upstream": service} for n, p in self.ports.items()]
         )
         self.peer: PeerProcess = cluster["node-1"]
+        self.both = list(self.processes().values())
 
     def answers(self) -> dict[str, int | str]:
-        """What a request through each proxy gets."""
-        return {name: probe(port)[2] for name, port in self.ports.items()}
+        """What a request through each proxy gets, if that is the same from both processes."""
+        got = []
+        for process in self.both:
+            process.suspend()  # so the other one accepts
+            try:
+                got.append({name: probe(port)[2] for name, port in self.ports.items()})
+            finally:
+                process.resume()
+        return got[0] if got[0] == got[1] else {}
 
     def processes(self) -> dict[str, psutil.Process]:
-        """The proxy processes, by the names of their sockets, which are in the order of the proxies."""
+        """The proxy processes, by the names of their sockets."""
         found = {}
         for child in self.peer.children():
             words = words_of(child)
@@ -61,25 +69,22 @@ def test_a_killed_main_is_cleaned_up_after_in_both_and_the_next_adopts_both(node
     node.peer.start()
     node.cluster.wait_ready()
     assert {name: process.pid for name, process in node.processes().items()} == pids
-    task = node.break_both(1)
+    task = node.break_both(3)
     assert node.cluster.wait_task(task, 30)["verdict"] == "observed"
     wait_until(lambda: node.answers() == {"a": 200, "b": 200}, 10, "both relay again")
     assert node.peer.stop() == 0
     node.peer.wait_childless()
 
 
-def test_a_killed_process_takes_only_its_own_proxies_along(node: Node) -> None:
-    task = node.break_both(12)
-    other = Sampler(node.ports["a"])
-    try:
-        killed = node.processes()["proxy-2"]
-        killed.kill()
-        wait_until(lambda: node.processes().get("proxy-2", killed).pid != killed.pid, 20, "another is started")
-        wait_until(lambda: node.answers() == {"a": 503, "b": 503}, 10, "it has its proxy and its fault")
-    finally:
-        other.close()
-    assert {result for _, _, result in other.samples} == {503}, "the other one relays on, with its fault"
-    assert node.cluster.wait_task(task, 40)["verdict"] == "observed"
+def test_a_killed_process_takes_only_its_own_connections_along(node: Node) -> None:
+    task = node.break_both(600)
+    killed = node.processes()["proxy-2"]
+    killed.kill()
+    wait_until(lambda: node.processes().get("proxy-2", killed).pid != killed.pid, 20, "another is started")
+    node.both = list(node.processes().values())
+    wait_until(lambda: 'restarts_total{component="proxy-2"} 1.0' in node.peer.get("/metrics"), 30, "it is ready")
+    assert node.answers() == {"a": 503, "b": 503}, "it has the proxies and their fault"
+    assert node.peer.get(f"/api/v1/tasks/{task}")["status"] == "running"
     restarts = [line for line in node.peer.get("/metrics").splitlines() if "process_restarts_total{" in line]
     assert 'raftchaos_process_restarts_total{component="proxy-2"} 1.0' in restarts
     assert 'raftchaos_process_restarts_total{component="proxy"} 0.0' in restarts

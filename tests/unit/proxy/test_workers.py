@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
-import signal
-from collections import Counter
+import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -17,12 +15,10 @@ from raftchaos.core.measures.cells import ALL, OTHER, REQUEST, Cell, Group, Wait
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.core.measures.traffic import Traffic
 from raftchaos.core.proxied import FaultSpec, ProxySpec
-from raftchaos.faults.undo_plan import UndoPass
 from raftchaos.proxy import workers
 from raftchaos.proxy.workers import ProxyWorkers
 from tests.in_memory.proxy import InMemoryProxy
 from tests.unit.proxy.proxy_world import World, boot, listener, read_response, request
-from tests.waiting import until
 
 
 class Stub(InMemoryProxy):
@@ -55,11 +51,11 @@ def stubs(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[..., Awai
 
 
 async def add(plane: ProxyWorkers, *names: str) -> list[str]:
-    """The processes that get these proxies, by the names of their sockets."""
+    """The processes that get these proxies, which cannot be shared, by the names of their sockets."""
     with listener() as sock:
         for name in names:
-            await plane.add_proxy(ProxySpec(name, "127.0.0.1:1", "127.0.0.1:2"), sock)
-    return [Path(plane.socket_of(name)).name for name in names]
+            await plane.add_proxy(ProxySpec(name, "127.0.0.1:1", "https://example.com", "a.pem", "a.pem"), sock)
+    return [Path(path).name for name in names for path in plane.sockets_of(name)]
 
 
 async def test_no_more_processes_than_proxies_and_new_ones_go_where_fewest_are(stubs: Any) -> None:
@@ -159,29 +155,6 @@ async def test_the_traffic_of_a_replaced_process_stays_in_the_sum(stubs: Any) ->
 # ---- with real processes
 
 
-async def test_if_one_process_dies_the_others_relay_on(tmp_path: Path) -> None:
-    plane = ProxyWorkers(tmp_path / "proxy", SystemClock(), most=2)
-    await plane.start()
-    async with World.open(plane) as world:
-        for name in ("web", "echo"):
-            await plane.inject(FaultSpec(f"r@{name}", "latency", name, {"latencyMs": 1}, 1, boot() + 60))
-        reader, writer = await world.connect("web")
-        victim = plane.processes["proxy-2"]
-        assert plane.socket_of("echo") == victim.socket_of("echo")
-        assert victim.pid is not None
-        os.kill(victim.pid, signal.SIGKILL)
-        await until(lambda: not plane.ready)
-        writer.write(request("GET", "/"))
-        assert (await read_response(reader))[0] == 200
-        await until(lambda: plane.ready)
-        assert set(await plane.active()) == {"r@web", "r@echo"}
-        assert [each.restarts for each in plane.processes.values()] == [0, 1]
-        with UndoPass() as undoing:
-            undoing.revert_on_proxies([{"socket": plane.socket_of("echo"), "key": "r@echo"}])
-        assert set(await plane.active()) == {"r@web"}, "the reaper finds it by its undo record"
-    await plane.stop()
-
-
 @pytest.mark.parametrize(("before", "after"), [(2, 1), (1, 2)])
 async def test_the_next_main_adopts_all_whatever_its_option_says(before: int, after: int, tmp_path: Path) -> None:
     first = ProxyWorkers(tmp_path / "proxy", SystemClock(), most=before)
@@ -202,8 +175,8 @@ async def test_the_next_main_adopts_all_whatever_its_option_says(before: int, af
             sock.close()
         writer.write(request("GET", "/"))
         assert (await read_response(reader))[0] == 200, "connections outlive their main"
-        with listener() as sock:
-            await second.add_proxy(ProxySpec("new", f"127.0.0.1:{sock.getsockname()[1]}", "127.0.0.1:1"), sock)
-        holders = Counter(second.socket_of(name) for name in ("web", "echo", "new"))
-        assert sorted(holders.values()) == [1, 2]
+        await world.inject("connection_limit", maxConnections=1)
+        with pytest.raises((ConnectionError, asyncio.IncompleteReadError)):
+            await world.get()  # the one that was open counts, whichever process accepts this one
+        assert len(second.sockets_of("web")) == 2
         await second.stop()
