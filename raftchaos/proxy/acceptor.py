@@ -201,9 +201,22 @@ class Acceptor:
 
     def _take_down(self) -> None:
         self._close_servers()
+        with contextlib.suppress(OSError):  # another program has taken the port
+            if self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
+                while not self._shut_down():
+                    self._share_port(True)
+                    self._sock.listen(0)
         self._share_port(False)
-        with contextlib.suppress(OSError):  # it is down already
+
+    def _shut_down(self) -> bool:
+        """False if another process was faster. Linux refuses the call then, but remembers it: all connections that the
+        socket accepts later would be shut down from the start. Only shutting down while it listens clears that."""
+        self._share_port(False)
+        try:
             self._sock.shutdown(socket.SHUT_RDWR)
+        except OSError as error:
+            return error.errno != errno.ENOTCONN
+        return True
 
     def _close_servers(self) -> None:
         for server in self._servers:

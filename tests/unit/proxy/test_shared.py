@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from raftchaos.clock import SystemClock
-from raftchaos.core.proxied import FaultSpec
+from raftchaos.core.proxied import MAIN_LEASE, FaultSpec
 from raftchaos.errors import ProxyUnavailable
 from raftchaos.faults.undo_plan import UndoPass
 from raftchaos.proxy import shared
@@ -149,14 +149,23 @@ async def test_faults_end_everywhere_and_outlive_a_process(tmp_path: Path) -> No
                 await hang_up(world.writers.pop())
             return [status for _, status in made]
 
+        for turn in range(3):  # both close the port at once, as when a caller of toxiproxy's API disables a proxy
+            await plane.inject(
+                FaultSpec(
+                    f"{turn}@web", "connection_refused", "web", {"unseen": True}, 1, boot() + 60, lease=MAIN_LEASE
+                )
+            )
+            await plane.revert(f"{turn}@web")
+            assert await statuses() == [200, 200]
+
         await world.inject("connection_refused", lease=2.0)
         assert await statuses() == [RESET, RESET]
         with pytest.raises(ConnectionRefusedError):
             await world.connect()
         async with asyncio.timeout(30):
-            while await plane.active():  # noqa: ASYNC110 - other processes know it
-                await asyncio.sleep(0.1)
-        await asyncio.gather(*(each.active() for each in plane.processes.values()))
+            for process in plane.processes.values():
+                while await process.active():  # noqa: ASYNC110 - another process knows it
+                    await asyncio.sleep(0.1)
         assert await statuses() == [200, 200], "the lease has opened the port, and both accept"
         await open_connections(world, 0)
 
