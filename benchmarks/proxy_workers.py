@@ -1,7 +1,7 @@
 """One proxy in one, two and four processes: what a request costs, how that is spread, and how much more they relay.
 
-Client, service and proxy share the cores of one machine. So for the rate each process is held to a share of a core by the
-kernel: then they are what limits it, as on a machine that has a core for each.
+Client, service and proxy share the cores of one machine. So for the rate each process is held to a share of a core by
+the kernel: then they are what limits it, as on a machine that has a core for each.
 """
 
 from __future__ import annotations

@@ -17,8 +17,11 @@ import pytest
 
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import MAIN_LEASE, FaultSpec
-from raftchaos.errors import ProxyUnavailable
+from raftchaos.errors import ProxyUnavailable, Refused
+from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.proxy_fault import ProxyFault
 from raftchaos.faults.undo_plan import UndoPass
+from raftchaos.model.proxy_faults import explore
 from raftchaos.proxy import shared
 from raftchaos.proxy.shared import Memory, Seat, SharedLedger
 from raftchaos.proxy.workers import ProxyWorkers
@@ -115,6 +118,12 @@ async def test_clients_get_the_same_from_one_process_and_from_two(tmp_path: Path
             assert 5 < alone[0].count(200) < len(alone[0]), f"{fault} {parameters} shows nothing"
             assert await experience(two, fault, parameters) == alone, f"{fault} {parameters}"
         assert all([(await each.stats())["web"]["requests"] for each in two.process.processes.values()])
+
+        wanted, node = {"proxy": ["web"], "exploration": {}}, NodeContext("n", ("web",))
+        alone, spread = (ProxyFault(explore.FAULT, Host(world.process, tmp_path)) for world in (one, two))
+        assert alone.resolve(wanted, node) == ("proxy:web",)
+        with pytest.raises(Refused, match="found the proxy web in several processes"):
+            spread.resolve(wanted, node)
 
         await two.inject("bandwidth", "echo", kilobytesPerSecond=100, sharedBy="proxy")
         await limits_hold_in_a_rush(two)
