@@ -59,7 +59,8 @@ from raftchaos.config import (
 @click.option("--log-format", type=click.Choice(LOG_FORMATS), help="Log format: for people (default), or JSON lines.")
 @click.option("--config", metavar="FILE", type=click.Path(path_type=Path), help="YAML with the names of these flags "
               "and `proxies: [{name, listen, upstream}]`, `notifiers`; flags win.")  # fmt: skip
-def command(config: Path | None, **flags: object) -> int:
+@click.option("--for-run", is_flag=True, hidden=True, help="`raftchaos run` starts it, and submits at once.")
+def command(config: Path | None, for_run: bool, **flags: object) -> int:
     """Run a peer until Ctrl-C or SIGTERM.
 
     The first peer creates a cluster; others join it. A peer that was a member before finds its cluster from its data
@@ -80,4 +81,4 @@ def command(config: Path | None, **flags: object) -> int:
 
     from raftchaos.peer import run_peer
 
-    return run_peer(settings)
+    return run_peer(settings, eager=for_run)

@@ -1,8 +1,8 @@
 """Reads the documents of callers where nobody waits for it: in processes that are ended if one
 takes too long.
 
-Another process forks them, with all modules loaded. It is started by the first document. What main sends and gets is
-plain data.
+Another process forks them, with all modules loaded. It is started by the first document, or by `prepare`. What main
+sends and gets is plain data.
 """
 
 from __future__ import annotations
@@ -105,6 +105,12 @@ _forker: tuple[starting.Process, socket.socket] | None = None
 """The process that forks, and the line to it; all readers of this process share them."""
 _idle: Final[list[socket.socket]] = []
 """Connections to processes that have answered."""
+
+
+def prepare() -> None:
+    """Start a process for the first document now, without waiting for it."""
+    with contextlib.suppress(OSError):  # the first document tries again, and its caller hears why not
+        _idle.append(_forked())
 
 
 async def _answer_to(question: bytes) -> bytes:

@@ -19,6 +19,7 @@ from raftchaos.core.log_clock import LogClock
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.errors import RaftchaosError
 from raftchaos.faults.plugins import packages
+from raftchaos.http_server import reading
 from raftchaos.peer.assembly import Assembly
 from raftchaos.peer.ending import first_error
 from raftchaos.peer.identity import PeerIdentity
@@ -34,9 +35,11 @@ LOGGER = logging.getLogger(__name__)
 T = TypeVar("T")
 
 
-def run(settings: PeerSettings, directory: DataDirectory, offered: str) -> None:
+def run(settings: PeerSettings, directory: DataDirectory, offered: str, *, eager: bool = False) -> None:
     """Run a peer on its data directory until SIGTERM or SIGINT. `offered` is a join token from the environment, or
-    empty. Raises RaftchaosError with what ended it."""
+    empty; `eager` as for `run_peer`. Raises RaftchaosError with what ended it."""
+    if eager:
+        reading.prepare()
     packages.load()
     _take_descriptors()
     if settings.insecure:
@@ -44,7 +47,7 @@ def run(settings: PeerSettings, directory: DataDirectory, offered: str) -> None:
             "--insecure: anyone who can connect to %s or %s controls this peer", settings.listen, settings.raft_listen
         )
     with asyncio.Runner(loop_factory=event_loop) as runner:
-        runner.run(_run(settings, directory, offered))
+        runner.run(_run(settings, directory, offered, eager=eager))
 
 
 def _take_descriptors() -> None:
@@ -58,7 +61,7 @@ class _Asked(Exception):
     """The peer was told to end before it had started."""
 
 
-async def _run(settings: PeerSettings, directory: DataDirectory, offered: str) -> None:
+async def _run(settings: PeerSettings, directory: DataDirectory, offered: str, *, eager: bool) -> None:
     asked = asyncio.Event()
     _listen_to_signals(asked)
     clock = SystemClock()
@@ -70,7 +73,10 @@ async def _run(settings: PeerSettings, directory: DataDirectory, offered: str) -
         machine = ReplicatedState()
         log_clock = LogClock(clock, machine)
         replica = await _unless(asked, open_replica(settings, directory, machine, keys, log_clock))
-        await _live(settings, Assembly(settings, directory, replica, machine, clock, log_clock, keys), asked)
+        assembly = Assembly(settings, directory, replica, machine, clock, log_clock, keys)
+        if eager:
+            assembly.observation.probes.prepare()
+        await _live(settings, assembly, asked)
     except _Asked:
         LOGGER.info("%s was ended before it had started", settings.name)
 

@@ -21,8 +21,12 @@ JOIN_TOKEN: Final = "RAFTCHAOS_JOIN_TOKEN"
 LOGGER = logging.getLogger(__name__)
 
 
-def run_peer(settings: PeerSettings) -> int:
-    """Run a peer until SIGTERM or SIGINT. Returns 0; raises RaftchaosError with what ended it."""
+def run_peer(settings: PeerSettings, *, eager: bool = False) -> int:
+    """Run a peer until SIGTERM or SIGINT. Returns 0; raises RaftchaosError with what ended it.
+
+    `eager`: an experiment is about to come. The processes that read it and ask its probes start beside the rest of the
+    peer, instead of one after the other when they are needed.
+    """
     offered = os.environ.pop(JOIN_TOKEN, "")  # first of all: no child process inherits it
     starting.begin()
     logs.set_up(settings.log_level, settings.log_format, settings.name)
@@ -45,7 +49,7 @@ def run_peer(settings: PeerSettings) -> int:
             from raftchaos.peer.main import run
 
             gc.enable()
-            run(settings, directory, offered)
+            run(settings, directory, offered, eager=eager)
         finally:
             directory.close()
     except RaftchaosError as error:

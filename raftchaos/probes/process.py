@@ -84,6 +84,10 @@ class ProbeProcess(_Process):
             self._probes = dict(probes)
             self._tell(Asked(self._probes))
 
+    def prepare(self) -> None:
+        """Start the process before there is a probe. It ends as usual if none comes."""
+        self._wanted.set()
+
     def _work(self) -> Record | None:
         return Asked(self._probes) if self._probes else None
 
