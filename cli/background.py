@@ -10,17 +10,20 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import re
 import shlex
 import socket
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
+from subprocess import TimeoutExpired
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from raftchaos.address import DEFAULT_API, is_loopback, parse_address, parse_ports
+from raftchaos.cli.output import say, typed
 from raftchaos.errors import Conflict, MachineUnusable, Refused, Unreachable
 from raftchaos.subprocesses import starting
 
@@ -32,7 +35,7 @@ _TAKEN: Final = frozenset({"name", "label", "listen", "raft-listen", "proxies"})
 _OF_PROXY: Final = frozenset({"name", "listen", "upstream", "certificate", "key", "ca", "tls", "cluster"})
 """The same for the settings of a proxy."""
 _SAID: Final = 2_000  # characters of the log in an error
-_POLL: Final = 0.05
+_POLL: Final = 0.02
 
 
 def peers_or_own(peers: str, files: Sequence[Path], *, why_not: str = "") -> str:
@@ -151,9 +154,9 @@ def why_by_hand(settings: PeerSettings, said: Mapping[str, Any]) -> str:
 
 def _start(settings: PeerSettings, config: Path | None) -> None:
     """Returns once the peer answers, and says how to end it. Raises MachineUnusable with what it has said."""
-    from raftchaos.subprocesses.launch import READY_TIMEOUT, answers
+    from raftchaos.subprocesses.launch import READY_TIMEOUT, STOP_TIMEOUT, answers
 
-    words = [*("-m", "raftchaos.cli.main", "peer"), *(("--config", str(config)) if config is not None else ())]
+    words = ["-m", "raftchaos.cli.main", "peer", "--for-run", *(("--config", str(config)) if config else ())]
     file = settings.data_dir / "peer.log"
     file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with file.open("wb") as log:
@@ -165,17 +168,21 @@ def _start(settings: PeerSettings, config: Path | None) -> None:
             start_new_session=True,
             cwd=Path.cwd(),
         )
-    import raftchaos.client  # noqa: F401 - which takes a while, and is needed as soon as the peer answers
-
     try:
+        import raftchaos.cli.waiting  # which takes a while, and is needed as soon as the peer answers
+        import raftchaos.client  # noqa: F401
+
         end = time.monotonic() + READY_TIMEOUT
         while not answers(settings.listen, "/readyz"):
             if process.poll() is not None or time.monotonic() > end:
-                told = file.read_text(errors="replace")[-_SAID:].strip()
-                raise MachineUnusable(f"the peer {settings.name} did not start: {told}", hint=f"its log is {file}")
+                raise _failure(settings.name, file)
             time.sleep(_POLL)
-    except BaseException:  # also Ctrl-C: nobody was told of it yet
+    except BaseException as error:  # also Ctrl-C: nobody was told of it yet
         process.terminate()
+        if isinstance(error, KeyboardInterrupt):
+            say(f"interrupted before anything began; to run it again: {typed()}")
+        with contextlib.suppress(TimeoutExpired):
+            process.wait(STOP_TIMEOUT)  # else the next command finds its ports taken
         raise
     ways = ", ".join(f"{name} is at {listen}" for name, listen, *_ in settings.proxies)
     told = f"started a peer in the background{ways and f': {ways}'}. It stays; to end it: kill {process.pid}"
@@ -185,3 +192,11 @@ def _start(settings: PeerSettings, config: Path | None) -> None:
         told += f"\nother commands, such as `raftchaos halt`, find it with --peer {settings.listen}"
     with contextlib.suppress(OSError):
         print(told, file=sys.stderr, flush=True)
+
+
+def _failure(name: str, log: Path) -> MachineUnusable:
+    """Why a peer did not start: its own error and hint, else the end of its log."""
+    told = log.read_text(errors="replace")[-_SAID:].strip()
+    own = re.search(r"^error: (.+)\nhint: (.+)\Z", told, re.MULTILINE)
+    why, hint = own.groups() if own else (told, f"its log is {log}")
+    return MachineUnusable(f"the peer {name} did not start: {why}", hint=hint)

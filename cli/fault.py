@@ -202,12 +202,12 @@ async def _only_node(client: Client) -> tuple[str, ...]:
 
 
 async def _inject(client: Client, document: Json, *, wait: bool) -> TaskView:
-    from raftchaos.cli.waiting import see_through
+    from raftchaos.cli.waiting import see_through, until_signal
 
     async def submitted() -> list[TaskView]:
         return [await _typed(client.submit(document))]
 
-    return (await (see_through(client, submitted(), None, []) if wait else submitted()))[0]
+    return (await (until_signal(see_through(client, submitted(), None, [])) if wait else submitted()))[0]
 
 
 async def _typed(answer: Awaitable[T]) -> T:

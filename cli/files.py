@@ -14,7 +14,7 @@ import click
 
 from raftchaos import limits
 from raftchaos.cli.options import did_you_mean
-from raftchaos.cli.output import harmless, say
+from raftchaos.cli.output import harmless, say, typed
 from raftchaos.errors import InvalidDocument, RaftchaosError, UsageError
 from raftchaos.files import read_bytes
 
@@ -164,7 +164,11 @@ def _meant(missing: Path) -> str:
         with contextlib.suppress(OSError, ValueError):  # ValueError: a null character in the name
             there |= {file.stem: file for file in folder.iterdir() if file.suffix in ENDINGS and file != missing}
     near = difflib.get_close_matches(missing.stem, there, n=1)
-    return f"did you mean {there[near[0]]}?" if near else f"correct the path, or {_FIRST}"
+    if not near:
+        return f"correct the path, or {_FIRST}"
+    meant = str(there[near[0]])
+    again = typed(str(missing), meant)
+    return f"you may mean {again}" if meant in again else f"did you mean {meant}?"  # typed as ./name, it is not found
 
 
 @contextlib.contextmanager

@@ -29,9 +29,9 @@ from typing import NoReturn
 import click
 
 from raftchaos._version import VERSION
-from raftchaos.errors import MachineUnusable, RaftchaosError, UsageError
+from raftchaos.cli import INTERRUPTED
+from raftchaos.errors import InvalidDocument, MachineUnusable, RaftchaosError, UsageError
 
-INTERRUPTED = 130  # as a shell tells it: 128 + SIGINT
 OUTPUT_CLOSED = 141  # 128 + SIGPIPE: the reader of our output has gone
 
 FIRST: dict[str, str] = {
@@ -78,8 +78,8 @@ COMMANDS = {**FIRST, **MORE}
 
 
 MEANT = {
-    "stop": "`raftchaos halt` reverts every fault at once",
-    "start": "`raftchaos run FILE` starts an experiment",
+    "stop": "to revert every fault at once: `raftchaos halt`",
+    "start": "to start an experiment: `raftchaos run FILE`",
 }
 """What people type who know other programs."""
 
@@ -102,9 +102,19 @@ class LazyGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         if args and args[0] not in COMMANDS and not args[0].startswith("-"):
             if args[0] in MEANT:
-                raise click.UsageError(f"there is no command {args[0]!r}: {MEANT[args[0]]}", ctx)
+                raise UsageError(f"there is no command {args[0]!r}", hint=MEANT[args[0]])
             raise click.UsageError(f"found the command {args[0]!r}{_nearest(args[0])}", ctx)
         return super().resolve_command(ctx, args)
+
+    def invoke(self, ctx: click.Context) -> object:
+        from raftchaos.cli.output import typed
+
+        try:
+            return super().invoke(ctx)
+        except InvalidDocument as error:
+            if error.hint == error.spec.hint:
+                error.hint = f"correct the file, then run it again: {typed()}"
+            raise
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         for title, commands in (("Commands", FIRST), ("More", MORE)):
@@ -197,7 +207,7 @@ def _run(args: list[str]) -> int:
     from raftchaos.cli.output import OutputFailed
 
     try:
-        code = cli.main(args, prog_name="raftchaos", standalone_mode=False)
+        code = cli.main(args, prog_name="raftchaos", standalone_mode=False, obj=tuple(args))
         if sys.stdout is not None:
             sys.stdout.flush()
     except click.exceptions.NoArgsIsHelpError as error:

@@ -158,6 +158,15 @@ def say(text: str) -> None:
         print(leading(text), file=sys.stderr, flush=True)
 
 
+def typed(wrong: str = "", right: str = "") -> str:
+    """This command as it was typed, in backticks, for a hint that ends in it; its word `wrong` is replaced."""
+    import shlex
+
+    context = click.get_current_context(silent=True)
+    words = [right if wrong and one == wrong else one for one in (context and context.obj) or ()]
+    return f"`{harmless(shlex.join(['raftchaos', *words]))}`"
+
+
 def leading(text: str, written: Callable[[str], str] = str) -> str:
     """The text, whose commands (in backticks) lead to the peers that this one asks, `written` as the text needs it."""
     context = None if "`raftchaos " not in text else click.get_current_context(silent=True)

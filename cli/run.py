@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -14,7 +13,7 @@ from raftchaos.cli.connection import ask
 from raftchaos.cli.files import FILES, SETTINGS, experiments_of, read_documents, scenarios_of
 from raftchaos.cli.in_turn import Waiting, check_reports, run_in_turn, submit, verdicts_table
 from raftchaos.cli.options import client_options, span
-from raftchaos.cli.output import plain, say, show
+from raftchaos.cli.output import plain, say, show, typed
 from raftchaos.errors import InvalidDocument, RaftchaosError, UsageError
 
 if TYPE_CHECKING:
@@ -103,24 +102,30 @@ def command(
             return 0
         for one in schedules:
             say(f"{one.name} runs by its schedule: `raftchaos schedule show {one.name}`")
+    from raftchaos.cli.waiting import until_signal
+
     if not (wait or reports or (len(chosen) > 1 and not together)):
-        views = ask(peers, lambda client: _begin(client, chosen, documents))
+        views = ask(peers, lambda client: until_signal(_begin(client, chosen, documents)))
         show(output, {"tasks": views}, *(f"submitted {view.id}" for view in views))
         return 0
-    from raftchaos.cli.task_view import mistake, task_exit_code, task_parts
+    from raftchaos.cli.mistakes import with_corrections
+    from raftchaos.cli.task_view import task_exit_code, task_parts
 
     ended: list[TaskView] = []
     waiting = Waiting(timeout, keep_running, together, reports)
+
+    async def running(client: Client) -> list[str]:
+        return await with_corrections(client, run_in_turn(client, chosen, documents, waiting, ended), ended)
+
     try:
-        ask(peers, lambda client: run_in_turn(client, chosen, documents, waiting, ended))
+        corrections = ask(peers, lambda client: until_signal(running(client)))
     except (RaftchaosError, KeyboardInterrupt, SystemExit):
         if ended and output == "table":
             show(output, None, verdicts_table(ended))
         raise
     show(output, {"tasks": ended}, *(task_parts(ended[0]) if len(ended) == 1 else [verdicts_table(ended)]))
-    again = shlex.join(["raftchaos", "run", *map(str, files), *(f"--set={one}" for one in settings), "--wait"])
-    for fix in dict.fromkeys(filter(None, map(mistake, ended))):
-        say(f"hint: {fix}, then run it again: `{again}`")
+    for correction in corrections:
+        say(f"hint: {correction}, then run it again: {typed()}")
     return max((task_exit_code(view) for view in ended), key=SEVERITY.index)
 
 
@@ -155,11 +160,13 @@ async def _schedule(client: Client, chosen: Sequence[Document], documents: Seque
 
 
 async def _begin(client: Client, chosen: Sequence[Document], documents: Sequence[Document]) -> list[TaskView]:
-    """Submits all, and stays longer only if nobody uses their proxies: their probes may soon let the service do it."""
+    """Submits all, and stays longer only if nobody uses their proxies: their probes may soon let the service do it.
+    Until the command has named them, they end with it."""
     from raftchaos.cli.unused import tell_unused
+    from raftchaos.cli.waiting import owning
 
-    views = await submit(client, chosen, documents, end_all=False)
-    await tell_unused(client, views)
+    async with owning(client, submit(client, chosen, documents, end_all=False), []) as views:
+        await tell_unused(client, views)
     return views
 
 

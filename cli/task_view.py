@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from raftchaos.cli.output import ago, plain, table, word
 from raftchaos.model.explained import explained, verdict_words
-from raftchaos.model.statuses import FINAL, NO_EVIDENCE, InterruptReason, TaskStatus, Verdict, exit_code
+from raftchaos.model.statuses import FINAL, InterruptReason, TaskStatus, Verdict, exit_code
 from raftchaos.model.weaknesses import look_for
 
 if TYPE_CHECKING:
@@ -34,21 +34,12 @@ _WAITS = {
     TaskStatus.PENDING: "checking that the service is healthy, and waiting for its turn",
     TaskStatus.RECOVERING: "its faults are reverted; waiting for the service to recover",
 }
-_MISTAKES = {
-    NO_EVIDENCE: "let your service use what the fault hits (for a proxy, see `raftchaos proxy list`)",
-    InterruptReason.NOT_WELL: "start your service and its dependencies",
-}
 _PHASES = {"before": "before the faults", "faults": "during the faults", "after": "afterwards"}
 
 
 def task_exit_code(view: TaskView) -> int:
     """The exit code of a command that waited for this task."""
     return exit_code(view.status, view.verdict)
-
-
-def mistake(view: TaskView) -> str:
-    """What to correct if the task could test nothing; else empty."""
-    return _MISTAKES.get(view.reason.partition(":")[0], "") if view.verdict == Verdict.INCONCLUSIVE else ""
 
 
 def under_way(view: TaskRow) -> str:

@@ -6,17 +6,21 @@ import asyncio
 import contextlib
 import signal
 import threading
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import AsyncIterator, Awaitable, Coroutine, Sequence
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from raftchaos.cli.display import task_display
-from raftchaos.cli.output import say
+from raftchaos.cli.output import say, typed
 from raftchaos.errors import ErrorSpec, RaftchaosError, RevertFailed, Unreachable
 from raftchaos.model.statuses import InterruptReason
 
 if TYPE_CHECKING:
     from raftchaos.client import Client
     from raftchaos.model.api.tasks import TaskView
+
+    Submitting = Coroutine[Any, Any, list[TaskView]]
+
+T = TypeVar("T")
 
 
 class WaitedTooLong(RaftchaosError):
@@ -26,6 +30,7 @@ class WaitedTooLong(RaftchaosError):
 
 
 _OFF_WITHIN: Final = 60.0  # seconds for the end of cancelled tasks: reverting has its own limits, and is far faster
+_LAST: Final = 2.0  # seconds after a second Ctrl-C; to submit and to cancel take less
 _SIGNALLED: Final = 128
 """Added to the number of the signal that ended a command, this is its exit code, as shells have it."""
 
@@ -65,32 +70,80 @@ async def wait_for(client: Client, task: str, timeout: float | None, others: Seq
         raise
 
 
+async def until_signal(work: Awaitable[T]) -> T:
+    """What `work` returns. Ctrl-C, SIGTERM or SIGHUP cancel it, and SystemExit is raised once it has cleaned up.
+
+    A second Ctrl-C limits that to `_LAST` seconds. It does not leave at once: many press it twice, and the cluster
+    would not hear that a task is to end.
+    """
+    myself, loop = asyncio.current_task(), asyncio.get_running_loop()
+    received: list[int] = []
+
+    def cancel(*, again: bool) -> None:
+        if myself is not None:
+            myself.cancel()
+            if again:
+                loop.call_later(_LAST, lambda: cancel(again=True))
+
+    def leave(number: int) -> None:
+        if not received:
+            cancel(again=False)
+        elif number == signal.SIGINT:  # `timeout` sends SIGTERM to this process and to its group: no second wish
+            loop.call_later(_LAST, lambda: cancel(again=True))
+        received.append(number)
+
+    for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
+        ignored = signal.getsignal(number) is signal.SIG_IGN  # as nohup has it
+        if not ignored and threading.current_thread() is threading.main_thread():
+            loop.add_signal_handler(number, leave, number)
+    try:
+        return await work
+    except asyncio.CancelledError:
+        if not received:
+            raise
+        raise SystemExit(_SIGNALLED + received[0]) from None
+    finally:
+        myself = None  # the command ends anyway
+
+
+@contextlib.asynccontextmanager
+async def owning(client: Client, submitting: Submitting, tasks: list[str]) -> AsyncIterator[list[TaskView]]:
+    """Submits tasks, adds their ids to `tasks`, and yields them. If it is cancelled meanwhile, or the block is, it ends
+    those that are still in the yielded list, and raises only when their faults are reverted."""
+    myself = asyncio.current_task()
+    assert myself is not None
+    submitted = asyncio.ensure_future(submitting)
+    views: list[TaskView] = []
+    try:
+        views += await asyncio.shield(submitted)
+        tasks += [view.id for view in views]
+        yield views
+    except asyncio.CancelledError:
+        myself.uncancel()
+        if not tasks:
+            views += await _begun(submitted)
+            tasks += [view.id for view in views]
+        if not await end(client, [view.id for view in views], then=f"; to run it again: {typed()}"):
+            raise SystemExit(RevertFailed.spec.exit_code) from None
+        raise
+
+
 async def see_through(
-    client: Client, submitting: Coroutine[Any, Any, list[TaskView]], timeout: float | None, tasks: list[str]
+    client: Client, submitting: Submitting, timeout: float | None, tasks: list[str]
 ) -> list[TaskView]:
     """Submits tasks, shows them until each has ended, and returns them. Their ids are added to `tasks`.
 
-    They do not outlive the wait: if it ends before they do (after `timeout` seconds for one of them, by Ctrl-C or
-    SIGTERM, or as its terminal or the reader of its output is gone) they are cancelled, and this raises only when their
-    faults are off. A second Ctrl-C leaves at once.
+    They do not outlive the wait: if it ends before they do (after `timeout` seconds for one of them, by being
+    cancelled, or as the reader of its output is gone) they are cancelled, and this raises only when their faults are
+    reverted.
     """
-    myself = asyncio.current_task()
-    assert myself is not None
-    received: list[int] = []
-
-    def leave(number: int) -> None:
-        if not received:  # `timeout` and others send it to this process and to its group, which is no second wish
-            myself.cancel()
-        received.append(number)
-
-    _on_signals(leave)
     views: list[TaskView] = []
-    submitted = asyncio.ensure_future(submitting)
     try:
-        tasks += [view.id for view in await asyncio.shield(submitted)]
-        for task in tasks:
-            with task_display() as display:
-                views.append(await client.wait(task, timeout=timeout, on_update=display.update))
+        async with owning(client, submitting, tasks) as left:
+            while left:
+                with task_display() as display:
+                    views.append(await client.wait(left[0].id, timeout=timeout, on_update=display.update))
+                del left[0]
     except TimeoutError:
         late = tasks[len(views)]
         await end(client, tasks[len(views) :])
@@ -103,43 +156,32 @@ async def see_through(
         if not tasks:
             raise
         raise Unreachable(error.message, hint=_goes_on(tasks[len(views)], tasks[len(views) + 1 :])) from error
-    except asyncio.CancelledError:
-        myself.uncancel()
-        tasks += [] if tasks else await _begun(submitted)
-        if not await end(client, tasks[len(views) :]):
-            raise SystemExit(RevertFailed.spec.exit_code) from None
-        if received:
-            raise SystemExit(_SIGNALLED + received[0]) from None
-        raise
     except OSError:  # the progress goes nowhere any more
         await end(client, tasks[len(views) :])
         raise
     return views
 
 
-def _on_signals(leave: Callable[[int], None]) -> None:
-    """Call it with the signal that ends this process; only its main thread gets any."""
-    for number in signal.SIGTERM, signal.SIGHUP:
-        ignored = signal.getsignal(number) is signal.SIG_IGN  # as nohup has it
-        if not ignored and threading.current_thread() is threading.main_thread():
-            asyncio.get_running_loop().add_signal_handler(number, leave, number)
+async def _begun(submitted: Awaitable[list[TaskView]]) -> list[TaskView]:
+    """The tasks whose submit is under way: it may begin them, so its answer is awaited."""
+    try:
+        return await submitted
+    except RaftchaosError:
+        return []
+    except asyncio.CancelledError:
+        say("the peer had not answered yet, and may begin the experiment; to see whether it did: `raftchaos task list`")
+        raise
 
 
-async def _begun(submitted: Awaitable[list[TaskView]]) -> list[str]:
-    """The ids of tasks whose submit is under way: it may begin them, so its answer is awaited."""
-    with contextlib.suppress(RaftchaosError):
-        return [view.id for view in await submitted]
-    return []
-
-
-async def end(client: Client, tasks: Sequence[str]) -> bool:
+async def end(client: Client, tasks: Sequence[str], *, then: str = "") -> bool:
     """Cancels tasks and waits until they have ended; says which continue if that fails, or if the person will not wait.
-    Returns False if a node was lost meanwhile, so that nobody can say whether its faults are off."""
+    Returns False if a node was lost meanwhile, so that nobody can say whether its faults are off. `then` ends the
+    sentence that says that all went well."""
     if not tasks:
         return True
     left, silent = list(tasks), set[str]()
     try:
-        say(f"cancelling {', '.join(tasks)} and reverting all faults (Ctrl-C again leaves at once)")
+        say(f"cancelling {', '.join(tasks)} and reverting all faults (Ctrl-C again leaves within {_LAST:g} s)")
         for task in tasks:
             await client.cancel(task, reason="the command that had begun it has ended")
         for task in tasks:
@@ -150,7 +192,7 @@ async def end(client: Client, tasks: Sequence[str]) -> bool:
             say(f"lost: {', '.join(sorted(silent))}. Faults may be active there until its peer starts again, or")
             say("`raftchaos fault revert --all` there reverts them; all others are reverted")
         else:
-            say("all faults are reverted")
+            say(f"all faults are reverted{then}")
     except (RaftchaosError, TimeoutError) as error:
         say(f"error: {error}")
     finally:

@@ -127,7 +127,7 @@ class TooManyFailures(RaftchaosError):
 class Halted(Refused):
     """Nothing starts while the cluster is halted."""
 
-    spec = ErrorSpec("halted", 409, 5, True, "`raftchaos status` shows why; `raftchaos resume` lifts the halt")
+    spec = ErrorSpec("halted", 409, 5, True, "`raftchaos status` shows why; to lift it: `raftchaos resume`")
 
 
 class NoQuorum(RaftchaosError):

@@ -43,8 +43,10 @@ def listen_on(address: str) -> socket.socket:
         if sock is not None:
             sock.close()
         reason = error.strerror or str(error)
-        hint = "another process may use the port (`ss -ltnp` shows it), or this machine does not have the address"
-        if error.errno == errno.EACCES:
+        hint = "choose an address that this machine has; to list them: `ip -brief address`"
+        if error.errno == errno.EADDRINUSE:
+            hint = f"choose another port, or end the process that has it; to find that: `ss -ltnp sport = :{where[1]}`"
+        elif error.errno == errno.EACCES:
             hint = f"let all users listen there: sudo sysctl net.ipv4.ip_unprivileged_port_start={where[1]}"
         raise MachineUnusable(
             f"cannot listen on {address}: {reason}",

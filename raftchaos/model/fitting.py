@@ -18,7 +18,8 @@ from raftchaos.model.problems import Origin, Path, Problems, choices, shown
 P = TypeVar("P", bound=Part)
 
 _PLAIN: Final = {str: "text", bool: "true or false", int: "a whole number", float: "a number"}
-_UNITS: Final = {"Ms": "milliseconds", "Seconds": "seconds"}
+_UNITS: Final = {"Ms": ("milliseconds", "ms"), "Seconds": ("seconds", "s")}
+_IN_MS: Final = {"ms": 1, "s": 1000, "m": 60_000, "min": 60_000, "h": 3_600_000}
 """By the end of a field's name."""
 _FIELDS_SHOWN: Final = 12  # of a mapping that breaks a rule
 _LARGEST: Final = 1e308  # a whole number beyond it is no float
@@ -186,9 +187,16 @@ def _simple(value: Any, kind: type, path: Path, tell: Tell) -> Any:
 
 
 def _unit(value: Any, path: Path) -> str:
-    """For a text such as "300ms" in place of a number: which unit the number has."""
-    unit = next((words for end, words in _UNITS.items() if path and str(path[-1]).endswith(end)), "")
-    return f" of {unit}, without the unit" if unit and isinstance(value, str) and value[:1].isdigit() else ""
+    """For a text such as "300ms" in place of a number: which unit the number has, and what to write."""
+    unit = next((one for end, one in _UNITS.items() if path and str(path[-1]).endswith(end)), None)
+    if unit is None or not isinstance(value, str) or not value[:1].isdigit():
+        return ""
+    words, short = unit
+    time = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,3})?) ?(ms|s|m|min|h)", value)
+    if time is None:
+        return f" of {words}, without the unit"
+    number = f"{float(time[1]) * _IN_MS[time[2]] / _IN_MS[short]:f}".rstrip("0").rstrip(".")
+    return f" of {words}: write {number}"
 
 
 def _out_of_range(value: Any, meta: Meta) -> str:

@@ -45,7 +45,8 @@ class Problem(Struct, frozen=True):
     def __str__(self) -> str:
         where = self.file if self.line is None else f"{self.file}:{self.line}"
         meant = f"; did you mean {self.suggestion}?" if self.suggestion else ""
-        return f"{where}: {self.path}: found {self.found}, expected {self.expected}{meant}"
+        expected = self.expected.partition(": one of ")[0] if meant else self.expected  # the list would hide it
+        return f"{where}: {self.path}: found {self.found}, expected {expected}{meant}"
 
 
 class Origin(Struct, frozen=True):
@@ -110,9 +111,8 @@ def invalid(problems: Sequence[Problem]) -> InvalidDocument:
     shown = [f"  {problem}" for problem in ordered[: limits.PROBLEMS_SHOWN]]
     if len(ordered) > len(shown):
         shown.append(f"  … and {len(ordered) - len(shown)} more")
-    count = "1 problem" if len(ordered) == 1 else f"{len(ordered)} problems"
     return InvalidDocument(
-        "\n".join([f"{count} in {', '.join(files)}", *shown]),
+        str(ordered[0]) if len(ordered) == 1 else "\n".join([f"{len(ordered)} problems in {', '.join(files)}", *shown]),
         details={"problems": [p.to_dict() for p in ordered[: limits.PROBLEMS_SHOWN]], "count": len(ordered)},
     )
 

@@ -5,12 +5,14 @@ from __future__ import annotations
 import json
 import re
 import shlex
+import socket
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from raftchaos.address import parse_address
 from raftchaos.identity.local import pid_of
 from raftchaos.subprocesses.launch import free_port
 from tests.system.cluster.test_first_steps import SERVICE
@@ -99,13 +101,30 @@ def test_a_service_that_does_not_use_its_proxy_is_told_before_the_first_fault(la
                 assert told in laptop.type(f"{RUN} --dry-run 2>&1")
                 said = laptop.type(f"{RUN} --wait 2>&1; true")
                 assert (told in said.partition("slow: shop")[0]) is missing, said
-                assert (f"then run it again: `{RUN} --wait" in said) is missing, said
+                assert (f"{told} {proxy['upstream']}, then run it again: `{RUN} --wait" in said) is missing, said
                 for when in ("before", "during"):
                     assert re.search(rf"page +{when} the faults +\d+ ms +\d+ ms", said), said
         laptop.type(f"kill {pid_of(laptop.settings['listen'])}")
         log = laptop.folder / "state" / "raftchaos" / "shop" / "peer.log"
         wait_until(lambda: "shop has ended" in log.read_text(), 30, "the peer has ended")
         assert f"let your service connect to {proxy['upstream']} again" in log.read_text()
+
+
+def test_a_port_that_is_taken_and_a_dependency_that_is_down_are_named(laptop: Laptop) -> None:
+    listen = laptop.settings["proxies"][0]["listen"]
+    host, port = parse_address(listen)
+    with socket.create_server((host, port)):
+        error, hint = laptop.type(f"{RUN} 2>&1", code=5).splitlines()
+    assert error == f"error: the peer shop did not start: cannot listen on {listen}: Address already in use"
+    assert hint.endswith(f"`ss -ltnp sport = :{port}`")
+    laptop.experiment["spec"]["steadyState"] = [
+        {"name": "page", "type": "http", "parameters": {"url": f"http://{listen}/"}}
+    ]
+    (laptop.folder / "chaos" / "experiments" / "slow.yaml").write_text(json.dumps(laptop.experiment))
+    hint = laptop.type(f"{RUN} --wait 2>&1", code=4).splitlines()[-1]
+    assert hint.startswith(
+        f"hint: the proxy redis cannot reach 127.0.0.1:1: start redis there, then run it again: `{RUN}"
+    )
 
 
 def test_none_starts_where_a_cluster_was_named(laptop: Laptop) -> None:

@@ -67,6 +67,26 @@ def test_what_is_just_being_submitted_ends_too(cluster: Cluster, shop: Shop, tmp
     assert {task["status"] for task in cluster[peer].get("/api/v1/tasks")["tasks"]} <= {"cancelled"}
 
 
+def test_without_wait_ctrl_c_ends_what_the_command_has_not_named_yet(
+    cluster: Cluster, shop: Shop, tmp_path: Path
+) -> None:
+    (peer,) = shop.start(1).ports
+    file = tmp_path / "outage.yaml"
+    file.write_text(json.dumps(orchestration("parallel", [outage("long", 300)])))
+    command = [*RAFTCHAOS, "run", str(file), "--peer", f"127.0.0.1:{cluster[peer].api}"]
+    cluster[peer].signal(signal.SIGSTOP)  # so that nobody answers
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as waiting:
+        try:
+            wait_until(lambda: psutil.Process(waiting.pid).net_connections("all"), 30, "it asks")
+            waiting.send_signal(signal.SIGINT)
+        finally:
+            cluster[peer].signal(signal.SIGCONT)
+        _, told = waiting.communicate(timeout=60)
+    assert waiting.returncode == 130, told
+    assert f"all faults are reverted; to run it again: `raftchaos run {file} --peer " in told
+    assert [task["status"] for task in cluster[peer].get("/api/v1/tasks")["tasks"]] == ["cancelled"]
+
+
 def test_a_second_sigterm_does_not_keep_it_from_reverting(cluster: Cluster, shop: Shop, tmp_path: Path) -> None:
     """`timeout` sends one to the command and one to its group."""
     (peer,) = shop.start(1).ports
@@ -90,7 +110,7 @@ def test_a_second_sigterm_does_not_keep_it_from_reverting(cluster: Cluster, shop
     assert not active(cluster[peer]), told
 
 
-def test_a_second_ctrl_c_leaves_at_once_and_says_what_goes_on(cluster: Cluster, shop: Shop, tmp_path: Path) -> None:
+def test_a_second_ctrl_c_leaves_soon_and_says_what_goes_on(cluster: Cluster, shop: Shop, tmp_path: Path) -> None:
     (peer,) = shop.start(1).ports
     waiting = run(tmp_path, cluster[peer].api)
     try:

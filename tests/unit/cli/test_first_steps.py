@@ -7,6 +7,7 @@ import io
 import json
 import os
 import pwd
+import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -62,12 +63,37 @@ def test_what_is_written_can_be_used_and_is_not_replaced(raftchaos: Callable[...
     wrong = raftchaos("run", "chaos/peer.yaml")
     assert (wrong.code, "settings of a peer" in wrong.err) == (2, True)
     assert wrong.err.endswith("`raftchaos run chaos/experiments`\n")
-    assert "did you mean chaos/experiments/port-2-slow.yaml?" in raftchaos("run", "port2-slow.yml").err
+    meant = "`raftchaos run chaos/experiments/port-2-slow.yaml --wait`\n"
+    assert raftchaos("run", "port2-slow.yml", "--wait").err.endswith(meant)
     assert raftchaos("run", "nowhere/x.yaml").err.endswith("`raftchaos init`\n")
     before = {file: Path(file).read_text() for file in told["files"]}
     again = raftchaos("init", *GIVEN[:-1], "700")
     assert (again.code, "--force" in again.err) == (5, True)
     assert {file: Path(file).read_text() for file in told["files"]} == before
+
+
+@pytest.mark.parametrize(
+    ("field", "written", "told"),
+    [
+        ("latencyMs", "300ms", "milliseconds: write 300"),
+        ("latencyMs", "1.5 s", "milliseconds: write 1500"),
+        ("durationSeconds", "2m", "seconds: write 120"),
+        ("durationSeconds", "500ms", "seconds: write 0.5"),
+        ("durationSeconds", "2 days", "seconds, without the unit"),
+        ("scenario", "lateny", "of the same files; did you mean latency?"),
+    ],
+)
+def test_one_wrong_value_is_one_line_and_the_command_to_repeat(
+    raftchaos: Callable[..., Done], field: str, written: str, told: str
+) -> None:
+    step = {"name": "slow", "scenario": "latency", "durationSeconds": 3, "parameters": {"latencyMs": 1}}
+    text = re.sub(f'"{field}": [^,}}]+', f'"{field}": "{written}"', json.dumps({"steps": [step]}))
+    head = "apiVersion: raftchaos.io/v1\nkind: ChaosOrchestration\nmetadata: {name: slow}"
+    Path("my file.yaml").write_text(f"{head}\nspec: {text}")
+    error, hint = raftchaos("run", "my file.yaml", "--wait").err.splitlines()
+    assert error.startswith("error: my file.yaml:4: ")
+    assert error.endswith(told)
+    assert hint == "hint: correct the file, then run it again: `raftchaos run 'my file.yaml' --wait`"
 
 
 def test_a_further_dependency_leaves_the_peer_as_it_is(raftchaos: Callable[..., Done]) -> None:

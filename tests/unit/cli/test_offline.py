@@ -179,7 +179,7 @@ def test_addresses_that_are_none(raftchaos, peer: str) -> None:  # type: ignore[
     [
         (["inject", "latency"], "did you mean `fault inject`?"),
         (["ls"], "`task ls` or `fault ls`"),
-        (["stop"], "`raftchaos halt` reverts every fault at once"),
+        (["stop"], "to revert every fault at once: `raftchaos halt`"),
         (["tsk"], "did you mean 'task'?"),
         (["fault", "injct"], "did you mean 'inject'?"),
         (["audit", "zzz"], "expected one of show"),

@@ -305,8 +305,7 @@ def test_the_error_carries_exit_code_and_status() -> None:
     assert caught.value.spec.exit_code == 2
     assert caught.value.spec.http_status == 422
     assert caught.value.message == (
-        "1 problem in a.yaml\n"
-        "  a.yaml:1: (document): found an empty file, expected a document with apiVersion, kind, metadata and spec"
+        "a.yaml:1: (document): found an empty file, expected a document with apiVersion, kind, metadata and spec"
     )
 
 

@@ -1,0 +1,53 @@
+"""What to correct when an experiment could test nothing, as exactly as the proxies of the peer show it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Sequence
+from typing import TYPE_CHECKING
+
+from raftchaos.cli.output import harmless
+from raftchaos.cli.unused import unused
+from raftchaos.errors import RaftchaosError
+from raftchaos.model.statuses import NO_EVIDENCE, InterruptReason, Verdict
+
+if TYPE_CHECKING:
+    from raftchaos.client import Client
+    from raftchaos.model.api.tasks import TaskView
+
+_Failures = dict[tuple[str, str], int]
+"""How often each proxy could not reach its service, by the proxy's name and the service's address."""
+
+
+async def with_corrections(client: Client, work: Awaitable[None], ended: Sequence[TaskView]) -> list[str]:
+    """Awaits `work`, which runs tasks and adds them to `ended`. Returns a clause for each thing to correct."""
+    before = asyncio.create_task(_failures(client))
+    try:
+        await work
+        found = [line for view in ended for line in await _corrections(client, view, before)]
+    finally:
+        before.cancel()
+    return [harmless(line) for line in dict.fromkeys(found)]
+
+
+async def _corrections(client: Client, view: TaskView, before: Awaitable[_Failures]) -> list[str]:
+    reason = view.reason.partition(":")[0] if view.verdict == Verdict.INCONCLUSIVE else ""
+    if reason == NO_EVIDENCE:
+        with contextlib.suppress(RaftchaosError):
+            if idle := await unused(client, view):
+                return idle
+        return ["let your service use what the fault hits (for a proxy, see `raftchaos proxy list`)"]
+    if reason == InterruptReason.NOT_WELL:
+        earlier = await before
+        down = [proxy for proxy, count in (await _failures(client)).items() if count > earlier.get(proxy, count)]
+        named = [f"the proxy {name} cannot reach {upstream}: start {name} there" for name, upstream in down]
+        return named or ["start your service and its dependencies, or correct the probes in `steadyState`"]
+    return []
+
+
+async def _failures(client: Client) -> _Failures:
+    """Empty if the peer does not say: the verdict stands without it."""
+    with contextlib.suppress(RaftchaosError):
+        return {(one.name, one.upstream): one.stats.get("upstreamErrors", 0) for one in await client.proxies()}
+    return {}
