@@ -286,4 +286,6 @@ EXPLORE_ENDPOINTS: Final = 16  # of the entry, whose requests take part
 EXPLORE_ENDPOINT_SHARE: Final = 0.2  # of the requests of one endpoint that take part, unless more of all may
 EXPLORE_TICKETS: Final = 2_000  # in one deal
 EXPLORE_TICKET_LIFE: Final = 2.0  # seconds; an entry that gets no new deal harms nobody after it
+EXPLORE_PATIENCE: Final = 15.0  # seconds after its promised time (without one: twice) an open request counts as late
+EXPLORE_HELD: Final = 60.0  # seconds for which a ticket may make a request hang
 EXPLORE_FINDINGS: Final = 96 * 1024  # bytes in the log

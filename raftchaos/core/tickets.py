@@ -68,11 +68,13 @@ class Ended(Record, frozen=True, array_like=True):
 
 
 class AtEndpoint(Record, frozen=True, array_like=True):
-    """The requests of one endpoint of the entry that had no ticket."""
+    """The requests of one endpoint of the entry that had no ticket, and have ended. Probes are none of them."""
 
     endpoint: Text
+    """`core.measures.cells.OTHER` for all but the busiest together; tickets for that are never used."""
     requests: Count
     failed: Count
+    """Including the late ones."""
 
 
 class AtProxy(Record, frozen=True, array_like=True):
@@ -105,10 +107,19 @@ def together(parts: Sequence[Seen]) -> Seen:
     """What several proxies or processes of a node have seen. They were all given the same turn, so one that has not had
     it all the time means that not everybody has."""
     turns = {part.turn for part in parts}
+    endpoints: dict[str, AtEndpoint] = {}
+    for one in (one for part in parts for one in part.endpoints):
+        known = endpoints.get(one.endpoint, AtEndpoint(one.endpoint, 0, 0))
+        endpoints[one.endpoint] = AtEndpoint(one.endpoint, known.requests + one.requests, known.failed + one.failed)
+    proxies: dict[str, AtProxy] = {}
+    for at in (at for part in parts for at in part.proxies):
+        was = proxies.get(at.proxy, AtProxy(at.proxy, 0, 0, 0, ()))
+        counts = was.requests + at.requests, was.rewritten + at.rewritten, was.other + at.other
+        proxies[at.proxy] = AtProxy(at.proxy, *counts, was.tickets + at.tickets)
     return Seen(
         ended=tuple(one for part in parts for one in part.ended),
         unused=tuple(one for part in parts for one in part.unused),
-        endpoints=tuple(one for part in parts for one in part.endpoints),
-        proxies=tuple(one for part in parts for one in part.proxies),
+        endpoints=tuple(endpoints.values()),
+        proxies=tuple(proxies.values()),
         turn=turns.pop() if len(turns) == 1 else None,
     )

@@ -19,6 +19,8 @@ RISK: Final = 0.05
 """The chance that any weak spot of a search is false, at most; and again that any set only seems to hold."""
 HELD: Final = 0.1
 """A set holds if less than this share of the requests that it touches fail."""
+PROBE_HEADER: Final = "Raftchaos-Probe"
+"""The requests of probes have it, so that they never take part in a search."""
 
 Place = Annotated[int, Meta(ge=0, lt=limits.EXPLORE_FAULTS)]
 Faults = Annotated[tuple[Place, ...], Meta(max_length=limits.EXPLORE_DRAWN)]

@@ -19,6 +19,7 @@ from aiohttp.abc import AbstractResolver, ResolveResult
 from raftchaos.http_client import http_session, reason_of, words_of
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.probes.base import WebParameters
+from raftchaos.model.weak_spots import PROBE_HEADER
 from raftchaos.probes.answers import Answer, read
 from raftchaos.probes.asking import CannotAsk, Means
 from raftchaos.probes.opening import Closed, certificates, look_up
@@ -151,7 +152,7 @@ class Way:
         """Send one request, and read the beginning of the answer; `key` is that of its question, and `keep` says
         whether its connection is kept for the next one. Raises Unreached and CannotAsk."""
         # a compressed body may be a thousand times larger than it looks
-        headers = {"Accept-Encoding": "identity", "User-Agent": "raftchaos"}
+        headers = {"Accept-Encoding": "identity", "User-Agent": "raftchaos", PROBE_HEADER: "1"}
         headers |= {name: value for name, value in (parameters.headers or {}).items() if isinstance(value, str)}
         secrets = await self._secrets_of(parameters, key)
         tls = await self.trust(parameters) if url.startswith("https:") else True

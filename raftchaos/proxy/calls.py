@@ -7,6 +7,7 @@ from typing import Final
 from raftchaos.proxy.commands import DOWNSTREAM
 from raftchaos.proxy.delayline import NEVER, DelayLine
 from raftchaos.proxy.heads import RequestHead
+from raftchaos.proxy.http1_messages import Watcher
 from raftchaos.proxy.http2 import Fields
 
 _PREFIX: Final = 5  # of a gRPC message: whether it is compressed, and its length
@@ -107,6 +108,7 @@ class Call:
         "status",
         "stream",
         "touch",
+        "watcher",
     )
 
     def __init__(self, stream: int, number: int, fields: Fields, now: float) -> None:
@@ -135,6 +137,7 @@ class Call:
         self.sampled: bool | None = None
         """As of an `Exchange`, by faults that take a sample of calls."""
         self.touch: Touch | None = None
+        self.watcher: Watcher | None = None
         self.passed = 0
         """Messages that came through since the touch began."""
         self.lines: list[DelayLine | None] = [None, None]
@@ -158,6 +161,11 @@ class Call:
     def is_grpc(self) -> bool:
         """Whether it is a gRPC call, in which messages can be told apart."""
         return self.counters is not None
+
+    @property
+    def apart(self) -> bool:
+        """Whether it counts in no cell."""
+        return self.watcher is not None and self.watcher.apart
 
     def waits(self, direction: int) -> bool:
         """Whether frames wait in this direction, so that later ones must queue behind them."""

@@ -179,9 +179,9 @@ class ProxyClient:
         """Drop the effect of an ended fault."""
         await self.call("forget", key)
 
-    async def exchange(self, key_prefix: str, deal: Deal | None) -> Seen:
+    async def exchange(self, key_prefix: str, deal: Deal | None, at: float) -> Seen:
         """Give a deal to the faults of a search for weak spots; returns what they have seen since the last call."""
-        return await self.call("exchange", Dealt(key_prefix, deal), Seen)
+        return await self.call("exchange", Dealt(key_prefix, deal, at), Seen)
 
     async def cells(self) -> News:
         """Cells and log lines since the last call, and the traffic since the start."""

@@ -46,6 +46,8 @@ class Dealt(Message, frozen=True):
 
     key_prefix: str
     deal: Deal | None
+    at: Instant
+    """When main sent it; the same for all processes."""
 
 
 class Greeting(Message, frozen=True):

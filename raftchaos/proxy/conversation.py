@@ -125,7 +125,10 @@ class Conversation(Tracker):
         if piece.kind == HEAD and exchange is not None:
             self._begin(exchange, now)
             if not known:  # the service has seen a part of a request that began before the fault
+                head = exchange.head
                 self._intercept(exchange, now)
+                if exchange.head is not head and isinstance(exchange.head.fields, bytes):
+                    data = exchange.head.fields
                 if exchange.answer is None:
                     data = self._edited_head(UPSTREAM, exchange, data, now)
         elif exchange is not None and exchange.edited is not None and (edited := exchange.edited[UPSTREAM]) is not None:
@@ -226,6 +229,7 @@ class Conversation(Tracker):
 
     def service_ended(self, ending: Ending, now: float, out: list[Command]) -> bool:
         """The service has ended the connection. True: answers of faults come first, and then it ends."""
+        self._broke = now
         self._release(DOWNSTREAM, now, out)
         if self._exchanges and self._exchanges[0].edited is not None:
             edited = self._exchanges[0].edited[DOWNSTREAM]
@@ -249,6 +253,8 @@ class Conversation(Tracker):
         if exchanges and not self._responders and exchanges[0].answer is None and exchanges[0].edited is None:
             exchange = exchanges[0]
             if self._responses.single(data):
+                if exchange.watcher is not None:
+                    exchange.watcher.hear(exchange, data)
                 self._pipes.emit(DOWNSTREAM, exchange, data, now, out)
                 if self._responses.body is None:
                     self._response_ended(now, out)
@@ -276,6 +282,8 @@ class Conversation(Tracker):
             elif edited is not None:
                 data = edited.feed(data, piece.end)
                 self.ending = edited.ending
+            if exchange.watcher is not None:
+                exchange.watcher.hear(exchange, data)
         self._pipes.emit(DOWNSTREAM, exchange, data[known:] if known else data, now, out)
         if self.ending is not None:
             return

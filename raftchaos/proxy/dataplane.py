@@ -29,6 +29,7 @@ from raftchaos.proxy.shared import Memory, SharedLedger
 from raftchaos.proxy.splice import Splices
 from raftchaos.proxy.table import Effects, FaultTable
 from raftchaos.proxy.timers import Timers
+from raftchaos.proxy.toxic import Fault
 
 _CELLS_SENT: Final = limits.CONTROL_FRAME - limits.CELL  # bytes of cells in one answer, beyond which no other is put in
 
@@ -46,7 +47,7 @@ class DataPlane:
         self.unread = Unread()
         self.proxies: dict[str, Proxy] = {}
         self.folding = Folding()
-        self.table = FaultTable(FAULTS, self._faults_changed, self.folding.traffic.injected)
+        self.table = FaultTable(FAULTS, self._faults_changed, self.folding.traffic.injected, self._place)
         self.cells: deque[bytes] = deque(maxlen=limits.CELLS_WAITING)
         """Of the last seconds, oldest first, until somebody takes them."""
         self.cells_dropped = 0
@@ -116,12 +117,23 @@ class DataPlane:
         """End faults; returns what each did."""
         return self.table.revert(*keys)
 
-    def exchange(self, key_prefix: str, deal: Deal | None) -> Seen:
-        """See `core.interfaces.ProxyControl.exchange`."""
+    def exchange(self, key_prefix: str, deal: Deal | None, dealt: float) -> Seen:
+        """See `core.interfaces.ProxyControl.exchange`; `dealt` is when main was called."""
         now = self.clock.boot()
         self.table.expire(now)
-        faults = [active.fault for active in self.table.of_run(key_prefix)]
-        return together([fault.exchange(deal, now) for fault in faults if isinstance(fault, Explore)])
+        seen = []
+        for active in self.table.of_run(key_prefix):
+            if isinstance(active.fault, Explore):
+                seen.append(active.fault.exchange(deal, now, dealt))
+                self._watch_turn(active.spec.proxy, now)
+        return together(seen)
+
+    def _watch_turn(self, name: str, now: float) -> None:
+        """A deal has come. Nearly always the faults are the same, and then no connection needs to hear of it."""
+        if self.proxies[name].given != self.table.faults(name, now):
+            self._faults_changed(name)
+        elif name in self._pulse_timers:
+            self._watch_pulses(name, now)
 
     def stats(self) -> dict[str, dict[str, int]]:
         """The counters of each proxy."""
@@ -165,6 +177,9 @@ class DataPlane:
         self.unread.close()
         self.timers.close()
         self.splices.close()
+
+    def _place(self, fault: Fault, name: str) -> None:
+        fault.place(self.proxies[name].spec)
 
     def _faults_changed(self, name: str) -> None:
         proxy = self.proxies.get(name)

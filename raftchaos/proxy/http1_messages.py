@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, ClassVar, Final, NamedTuple
 
 from raftchaos import limits
 from raftchaos.proxy.editing import EditedMessage
@@ -29,6 +29,9 @@ from raftchaos.proxy.heads import (
 )
 from raftchaos.proxy.http1 import Body, request_body, response_body
 
+if TYPE_CHECKING:
+    from raftchaos.proxy.toxic import Toxic
+
 HEAD: Final = "head"
 BODY: Final = "body"
 RAW: Final = "raw"
@@ -36,6 +39,21 @@ _VERSION: Final = b"HTTP/1."
 OTHER: Final = "unfollowed_other"
 """The count of requests that come after something that is no HTTP, and are not followed any more."""
 _NO_CHUNKS: Final = b"0\r\n\r\n"
+
+
+class Watcher:
+    """Learns what becomes of one request. The hooks do nothing here."""
+
+    __slots__ = ()
+
+    apart: ClassVar[bool] = False
+    """The request counts in no cell."""
+
+    def hear(self, exchange: Exchange, data: bytes) -> None:
+        """Bytes of its response over HTTP/1.1; the first of the final one have all of its head."""
+
+    def ended(self, status: int, seconds: float) -> None:
+        """Its client has got a whole response after so long; status 0: it never will, or had given up."""
 
 
 class Exchange:
@@ -48,6 +66,7 @@ class Exchange:
         "began",
         "complete",
         "continued",
+        "drawn",
         "edited",
         "head",
         "number",
@@ -55,6 +74,7 @@ class Exchange:
         "sampled",
         "status",
         "touched",
+        "watcher",
     )
 
     def __init__(self, number: int, head: RequestHead) -> None:
@@ -84,6 +104,9 @@ class Exchange:
         """A fault answers, changes or delays it."""
         self.edited: list[EditedMessage | None] | None = None
         """By direction: the message as faults change it."""
+        self.watcher: Watcher | None = None
+        self.drawn: Toxic | None = None
+        """That of the fault which its ticket names for this proxy."""
 
 
 class Piece(NamedTuple):

@@ -119,7 +119,13 @@ class Http2(Followed):
             self._over(call, call.status)
 
     def _over(self, call: Call, status: int) -> None:
-        if self._calls.pop(call.stream, None) is not None and not call.left:
+        if self._calls.pop(call.stream, None) is None:
+            return
+        if call.watcher is not None:
+            call.watcher.ended(status, self._now - call.began)
+            if call.watcher.apart:
+                return
+        if not call.left:
             self.stats.counts.ended(call.head, status, self._now - call.began)
             if call.sampled is not None:
                 self.stats.counts.grouped(call.sampled, status, self._now - call.began)
@@ -211,7 +217,11 @@ class Http2(Followed):
     def _headers(self, direction: int, frame: Frame, call: Call, fields: Fields, now: float) -> None:
         way = self._ways[direction]
         if direction == UPSTREAM and not call.asked:
+            head = call.head
             self._ask(call, self._toxics, fresh=True)
+            if call.head is not head:
+                fields = [*(field for field in fields if field[0].startswith(b":")), *call.head.headers]
+                way.rewriting = True
         touch = call.touch
         if touch is not None and touch.at_once:
             way.rewriting = True
@@ -336,7 +346,7 @@ class Http2(Followed):
         )
 
     def waits_since(self, *, left: bool) -> float:
-        waiting = [call for call in self._calls.values() if not call.heads]
+        waiting = [call for call in self._calls.values() if not (call.heads or (call.apart and not left))]
         return min((call.began if left else call.said for call in waiting), default=NEVER)
 
     def drop(self) -> None:

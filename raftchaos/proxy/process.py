@@ -370,9 +370,10 @@ class ProxyProcess:
         if self._client is not None:
             await self._client.forget(key)
 
-    async def exchange(self, key_prefix: str, deal: Deal | None) -> Seen:
-        """Give a deal to the faults of a search; returns what they have seen. Raises ProxyUnavailable."""
-        return await self._present().exchange(key_prefix, deal)
+    async def exchange(self, key_prefix: str, deal: Deal | None, at: float = 0.0) -> Seen:
+        """Give a deal to the faults of a search; returns what they have seen. `at` is when it counts as dealt; 0:
+        now. Raises ProxyUnavailable."""
+        return await self._present().exchange(key_prefix, deal, at or self._clock.boot())
 
     def bears(self, key_prefix: str) -> bool:
         """Whether a fault is wanted whose key is `<key_prefix>@<proxy>`."""

@@ -187,7 +187,7 @@ class ControlServer:
         return None, []
 
     async def _do_exchange(self, what: Dealt, fds: list[int]) -> Told:
-        return self._plane.exchange(what.key_prefix, what.deal), []
+        return self._plane.exchange(what.key_prefix, what.deal, what.at), []
 
     async def _do_cells(self, what: None, fds: list[int]) -> Told:
         return News(*self._plane.take_cells(), self._said.take(), self._plane.folding.traffic.packed()), []

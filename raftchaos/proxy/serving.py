@@ -142,6 +142,11 @@ class Proxy:
         context = None if self._inner is None else self._inner.context
         return Layer(relay.client, InnerTls(context, relay.engine.remark))
 
+    @property
+    def given(self) -> list[Fault]:
+        """The faults of the last `set_faults`."""
+        return self.faults[len(self._named) :]
+
     def set_faults(self, faults: list[Fault]) -> None:
         """Apply these faults from now on, to open connections too."""
         new = [fault for fault in faults if fault not in self.faults]
@@ -173,8 +178,8 @@ class Proxy:
     def _distrusted(self) -> None:
         """A client has refused our certificate."""
         self.stats.distrusted += 1
-        for fault in self.faults:
-            fault.effect.add("distrusted")
+        for effect in {fault.effect for fault in self.faults}:  # the parts of a fault share one
+            effect.add("distrusted")
 
     def _greeting(self, fault: TlsHandshake) -> Greeting:
         """What a fault does to the clients that it picks."""

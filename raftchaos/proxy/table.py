@@ -70,8 +70,10 @@ class FaultTable:
         catalogue: Mapping[str, type[Fault]],
         on_change: Callable[[str], None],
         delays: LogHistogram | None = None,
+        place: Callable[[Fault, str], None] = lambda fault, proxy: None,
     ) -> None:
-        """`delays` records the delays made by all faults, in milliseconds."""
+        """`delays` records the delays made by all faults, in milliseconds. `place` tells a new fault of its proxy."""
+        self._place = place
         self._delays = delays or LogHistogram()
         self._catalogue = catalogue
         self._on_change = on_change
@@ -87,18 +89,18 @@ class FaultTable:
     def faults(self, proxy: str, now: float) -> list[Fault]:
         """The faults on at one proxy now: by their `order`, then by when they began."""
         found = [active.fault for active in self._active.values() if active.spec.proxy == proxy and active.on(now)]
-        return sorted(found, key=lambda fault: fault.order)
+        return [part for fault in sorted(found, key=lambda fault: fault.order) for part in fault.parts(now)]
 
     def of_run(self, key_prefix: str) -> list[ActiveFault]:
         """The active faults whose keys are `<key_prefix>@<proxy>`."""
         return [active for key, active in self._active.items() if key == f"{key_prefix}@{active.spec.proxy}"]
 
     def switches(self, now: float) -> dict[str, float]:
-        """When the next pulse switches, by proxy; only proxies that have one."""
+        """When the next pulse switches or turn ends, by proxy; only proxies that have one."""
         found: dict[str, float] = {}
         for active in self._active.values():
-            if active.schedule is not None:
-                proxy, instant = active.spec.proxy, active.schedule.next_switch(now)
+            proxy, instant = active.spec.proxy, (active.schedule or active.fault).next_switch(now)
+            if instant != math.inf:
                 found[proxy] = min(instant, found.get(proxy, instant))
         return found
 
@@ -203,11 +205,12 @@ class FaultTable:
             raise FaultRefused(f"{spec.fault!r} is no fault of the proxy, expected one of {known}")
         try:
             fault = kind.read(spec.parameters, spec.seed)
+            if ledger is not None:
+                fault.ledger, fault.effect.seen_as = ledger, _SEEN
+            self._place(fault, spec.proxy)
         except ValueError as error:
             raise FaultRefused(f"{spec.fault}: {error}") from None
         fault.effect.delays, fault.spares = self._delays, spec.spares
-        if ledger is not None:
-            fault.ledger, fault.effect.seen_as = ledger, _SEEN
         if before is not None:  # it ends after the new one has begun behind it, so that its held data moves there
             before.fault.replaced()
             self._active[_LEAVING] = self._active.pop(key)

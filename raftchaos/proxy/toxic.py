@@ -16,6 +16,7 @@ from msgspec import convert
 
 from raftchaos import limits
 from raftchaos.core.measures.histogram import LogHistogram
+from raftchaos.core.proxied import ProxySpec
 from raftchaos.model.parameters.proxied import ProxyParameters
 from raftchaos.model.pod_probes import PodProbe
 from raftchaos.model.proxy_faults import declared
@@ -133,7 +134,8 @@ class Toxic:
         return not (self.http or self.responds or self.frames or self.calls or self.protocol)
 
     def request(self, exchange: Exchange, now: float) -> Answer | None:
-        """The head of a request is complete. Returns an answer to give in place of the service, or None."""
+        """The head of a request is complete. Returns an answer to give in place of the service, or None. It may
+        replace `exchange.head` by one with other fields, if the request ends where it did."""
         return None
 
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
@@ -153,7 +155,7 @@ class Toxic:
 
     def call(self, call: Call, *, fresh: bool) -> Touch | None:
         """What it does to a call; called once for each. `fresh`: the service has not seen it yet, so the fault may
-        answer.
+        answer, or replace `call.head` by one with other fields.
         """
         return None
 
@@ -244,6 +246,17 @@ class Fault(ABC):
         began, before all that have a place."""
         self.match = Match(parameters.match)
         self.sample = None if parameters.sample is None else Sample(parameters.sample, seed)
+
+    def place(self, proxy: ProxySpec) -> None:  # noqa: B027 - most faults do not need it
+        """It is about to begin on this proxy. Raises ValueError if it cannot."""
+
+    def parts(self, now: float) -> Sequence[Fault]:
+        """What connections get of it now."""
+        return (self,)
+
+    def next_switch(self, now: float) -> float:
+        """When its `parts` change by themselves."""
+        return NEVER
 
     def replaced(self) -> None:  # noqa: B027 - most faults do not need it
         """It ends because another replaces it: the connections that it touched must not be cut."""

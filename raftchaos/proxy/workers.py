@@ -210,9 +210,10 @@ class ProxyWorkers:
         await _each(process.forget(key) for process in self._bearers(key))
 
     async def exchange(self, key_prefix: str, deal: Deal | None) -> Seen:
-        """See ProxyControl. All get the whole deal: only the one that has the entry uses its tickets."""
+        """See ProxyControl. All get the whole deal: those that have the entry share its tickets."""
         bearers = [process for process in self._all if process.bears(key_prefix)]
-        return together(await asyncio.gather(*(process.exchange(key_prefix, deal) for process in bearers)))
+        now = self._clock.boot()
+        return together(await _each(process.exchange(key_prefix, deal, now) for process in bearers))
 
     async def effects(self) -> dict[str, Effects]:
         """See ProxyControl."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Annotated, ClassVar, Final, Literal
+from typing import Annotated, Final, Literal
 
 from msgspec import Meta
 
@@ -110,8 +110,6 @@ class ProxyParameters(FaultParameters):
     others say what they mean by them."""
 
     in_pods = True
-    in_several_processes: ClassVar[bool] = True
-    """Whether all that it keeps across connections is shared by the processes that serve a proxy."""
 
     proxy: Annotated[
         Annotated[list[ProxyName], Meta(min_length=1, max_length=limits.PROXIES), ONCE, ONE_OR_MORE] | None,

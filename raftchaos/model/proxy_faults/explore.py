@@ -42,7 +42,6 @@ class ExploreParameters(ProxyParameters):
     """Makes proxies take part in a search for weak spots. By itself it harms nobody."""
 
     in_pods = False
-    in_several_processes = False  # each would use every ticket, and keep the limits by itself
 
     exploration: Annotated[dict[str, Any], "What is searched: an `Exploration` as plain data."]
 

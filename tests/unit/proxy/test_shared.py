@@ -17,14 +17,13 @@ import pytest
 
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import MAIN_LEASE, FaultSpec
-from raftchaos.errors import ProxyUnavailable, Refused
-from raftchaos.faults.base import Host, NodeContext
-from raftchaos.faults.proxy_fault import ProxyFault
+from raftchaos.core.tickets import Deal
+from raftchaos.errors import ProxyUnavailable
 from raftchaos.faults.undo_plan import UndoPass
-from raftchaos.model.proxy_faults import explore
 from raftchaos.proxy import shared
 from raftchaos.proxy.shared import Memory, Seat, SharedLedger
 from raftchaos.proxy.workers import ProxyWorkers
+from tests.unit.proxy import explored
 from tests.unit.proxy.proxy_world import World, boot, hang_up, read_response, request
 from tests.waiting import until
 
@@ -119,14 +118,27 @@ async def test_clients_get_the_same_from_one_process_and_from_two(tmp_path: Path
             assert await experience(two, fault, parameters) == alone, f"{fault} {parameters}"
         assert all([(await each.stats())["web"]["requests"] for each in two.process.processes.values()])
 
-        wanted, node = {"proxy": ["web"], "exploration": {}}, NodeContext("n", ("web",))
-        alone, spread = (ProxyFault(explore.FAULT, Host(world.process, tmp_path)) for world in (one, two))
-        assert alone.resolve(wanted, node) == ("proxy:web",)
-        with pytest.raises(Refused, match="found the proxy web in several processes"):
-            spread.resolve(wanted, node)
+        await tickets_are_used_once_and_in_their_order(two)
 
         await two.inject("bandwidth", "echo", kilobytesPerSecond=100, sharedBy="proxy")
         await limits_hold_in_a_rush(two)
+
+
+async def tickets_are_used_once_and_in_their_order(world: Any) -> None:
+    search = explored.parameters(explored.candidate("http_error", "web"), entry="web")
+    await world.process.inject(FaultSpec("search@web", "explore", "web", search, 1, boot() + 60))
+    first, second = [(await connect_at(world, place))[0] for place in (0, 1)]
+    assert first
+    assert second
+    await world.process.exchange("search", explored.deal([0], [], [0], [], []))
+    assert [await ask(one) for one in (second, first, first)] == [503, 200, 503]
+    seen = await world.process.exchange("search", Deal())
+    assert (sorted(one.ticket for one in seen.ended), seen.unused) == ([1, 2, 3], (4, 5))
+    assert [(at.proxy, at.requests) for at in seen.proxies] == [("web", 3)]
+    await world.process.revert("search@web")
+    for _, writer in (first, second):
+        await hang_up(writer)
+    await open_connections(world, 0)
 
 
 async def limits_hold_in_a_rush(world: Any) -> None:

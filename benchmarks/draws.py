@@ -1,0 +1,97 @@
+"""What a search for weak spots costs a proxy for each request, beside the same request under one matching fault.
+
+Without sockets, so these are the microseconds of CPU that differ: `python -m benchmarks.draws`.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from raftchaos.core.proxied import ProxySpec
+from raftchaos.core.tickets import Deal, Hand, Ticket
+from raftchaos.model.weak_spots import Candidate, Exploration
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Send
+from raftchaos.proxy.delayline import Budget
+from raftchaos.proxy.engine import Engine
+from raftchaos.proxy.exploring.member import Member
+from raftchaos.proxy.faults import FAULTS
+from raftchaos.proxy.faults.explore import Explore
+from raftchaos.proxy.stats import Stats
+from raftchaos.proxy.toxic import Fault
+from raftchaos.records.record import to_plain
+
+_TIMES: Final = 1000
+_ROUNDS: Final = 15
+_HEAD: Final = (
+    b"GET /api/stock/17 HTTP/1.1\r\nHost: stock.shop.svc:8080\r\nUser-Agent: python-httpx/0.27.0\r\nAccept: */*\r\n"
+    b"Accept-Encoding: gzip, deflate\r\ntraceparent: 00-%032x-00f067aa0ba902b7-01\r\nbaggage: tenant=acme%s\r\n\r\n"
+)
+_BODY: Final = b'{"id": 17, "name": "kettle", "left": 4, "stores": [%s]}' % b", ".join([b'"Hamburg"'] * 40)
+_RESPONSE: Final = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s" % (
+    len(_BODY),
+    _BODY,
+)
+_DOWN: Final = Candidate("stock", "down", "http_error", {"statusCode": 503})
+_SLOW: Final = Candidate("stock", "slow", "latency", {"latencyMs": 1.0})
+_MARKS: Final = Candidate("shop", "", "http_modify", {"direction": "upstream", "setHeaders": {"baggage": "a=b"}})
+_DEAL: Final = Deal((Hand("GET /api/stock/{id}", 1.0, tuple(Ticket(n, (0, 5)) for n in range(_TIMES))),))
+
+Case = Callable[[], Sequence[Fault]]
+
+
+def _explore(proxy: str, deal: Deal | None = None) -> Case:
+    def made() -> Sequence[Fault]:
+        exploration = Exploration("shop", (_DOWN, _SLOW), customers_share=1.0)
+        fault = Explore.read({"exploration": to_plain(exploration)}, 1)
+        fault.place(ProxySpec(proxy, "127.0.0.1:1", "127.0.0.1:2"))
+        fault.exchange(deal, 1.0, 1e6)
+        return fault.parts(1.0)
+
+    return made
+
+
+def _matching(candidate: Candidate, wanted: str) -> Case:
+    parameters: dict[str, Any] = {**candidate.parameters, "match": {"header": {"baggage": [wanted]}}}
+    return lambda: [FAULTS[candidate.type].read(parameters, 1)]
+
+
+CASES: Final[dict[str, tuple[Case, Case, tuple[int, ...] | None]]] = {
+    "entry, with a ticket": (_explore("shop", _DEAL), _matching(_MARKS, "*acme*"), None),
+    "entry, without": (_explore("shop"), _matching(_MARKS, "*other*"), None),
+    "behind it, an error": (_explore("stock"), _matching(_DOWN, "*raftchaos*"), (0, 5)),
+    "behind it, a delay": (_explore("stock"), _matching(_SLOW, "*raftchaos*"), (1, 5)),
+    "behind it, a ticket for others": (_explore("stock"), _matching(_DOWN, "*other*"), (4, 5)),
+    "behind it, no ticket": (_explore("stock"), _matching(_DOWN, "*other*"), None),
+}
+"""The search, the fault to compare it with, and the faults of the requests' tickets."""
+
+
+def microseconds(faults: Sequence[Fault], requests: Sequence[bytes]) -> float:
+    """CPU time of one request with its response."""
+    engine, now = Engine(Stats(), Budget()), 1.0
+    engine.open(faults, now)
+    began = time.process_time()
+    for request in requests:
+        sent = engine.receive(UPSTREAM, request, now)[0]
+        assert type(sent) is Send
+        if sent.direction == UPSTREAM and type(engine.receive(DOWNSTREAM, _RESPONSE, now)[0]) is not Send:
+            now += 0.002
+            engine.wake(now)
+    return (time.process_time() - began) / len(requests) * 1e6
+
+
+def main() -> None:
+    """Print the least of several rounds, which take turns."""
+    member = Member("baggage", 1)
+    for name, (search, fault, drawn) in CASES.items():
+        members = (b"" if drawn is None else b"," + member.text(Ticket(number, drawn)) for number in range(_TIMES))
+        requests = [_HEAD % pair for pair in enumerate(members)]
+        rounds = [(microseconds(search(), requests), microseconds(fault(), requests)) for _ in range(_ROUNDS)]
+        ours, theirs = map(min, zip(*rounds, strict=True))
+        print(f"{name:32} {ours:5.1f} µs, one fault {theirs:5.1f} µs: {ours - theirs:+.1f}")
+
+
+if __name__ == "__main__":
+    main()

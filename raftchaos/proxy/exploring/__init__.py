@@ -1,0 +1,1 @@
+"""What the fault `explore` is made of. Pure. See "The search for weak spots" in `proxy/DESIGN.md`."""

@@ -1,0 +1,142 @@
+"""The faults that inject a candidate: those of the catalogue, one for each protocol that its proxy may carry."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, ClassVar, Final, NamedTuple, get_args
+
+from raftchaos import limits
+from raftchaos.model.parameters.proxied import ProxyParameters
+from raftchaos.model.proxy_faults.explore import unfit_candidate
+from raftchaos.model.proxy_faults.grpc import StatusName
+from raftchaos.model.weak_spots import Candidate
+from raftchaos.proxy.calls import status_of
+from raftchaos.proxy.commands import UPSTREAM, Ending
+from raftchaos.proxy.delayline import NEVER
+from raftchaos.proxy.http1_messages import Exchange
+from raftchaos.proxy.toxic import FAULTS, Chunks, Client, Fault, Toxic
+
+Parameters = Mapping[str, Any]
+Named = tuple[str, Parameters]
+"""A type with its parameters."""
+
+_GRPC_STATUSES: Final = {
+    400: "INVALID_ARGUMENT",
+    401: "UNAUTHENTICATED",
+    403: "PERMISSION_DENIED",
+    404: "NOT_FOUND",
+    408: "DEADLINE_EXCEEDED",
+    409: "ABORTED",
+    429: "RESOURCE_EXHAUSTED",
+    499: "CANCELLED",
+    500: "INTERNAL",
+    501: "UNIMPLEMENTED",
+    502: "UNAVAILABLE",
+    503: "UNAVAILABLE",
+    504: "DEADLINE_EXCEEDED",
+}
+_ON_BYTES: Final = ("blackhole", "latency", "reset_peer")
+_OF_HTTP: Final = ("skipped_http2", "skipped_websock", "unfollowed_", "unchanged")
+
+
+class PerRequest(NamedTuple):
+    """What a ticket does to a request of HTTP/1.1, and to a call of gRPC."""
+
+    http: Fault
+    grpc: Fault | None
+
+
+def per_request(candidate: Candidate, seed: int) -> PerRequest:
+    """The faults for a ticket that names this candidate. Raises ValueError."""
+    type_, parameters = _checked(candidate)
+    if type_ == "reset_peer":  # by the clock alone it would hit the next request of the connection
+        parameters = {**parameters, "since": "firstByte"}
+    grpc = _over_grpc(type_, parameters)
+    return PerRequest(_made(_over_http(type_, parameters), seed), grpc and _made(grpc, seed))
+
+
+def for_everybody(candidate: Candidate, seed: int) -> list[Fault]:
+    """The faults for a turn of this candidate. Raises ValueError."""
+    type_, parameters = _checked(candidate)
+    grpc = None if type_ in _ON_BYTES else _over_grpc(type_, parameters)
+    faults = [_made(one, seed) for one in (_over_http(type_, parameters), grpc) if one is not None]
+    return [*faults, _ResetOthers(ProxyParameters(), seed)] if type_ == "http_error" else faults
+
+
+def _checked(candidate: Candidate) -> Named:
+    if expected := unfit_candidate(candidate.type, candidate.parameters, everybody=candidate.everybody):
+        raise ValueError(f"found {candidate.type} as {candidate}, expected {expected}")
+    return candidate.type, candidate.parameters
+
+
+def _made(named: Named, seed: int) -> Fault:
+    return FAULTS[named[0]].read(named[1], seed)
+
+
+def _over_grpc(type_: str, said: Parameters) -> Named | None:
+    """What a client of gRPC would notice of it, for one call alone: others share its connection."""
+    direction = said.get("direction", "downstream")
+    status = said.get("statusCode") or (said.get("statusCodes") or [503 * (type_ == "http_error")])[0]
+    match type_:
+        case "grpc":
+            return type_, said
+        case "http_error" | "http_modify" if status >= 400:
+            return "grpc", {"status": _GRPC_STATUSES.get(status, "UNKNOWN")}
+        case "reset_peer":
+            return "grpc", {"status": "UNAVAILABLE"}
+        case "latency":
+            points = said.get("quantiles") or [said]
+            median = next((one for one in points if one.get("percent", 50) >= 50), points[-1])
+            delay = {"delayMs": median.get("latencyMs", 100.0), "jitterMs": said.get("jitterMs", 0.0)}
+            return "grpc", {"action": "delay", "direction": direction, **delay}
+        case "blackhole" | "http_abort" if type_ == "blackhole" or said.get("ending") == "stall":
+            return "grpc", {"action": "delay", "direction": direction, "delayMs": 1000 * limits.EXPLORE_HELD}
+        case "http_abort" | "http_modify" if type_ == "http_abort" or {"body", "keepBytes", "corruptRate"} & {*said}:
+            return "grpc", {"action": "abort", "direction": direction}
+    return None
+
+
+def _over_http(type_: str, said: Parameters) -> Named:
+    """A fault of gRPC that did nothing to HTTP/1.1 would seem to hold."""
+    if type_ != "grpc":
+        return type_, said
+    if said.get("action") == "abort":
+        return "http_abort", {}
+    if said.get("action") == "delay":
+        delay = {"latencyMs": said.get("delayMs", 1000.0), "jitterMs": said.get("jitterMs", 0.0)}
+        return "latency", {"direction": said.get("direction", "downstream"), "match": {"path": ["*"]}, **delay}
+    status = said.get("status", "UNAVAILABLE")
+    code = status if isinstance(status, int) else 1 + get_args(StatusName).index(status)
+    return "http_error", {"statusCode": status_of([(b"grpc-status", b"%d" % code)])}
+
+
+class _ResetOthers(Fault):
+    """Where no HTTP is spoken, a reset stands for an error."""
+
+    def toxic(self, position: int, client: Client, now: float) -> Toxic:
+        return _ResetOthersToxic(self)
+
+
+class _ResetOthersToxic(Toxic):
+    __slots__ = ("_fault",)
+
+    ends: ClassVar[bool] = True
+
+    def __init__(self, fault: Fault) -> None:
+        super().__init__()
+        self._fault = fault
+
+    @property
+    def on_bytes(self) -> bool:
+        return False  # requests of HTTP are not touched by it
+
+    def not_http(self, kind: str, count: int = 1) -> None:
+        if self.ending is None and not kind.startswith(_OF_HTTP):
+            self.ending = Ending.RESET
+            self._fault.effect.touch("connections")
+
+    def shapes(self, direction: int) -> bool:
+        return direction == UPSTREAM
+
+    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
+        return [(at if self.ending is None else NEVER, data)]

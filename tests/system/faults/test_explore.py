@@ -1,0 +1,139 @@
+"""The proxies of a search for weak spots as real clients see them: a shop of HTTP that asks a service of gRPC."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+import time
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import aiohttp
+import grpc
+import grpc.aio
+import pytest
+from aiohttp import web
+
+from raftchaos import limits
+from raftchaos.address import format_address
+from raftchaos.clock import SystemClock
+from raftchaos.core.proxied import FaultSpec, ProxySpec
+from raftchaos.core.tickets import Deal, Result, Seen
+from raftchaos.errors import ProxyUnavailable
+from raftchaos.proxy.workers import ProxyWorkers
+from tests.system.faults.test_grpc import Shop
+from tests.unit.proxy.explored import SEED, candidate, deal, member, parameters
+from tests.unit.proxy.proxy_world import boot, echo, listener
+
+RUN = "task/0/0/node#0"
+DOWN, SLOW, CACHE = range(3)
+SEARCH = parameters(
+    candidate("http_error"),
+    candidate("latency", latencyMs=600_000.0),
+    candidate("http_error", "cache", everybody=True),
+)
+
+
+@dataclass
+class World:
+    """Three proxies, each in two processes."""
+
+    proxies: ProxyWorkers
+    addresses: dict[str, str]
+    session: aiohttp.ClientSession
+    stock: Shop
+
+    async def get(self, **headers: str) -> tuple[int, str]:
+        async with self.session.get(f"http://{self.addresses['shop']}/", headers=headers) as answer:
+            return answer.status, await answer.text()
+
+    async def get_with(self, number: int, *faults: int) -> tuple[int, str]:
+        """The ticket is dealt on an open connection, right before its request."""
+        await self.get()
+        await self.proxies.exchange(RUN, deal(faults, first=number))
+        return await self.get()
+
+    async def cache_answers(self) -> bool:
+        with contextlib.suppress(ConnectionError):
+            host, port = self.addresses["cache"].split(":")
+            reader, writer = await asyncio.open_connection(host, int(port))
+            with contextlib.closing(writer):
+                writer.write(b"\0get\n")
+                return bool(await reader.read(1))
+        return False
+
+
+@pytest.fixture
+async def world(tmp_path: Path) -> AsyncIterator[World]:
+    async with contextlib.AsyncExitStack() as stack:
+        sockets = {name: stack.enter_context(listener()) for name in ("shop", "stock", "cache")}
+        addresses = {name: format_address(*sock.getsockname()) for name, sock in sockets.items()}
+        server, stock = grpc.aio.server(), Shop()
+        server.add_generic_rpc_handlers((stock,))
+        ports = {"stock": server.add_insecure_port("127.0.0.1:0")}
+        await server.start()
+        stack.push_async_callback(server.stop, None)
+        cache = await asyncio.start_server(echo, "127.0.0.1", 0)
+        stack.callback(cache.close)
+        channel = await stack.enter_async_context(grpc.aio.insecure_channel(addresses["stock"]))
+
+        async def shop(request: web.BaseRequest) -> web.Response:
+            passed = [("baggage", value) for value in request.headers.getall("baggage", [])]
+            try:
+                await channel.unary_unary("/shop.Cart/Echo")(b"q", metadata=passed, timeout=60)
+            except grpc.aio.AioRpcError as error:
+                return web.Response(status=502, text=error.code().name)
+            return web.Response(text="served")
+
+        runner = web.ServerRunner(web.Server(shop))
+        await runner.setup()
+        stack.push_async_callback(runner.cleanup)
+        await web.TCPSite(runner, "127.0.0.1", 0).start()
+        ports |= {"shop": runner.addresses[0][1], "cache": cache.sockets[0].getsockname()[1]}
+        proxies = ProxyWorkers(tmp_path / "proxy", SystemClock(), most=2)
+        await proxies.start()
+        stack.push_async_callback(proxies.stop)
+        for name, sock in sockets.items():
+            await proxies.add_proxy(ProxySpec(name, addresses[name], f"127.0.0.1:{ports[name]}"), sock)
+            await proxies.inject(FaultSpec(f"{RUN}@{name}", "explore", name, SEARCH, SEED, boot() + 120))
+        session = await stack.enter_async_context(aiohttp.ClientSession())
+        async with asyncio.timeout(90):
+            yield World(proxies, addresses, session, stock)
+
+
+async def test_a_ticket_harms_one_customer_while_others_share_the_channel(world: World) -> None:
+    assert await world.get(baggage=member(99, DOWN)) == (200, "served"), "it comes from outside"
+    assert await world.get_with(1, DOWN) == (502, "UNAVAILABLE")
+    seen = await world.proxies.exchange(RUN, None)
+    assert [(one.ticket, one.result) for one in seen.ended] == [(1, Result.FAILED)]
+    assert {at.proxy: at.tickets for at in seen.proxies} == {"stock": (1,), "cache": ()}
+    calls = len(world.stock.calls)
+    slow = asyncio.create_task(world.get_with(2, SLOW))
+    while len(world.stock.calls) < calls + 2:  # noqa: ASYNC110 - the service has no event for it
+        await asyncio.sleep(0.01)
+    for _ in range(5):
+        assert await world.get() == (200, "served")
+    assert not slow.done()
+    assert (await world.proxies.revert(f"{RUN}@stock"))["touched"] == 2
+    assert await slow == (200, "served")
+    assert await world.proxies.exchange("another#0", deal([DOWN])) == Seen()
+
+
+async def test_a_turn_ends_by_itself_and_new_processes_go_on(world: World) -> None:
+    assert await world.cache_answers()
+    dealt = time.monotonic()
+    await world.proxies.exchange(RUN, Deal(turn=CACHE))
+    while not await world.cache_answers():  # noqa: ASYNC110 - nobody tells
+        await asyncio.sleep(0.1)
+    assert time.monotonic() - dealt >= limits.EXPLORE_TICKET_LIFE - 0.01
+    entry = world.proxies.processes["proxy"]
+    assert entry.pid is not None
+    os.kill(entry.pid, signal.SIGKILL)
+    with pytest.raises(ProxyUnavailable):
+        await world.proxies.exchange(RUN, None)
+    while not entry.restarts:  # noqa: ASYNC110 - the same
+        await asyncio.sleep(0.05)
+    assert await world.get_with(3, DOWN) == (502, "UNAVAILABLE")

@@ -1,0 +1,58 @@
+"""A small search, and its proxies without sockets."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Sequence
+from typing import Any
+
+from raftchaos.core.proxied import ProxySpec
+from raftchaos.core.tickets import Deal, Hand, Seen, Ticket
+from raftchaos.model.weak_spots import Candidate, Exploration
+from raftchaos.proxy.exploring.member import Member
+from raftchaos.proxy.faults.explore import Explore
+from raftchaos.records.record import to_plain
+from tests.unit.proxy.engine_driver import Driver, complete
+
+_DEALS = itertools.count()
+SEED = 7
+NOW = 1000.0
+OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
+
+
+def candidate(type_: str, proxy: str = "stock", *, everybody: bool = False, **given: Any) -> Candidate:
+    parameters = {name: value for name, value in complete(type_, given).items() if name != "probability"}
+    return Candidate(proxy, type_, type_, parameters, everybody)
+
+
+def parameters(*candidates: Candidate, entry: str = "shop", **more: Any) -> dict[str, Any]:
+    exploration = Exploration(entry, candidates or (candidate("http_error"),), **{"customers_share": 1.0, **more})
+    return {"exploration": to_plain(exploration)}
+
+
+def explore(proxy: str, *candidates: Candidate, upstream: str = "127.0.0.1:2", **more: Any) -> Explore:
+    made = Explore.read(parameters(*candidates, **more), SEED)
+    made.place(ProxySpec(proxy, "127.0.0.1:1", upstream))
+    return made
+
+
+def exchange(fault: Explore, dealt: Deal | None, now: float) -> Seen:
+    """Each deal has an instant of its own."""
+    return fault.exchange(dealt, now, now - 1e-9 * next(_DEALS))
+
+
+def connection(fault: Explore) -> Driver:
+    return Driver(fault.parts(NOW), NOW)
+
+
+def deal(*sets: Sequence[int], endpoint: str = "GET /", share: float = 1.0, first: int = 1) -> Deal:
+    tickets = tuple(Ticket(number, tuple(faults)) for number, faults in enumerate(sets, first))
+    return Deal((Hand(endpoint, share, tickets),))
+
+
+def member(number: int, *faults: int, header: str = "baggage", seed: int = SEED) -> str:
+    return Member(header, seed).text(Ticket(number, faults)).decode()
+
+
+def get(*lines: str, target: str = "/") -> bytes:
+    return "\r\n".join([f"GET {target} HTTP/1.1", "Host: shop", *lines, "\r\n"]).encode()

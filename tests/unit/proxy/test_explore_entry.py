@@ -1,0 +1,253 @@
+"""The entry of a search by events: who takes part, what the service gets, and what is reported."""
+
+from __future__ import annotations
+
+import gzip
+import random
+import re
+from collections import Counter
+from urllib.parse import quote, unquote
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from raftchaos import limits
+from raftchaos.core.tickets import AtEndpoint, Deal, Hand, Result, Ticket
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.exploring.choosing import Choosing
+from raftchaos.proxy.exploring.member import REWRITTEN, Member
+from raftchaos.proxy.heads import parse_request
+from raftchaos.proxy.ledger import Ledger
+from tests.unit.proxy.explored import NOW, OK, SEED, connection, deal, exchange, explore, get, member
+from tests.unit.proxy.grpc_wire import Wire, is_whole
+
+
+def response(body: bytes, status: int = 200) -> bytes:
+    return b"HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n%s" % (status, len(body), body)
+
+
+def chunked(body: bytes) -> bytes:
+    chunks = b"".join(b"1\r\n%c\r\n" % byte for byte in body)
+    return b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n%s0\r\n\r\n" % chunks
+
+
+@pytest.mark.parametrize(
+    ("header", "lines", "expected"),
+    [
+        ("baggage", [], ["baggage: {}"]),
+        ("baggage", ["Baggage:a = %20b;p, c=d", "baggage: e=f"], ["Baggage:a = %20b;p, c=d,{}", "baggage: e=f"]),
+        ("baggage", ["baggage: notraftchaos=1,tool=raftchaos"], ["baggage: notraftchaos=1,tool=raftchaos,{}"]),
+        ("baggage", ["baggage: a=b, raftchaos=x;p,c=d", "baggage: raftchaos=y"], ["baggage: a=b,c=d,{}"]),
+        ("x-request-id", ["X-Request-ID: 4711"], ["X-Request-ID: 4711-{}"]),
+        ("x-request-id", ["X-Request-ID: 4711-raftchaos_old"], ["X-Request-ID: 4711-{}"]),
+        ("tracestate", ["traceparent: p", "tracestate: a=b"], ["traceparent: p", "tracestate: {},a=b"]),
+    ],
+)
+def test_the_member_is_added_and_all_else_kept(header: str, lines: list[str], expected: list[str]) -> None:
+    entry = explore("shop", header=header)
+    exchange(entry, deal([0, 3]), NOW)
+    driver = connection(entry)
+    driver.client(get(*lines))
+    assert driver.sent[UPSTREAM] == get(*(line.format(member(1, 0, 3, header=header)) for line in expected))
+    assert Member(header, SEED).read(parse_request(driver.sent[UPSTREAM])) == (1, b"0-3")
+    assert entry.effect.report() == {"touched": 1, "participants": 1}
+
+
+def test_other_headers_get_what_services_pass_on() -> None:
+    assert re.fullmatch(r"[\w-]+", member(1, 0, 3, header="x-request-id"))
+    added = Member("tracestate", SEED).added(parse_request(get()), b"m")
+    assert re.search(rb"\ntraceparent: 00-[0-9a-f]{32}-[0-9a-f]{16}-00\r\n", bytes(added.fields))  # type: ignore[arg-type]
+
+
+@st.composite
+def spellings(draw: st.DrawFn) -> tuple[str, bytes]:
+    """A valid member as somebody outside may disguise it."""
+    header = draw(st.sampled_from(["baggage", "x-request-id"]))
+    blank = st.sampled_from(["", " ", "\t", "+", "\r\n "])
+    text = member(5, 0, header=header).replace("=", draw(blank) + "=" + draw(blank))
+    text = draw(st.sampled_from(["", "a=b,", "a=b,\r\n ", "a=b%2C"])) + draw(blank) + text
+    for _ in range(draw(st.integers(0, 2))):
+        chance = draw(st.randoms(use_true_random=True))
+        text = "".join(f"%{ord(one):02x}" if one not in "\r\n " and chance.random() < 0.2 else one for one in text)
+    name = draw(st.sampled_from([header, header.upper(), header.replace("-", "_"), header + " "]))
+    head = get(f"{header}: first=1", f"{name}:{text}{draw(st.sampled_from(['', ';p', ',z=1']))}", "Last: 1")
+    return header, head.replace(b"\r\n", b"\n") if draw(st.booleans()) else head
+
+
+@given(spellings())
+@settings(max_examples=150)
+def test_no_member_from_outside_is_obeyed_behind_the_entry(spelled: tuple[str, bytes]) -> None:
+    header, head = spelled
+    driver = connection(explore("shop", header=header))
+    driver.client(head)
+    passed = driver.sent[UPSTREAM]
+    assert passed.endswith((b"\r\nLast: 1\r\n\r\n", b"\nLast: 1\n\n"))
+    assert b": first=1" in passed
+    assert not re.search(rb"\n[ \t]+\r?\n", passed), "some take that for the end of the head"
+    for name, value in parse_request(passed).headers:
+        for text in (value.decode(), unquote(value.decode())):
+            if name.lower().replace(b"_", b"-") == header.encode():
+                assert Member(header, SEED).read(parse_request(get(f"{header}: {text}"))) is None
+
+
+def test_what_propagators_make_of_a_member_is_intact_and_all_else_rewritten() -> None:
+    ours, reader = member(77, 1, 12), Member("baggage", SEED)
+
+    def read(value: str) -> tuple[int, bytes] | None:
+        return reader.read(parse_request(get(f"baggage: {value}")))
+
+    encoded = ours.replace(".", "%2E").replace("-", "%2d")
+    for intact in (f"{ours},a=b", f"a=%20 , {ours.replace('=', ' = ')} ;p", encoded, quote(f"a=b,{ours}")):
+        assert read(intact) == (77, b"1-12")
+    for changed in (ours[:-1], ours[:20], ours.upper(), ours.replace(".77.", ".78."), "raftchaos=redacted"):
+        assert read(changed) is REWRITTEN
+    assert read(member(77, 1, seed=8)) is None
+    assert reader.read(parse_request(get(f"Referer: /?a,{ours}", target=f"/?a,{ours}"))) is None
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_no_deal_makes_more_take_part_than_the_document_allows(seed: int) -> None:
+    chance = random.Random(seed)
+    share = chance.choice([0.01, 0.05, 0.3])
+    choosing, came, took = Choosing(share, seed, Ledger()), Counter[str](), Counter[str]()
+    history = []
+    for number in range(3000):
+        if number % 100 == 0:
+            tickets = (Ticket(0, ()),) * chance.choice([0, 100, 100])
+            choosing.replace([Hand(name, chance.choice([0.1, 1.0]), tickets) for name in "abc"], number)
+        name = chance.choices("abcd", [10, 3, 1, 3])[0]
+        came[name] += 1
+        took[name] += choosing.ticket(name) is not None
+        history.append(took.total())
+        assert took.total() <= share * came.total() + 1e-6
+        assert took[name] <= max(share, limits.EXPLORE_ENDPOINT_SHARE) * came[name] + 1e-6
+    assert max(after - before for before, after in zip(history, history[100:], strict=False)) <= share * 100 + 6
+    assert min(took[name] for name in "abc") > 0, "a busy endpoint takes all"
+
+
+def test_the_share_of_a_hand_is_reached_at_uneven_distances_whatever_the_faults() -> None:
+    def chosen(faults: tuple[int, ...]) -> list[int]:
+        choosing, found = Choosing(0.05, 1, Ledger()), []
+        for number in range(4000):
+            if number % 7 == 0:
+                choosing.replace([Hand("a", 0.05, (Ticket(number, faults),) * 2)], number)
+            found += [number] * (choosing.ticket("a") is not None)
+        return found
+
+    assert 195 <= len(chosen(())) <= 200
+    assert len({number % 20 for number in chosen(())}) > 15
+    assert chosen(()) == chosen((1, 2))
+
+
+def test_tickets_are_used_once_in_their_order_or_given_back() -> None:
+    entry = explore("shop")
+    exchange(entry, deal([0], [], [0], [0], endpoint="GET /cart/{id}"), NOW)
+    driver = connection(entry)
+    probes = ("Raftchaos-Probe: 1", "User-Agent: kube-probe/1.31")
+    for lines, target in [
+        (probes[:1], "/cart/1"),
+        (probes[1:], "/cart/1"),
+        ((), "/cart/2?x"),
+        ((), "/"),
+        ((), "/cart/3"),
+    ]:
+        driver.client(get(*lines, target=target))
+        driver.service(OK)
+    seen = exchange(entry, deal([0], endpoint="GET /cart/{id}", first=9), NOW)
+    assert ([one.ticket for one in seen.ended], seen.unused) == ([1, 2], (3, 4))
+    assert seen.endpoints == (AtEndpoint("GET /", 1, 0),)
+    driver.advance(limits.EXPLORE_TICKET_LIFE)
+    driver.client(get(target="/cart/4"))
+    driver.service(response(b"", 503))
+    seen = exchange(entry, None, driver.now)
+    assert (seen.ended, seen.unused, seen.endpoints) == ((), (9,), (AtEndpoint("GET /cart/{id}", 1, 1),))
+    assert driver.cell().proxies["p"].requests == 5, "all but the one with a fault"
+
+
+@pytest.mark.parametrize(
+    ("said", "result"),
+    [
+        (OK, Result.SERVED),
+        (response(b'{"error": "no such page"}', 404), Result.SERVED),
+        (response(b"", 500), Result.FAILED),
+        (response(b"<p>Sold out, sorry</p>"), Result.FAILED),
+        (chunked(b"we are Sold out"), Result.FAILED),
+        (response(gzip.compress(b"we are Sold out" * 1000)), Result.FAILED),
+        (response(b" " * 5000 + b"Sold out"), Result.SERVED),
+        (response(b'{"id": 7, "error": "no stock"}'), Result.LOOKS_WRONG),
+        (chunked(b'{"data":null,"errors":[{"message":"x"}]}'), Result.LOOKS_WRONG),
+        (response(b'{"ok": false}'), Result.LOOKS_WRONG),
+        (response(b"Error: no stock"), Result.LOOKS_WRONG),
+        (response(b"<html><title>Service Unavailable</title>"), Result.LOOKS_WRONG),
+        (response(b'{"error": null, "errors": [ ], "ok": true}'), Result.SERVED),
+        (response(b'{"error": "", "jobs": [{"error": "disk full"}]}'), Result.SERVED),
+        (response(b"<title>Error handling in Python</title>"), Result.SERVED),
+    ],
+)
+@pytest.mark.parametrize("piece", [9, 10_000])
+def test_what_became_of_a_request(said: bytes, result: Result, piece: int) -> None:
+    entry = explore("shop", error_texts=("Sold out",), late_ms=500.0)
+    exchange(entry, deal([0], [0]), NOW)
+    driver = connection(entry)
+    for seconds in (0.25, 0.75):
+        driver.client(get())
+        driver.advance(seconds)
+        for start in range(0, len(said), piece):
+            driver.service(said[start : start + piece])
+    late = Result.FAILED if result is Result.FAILED else Result.LATE
+    assert [(one.result, one.took_ms) for one in exchange(entry, None, NOW).ended] == [(result, 250), (late, 750)]
+    assert driver.sent[DOWNSTREAM] == said * 2
+    assert not driver.cell().proxies
+
+
+@pytest.mark.parametrize("who", [UPSTREAM, DOWNSTREAM])
+def test_a_request_has_failed_when_its_client_gives_up_or_the_service_breaks_off(who: int) -> None:
+    entry = explore("shop")
+    exchange(entry, deal([0]), NOW)
+    driver = connection(entry)
+    driver.client(get())
+    driver.advance(0.5)
+    driver.eof(who)
+    driver.advance(0.25)
+    if who == UPSTREAM:
+        driver.service(OK)
+    driver.eof(1 - who)
+    assert [(one.result, one.took_ms) for one in exchange(entry, None, NOW).ended] == [(Result.FAILED, 500)]
+
+
+def test_a_request_that_hangs_is_reported_once_and_the_judge_does_not_see_it_wait() -> None:
+    entry = explore("shop", late_ms=1000.0)
+    exchange(entry, Deal(deal([0]).hands, turn=4), NOW)
+    driver = connection(entry)
+    driver.client(get())
+    driver.advance(limits.EXPLORE_PATIENCE)
+    assert not exchange(entry, Deal(), driver.now).ended
+    assert not driver.cell().proxies
+    driver.advance(1.25)
+    assert [(one.result, one.turn) for one in exchange(entry, None, driver.now).ended] == [(Result.LATE, 4)]
+    driver.service(OK)
+    assert not exchange(entry, None, driver.now).ended
+
+
+def test_a_report_is_bounded_however_many_endpoints_there_are() -> None:
+    entry = explore("shop")
+    driver = connection(entry)
+    for number in range(1100):
+        driver.client(get(target=f"/page{number}"))
+        driver.service(OK)
+    endpoints = exchange(entry, None, NOW).endpoints
+    assert (len(endpoints), sum(one.requests for one in endpoints)) == (65, 1100)
+
+
+def test_calls_of_grpc_take_part() -> None:
+    entry = explore("shop")
+    exchange(entry, deal([0], endpoint="POST /shop.Cart/Add"), NOW)
+    wire = Wire(*entry.parts(NOW))
+    for path in ("/shop.Cart/Add", "/shop.Cart/Add", "/grpc.health.v1.Health/Check"):
+        assert is_whole(wire.unary(path, baggage=f"a=b,{member(9, 0)}"), b"q")
+    assert [call.head["baggage"] for call in wire.got[1].values()] == [f"a=b,{member(1, 0)}", "a=b", "a=b"]
+    seen = exchange(entry, None, NOW)
+    assert [(one.ticket, one.result) for one in seen.ended] == [(1, Result.SERVED)]
+    assert seen.endpoints == (AtEndpoint("POST /shop.Cart/Add", 1, 0),)
+    assert wire.driver.cell().proxies["p"].requests == 2
