@@ -1,0 +1,60 @@
+"""What the requests of one endpoint have shown of one set."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Struct
+
+from raftchaos.core.judging.duel import FIRST_MONEY, GOOD, after_failure
+from raftchaos.model.weak_spots import Doubt
+
+SWEPT: Final = 8
+"""After this many good requests a set is unlikely to be a weak spot."""
+
+
+class Proof(Struct, array_like=True, gc=False):
+    """Counts of the tickets that were drawn with a set, and the bet that it holds."""
+
+    drawn: int = 0
+    touched: int = 0
+    failed: int = 0
+    odd: int = 0
+    """Responses that looked like errors."""
+    streak: int = 0
+    """Good requests since the last other one."""
+    money: float = FIRST_MONEY
+    falls: int = 0
+    held: bool = False
+    out: int = 0
+    """Tickets with it that are not closed."""
+
+    def bet(self, bad: bool, goal: float) -> None:
+        """Count a request that it touched. They must come in the order in which they were dealt: failures that end
+        late would be counted too late."""
+        if self.held:
+            return
+        if bad:
+            self.falls += 1
+            self.money = after_failure(self.money, self.falls)
+        else:
+            self.money *= GOOD
+            self.held = self.money >= goal
+
+    @property
+    def examined(self) -> float:
+        """The open set with the least of this is drawn next."""
+        return self.touched + self.out + (self.drawn - self.touched) / 3
+
+    @property
+    def ready(self) -> bool:
+        """Whether another ticket may have it. What is out doubles with each round trip, so that a weak spot fails
+        once before it is suspected, however fast requests come."""
+        return self.out <= self.touched - self.failed + (self.drawn - self.touched) // 2
+
+    def doubt(self, noisy: bool) -> Doubt:
+        """Why more tickets are not worth it, if so. `noisy`: too many requests fail without any fault."""
+        bad = self.failed + self.odd
+        if self.touched >= (30 if noisy else 500) or (bad >= 20 and bad >= 0.07 * self.touched and self.money < 1):
+            return Doubt.ERROR_TEXT if self.odd > self.failed else Doubt.FAILS_SOMETIMES
+        return Doubt.RARE if self.drawn > min(1000, 40 + 7 * self.touched) else Doubt.NONE

@@ -1,0 +1,373 @@
+"""A search for weak spots, as the leader sees it: it hears reports, deals tickets, and says what it has found."""
+
+from __future__ import annotations
+
+from collections import Counter
+from itertools import islice
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.core.exploring import memory, summary
+from raftchaos.core.exploring.baseline import LOOK, Baseline
+from raftchaos.core.exploring.chance import Chance
+from raftchaos.core.exploring.contests import Numbers
+from raftchaos.core.exploring.drawing import Drawing
+from raftchaos.core.exploring.endpoint import Endpoint
+from raftchaos.core.exploring.referee import Referee
+from raftchaos.core.exploring.sets import Field, minus
+from raftchaos.core.exploring.table import Dealt, Purpose, Table
+from raftchaos.core.exploring.traffic import Rate, hand_size, shares
+from raftchaos.core.exploring.turns import Schedule, Turns
+from raftchaos.core.measures.cells import OTHER
+from raftchaos.core.tickets import Deal, Hand, Result, Seen
+from raftchaos.model.weak_spots import Ending, Exploration, Findings, State
+from raftchaos.records.record import pack
+
+_LONGEST_GAP_MS: Final = 1_000  # between two calls; more is a pause
+_THINK_MS: Final = 200
+_OPEN_MS: Final = 15_000
+_MOST_ENDPOINTS: Final = 4 * limits.EXPLORE_ENDPOINTS
+_PATIENCE_MS: Final = 30_000  # for endpoints that have too few requests, or fail without faults
+_LOOKING_MS: Final = 60_000
+_RARE: Final = 0.5  # participants a second, with which an endpoint is not waited for until its sets hold
+_SILENT: Final = 0.05  # with which it is not waited for at all
+
+
+class Search:
+    """The search of one task under one leader. It reads no clock; the same calls give the same answers."""
+
+    def __init__(self, exploration: Exploration, seed: int, term: int, known: Findings | None = None) -> None:
+        """`known`: what the log has of this search. `term` makes ticket numbers and draws differ between leaders."""
+        known = known or Findings()
+        self._exploration = exploration
+        self._field = field = Field(exploration)
+        for spot in known.weak_spots:
+            field.broken.add(spot.faults)
+        self._memory, endpoints = memory.read(known, field)
+        for faults in self._memory.odd:
+            field.odd.add(faults)
+        self._chance = Chance(seed, term, self._memory.dealt)
+        self._now_ms = self._thought_ms = self._busy_ms = 1000 * known.seconds
+        self._began_ms = self._now_ms
+        self._called_ms: float | None = None
+        self._requests, self._participants, self._failed = known.requests, known.participants, known.failed
+        self._ending = known.ending
+        self._endpoints = {one.name: one for one in endpoints}
+        self._drawings = {one.name: Drawing(one, self._chance) for one in endpoints}
+        self._shares: dict[str, float] = {}
+        # beyond what a leader of the same term may have dealt after it last wrote
+        self._first = term << 36
+        self._table = Table(self._first + self._memory.dealt + bool(known.memory) * 2**16, self._open_ms())
+        self._turns = Turns(self._memory.schedule or Schedule(), self._chance, min(3_000, exploration.late_ms or 500))
+        self._referee = Referee(field, self._memory.numbers or Numbers(), known.weak_spots, self._chance)
+        for standing in self._memory.standings:
+            self._referee.resume(self._now_ms, standing)
+        self._turns_begun = bool(self._turns.schedule.active_ms)
+        self._remaining: tuple[float, float | None] = -_PATIENCE_MS, known.remaining_seconds
+
+    def _open_ms(self) -> float:
+        """After how long the entry reports a request that has not ended."""
+        return (self._exploration.late_ms or _OPEN_MS) + _OPEN_MS
+
+    def _tick(self, now_ms: float) -> None:
+        if self._called_ms is not None:
+            self._now_ms += min(_LONGEST_GAP_MS, max(0, now_ms - self._called_ms))
+        self._called_ms = now_ms
+
+    # ---- what nodes report
+
+    def hear(self, now_ms: float, node: str, seen: Seen) -> None:
+        """Take in a report of a node. `now_ms` is of any clock that does not go back."""
+        self._tick(now_ms)
+        turn, requests = self._turns.turn, Counter[str]()
+        for at in seen.proxies:
+            if at.proxy in self._field.at:
+                counts = self._memory.proxies.setdefault(at.proxy, memory.Counts())
+                counts.requests += at.requests
+                counts.marked += len(at.tickets)
+                counts.rewritten += at.rewritten
+                counts.other += at.other
+                if turn is not None and seen.turn != turn and at.proxy == self._field.proxy[turn]:
+                    self._turns.unsettle(self._now_ms)
+        for others in seen.endpoints:
+            self._requests += others.requests
+            if others.endpoint != OTHER and (endpoint := self._endpoint(others.endpoint)) is not None:
+                requests[endpoint.name] += others.requests
+                self._hear_others(endpoint, others.requests, others.failed)
+        self._requests += len(seen.ended)
+        self._participants += len(seen.ended)
+        requests.update(self._table.out[one.ticket].endpoint for one in seen.ended if one.ticket in self._table.out)
+        for name, count in requests.items():
+            if name in self._endpoints:
+                self._endpoints[name].rates.setdefault(node, Rate(self._now_ms)).add(self._now_ms, count)
+        for dealt in self._table.hear(self._now_ms, node, seen):
+            self._close(dealt)
+
+    def _endpoint(self, name: str) -> Endpoint | None:
+        """When there are too many, a new one replaces the quietest of those that reach nothing."""
+        if name not in self._endpoints:
+            if len(self._endpoints) >= _MOST_ENDPOINTS:
+                idle = [one for one in self._endpoints.values() if not one.proofs]
+                if not idle:
+                    return None
+                quietest = min(idle, key=self._rate).name
+                del self._endpoints[quietest], self._drawings[quietest]
+            self._endpoints[name] = Endpoint(name, self._field, Baseline(), {})
+            self._drawings[name] = Drawing(self._endpoints[name], self._chance)
+        return self._endpoints[name]
+
+    def _rate(self, endpoint: Endpoint) -> float:
+        return sum(rate.per_second(self._now_ms) for rate in endpoint.rates.values())
+
+    def _hear_others(self, endpoint: Endpoint, requests: int, failed: int) -> None:
+        if self._turns.turn is None:
+            if self._turns.steady(self._now_ms):
+                endpoint.see_others(self._now_ms, requests, failed)
+            else:
+                endpoint.baseline.others += requests
+        else:
+            endpoint.baseline.others += requests
+            self._failed += failed * (not endpoint.baseline.sick)
+            self._watch(endpoint, requests, failed)
+
+    def _watch(self, endpoint: Endpoint, requests: int, failed: int) -> None:
+        """Requests that had only the fault of the turn: if they fail, it ends at once."""
+        fault = self._turns.turn
+        if fault is not None and self._turns.alarms(endpoint.name, requests, failed, endpoint.baseline.failing):
+            least_ms = max(700, 3_000 / max(_SILENT, endpoint.participants))
+            self._turns.accuse(self._now_ms, fault, endpoint.name, self._referee.numbers.take(), least_ms)
+            self._void()
+            for one in self._endpoints.values():
+                one.suspects.forget(fault)
+
+    def _void(self) -> None:
+        for dealt in self._table.out.values():
+            dealt.void = True
+
+    def _close(self, dealt: Dealt) -> None:
+        field, ended, endpoint = self._field, dealt.ended, self._endpoints.get(dealt.endpoint)
+        dealt.touched = tuple(one for one in dealt.faults if field.proxy[one] in dealt.calls or one in field.everybody)
+        failed = ended is not None and ended.result in (Result.FAILED, Result.LATE)
+        if failed and dealt.touched:
+            self._failed += not (endpoint and endpoint.baseline.sick and field.everybody.issuperset(dealt.faults))
+        elif failed and dealt.faults:
+            self._memory.unsure += 1
+        elif ended is None and not dealt.unused and dealt.faults:
+            self._memory.unsure += 0.5 if dealt.purpose in (Purpose.DUEL, Purpose.QUESTION) else 0.02
+        if endpoint is None:
+            return
+        endpoint.close(dealt)
+        if dealt.unused and dealt.purpose is Purpose.DRAW and dealt.faults:
+            self._drawings[endpoint.name].returned.append(dealt.faults)
+        elif ended is not None and dealt.touched == (self._turns.turn,) and not endpoint.baseline.sick:
+            self._watch(endpoint, 1, failed)
+
+    # ---- what they get
+
+    def deal(self, now_ms: float, node: str) -> Deal:
+        """What this node is to do until its next report. Call it once after each `hear`."""
+        self._tick(now_ms)
+        if not self._ending and self._now_ms - self._thought_ms >= _THINK_MS:
+            self._thought_ms = self._now_ms
+            self._think()
+        if self._ending:
+            return Deal()
+        hands = []
+        for name, share in self._shares.items():
+            if (endpoint := self._endpoints.get(name)) is not None and node in endpoint.rates:
+                size = hand_size(share * endpoint.rates[node].per_second(self._now_ms))
+                hands.append(self._hand(endpoint, node, share, size))
+        return Deal(tuple(hands), self._turns.turn)
+
+    def _allowance(self) -> float:
+        """How many more tickets may have faults: the budget holds even if all that are out fail."""
+        return self._exploration.failures_at_most - self._failed - self._memory.unsure - self._table.harmful
+
+    def _hand(self, endpoint: Endpoint, node: str, share: float, size: int) -> Hand:
+        turn, steady = self._turns.turn, self._turns.steady(self._now_ms)
+        nothing, ill = () if turn is None else (turn,), self._now_ms < endpoint.ill_until_ms
+        drawing, tickets = self._drawings[endpoint.name], []
+        active = steady and endpoint.usable and not ill and not self._exploration.look_only
+        asked = self._asked(endpoint, min(size, int(self._allowance())))[::-1] if active else []
+        if active:
+            drawing.prepare({*self._referee.contested.sets, *endpoint.suspects.sets})
+        for _ in range(size):
+            if asked:
+                dealt = asked.pop()
+            elif active and self._allowance() >= 1:
+                # where nearly all take part, these are the only ones that show how the service does without faults
+                dealt = Dealt(Purpose.DRAW, drawing.draw(turn, 10 if share > 0.5 else 30))
+            else:
+                dealt = Dealt(Purpose.DRAW if steady else Purpose.WATCH, nothing)
+            dealt.endpoint, dealt.node, dealt.dealt_ms, dealt.ill = endpoint.name, node, self._now_ms, ill
+            endpoint.give(dealt)
+            self._turns.watch(self._now_ms, dealt)
+            tickets.append(self._table.put(dealt, minus(dealt.faults, turn)))
+        return Hand(endpoint.name, share, tuple(tickets))
+
+    def _asked(self, endpoint: Endpoint, most: int) -> list[Dealt]:
+        """Up to this many tickets whose sets are not drawn: questions, then duels."""
+        field, turn, most = self._field, self._turns.turn, max(0, most)
+        questions = list(islice(endpoint.suspects.questions(turn, self._referee.contested), most))
+        for faults in list(endpoint.routes.questions):
+            if field.broken.hit(faults):
+                endpoint.routes.questions.remove(faults)
+            elif len(questions) < most and field.turn_of(faults) == turn:
+                endpoint.routes.questions.remove(faults)
+                questions.append(faults)
+        found = [Dealt(Purpose.QUESTION, faults) for faults in questions]
+        for contest in self._referee.at(endpoint.name):
+            if contest.turn == turn:
+                found += contest.tickets(most - len(found))
+        return found
+
+    # ---- what is to be done
+
+    def _think(self) -> None:
+        if self._field.everybody:
+            self._take_turns()
+        self._referee.think(self._now_ms, self._endpoints)
+        for name, endpoint in self._endpoints.items():
+            endpoint.plan()
+            self._drawings[name].prepare({*self._referee.contested.sets, *endpoint.suspects.sets})
+        self._share()
+        self._ending = self._end()
+
+    def _share(self) -> None:
+        rates = {name: self._rate(endpoint) for name, endpoint in self._endpoints.items()}
+        turn, trial = self._turns.turn, self._turns.schedule.trial
+        busy = {
+            name for name, one in self._endpoints.items() if one.baseline.looked < LOOK or self._has_work(one, turn)
+        }
+        busy = {trial.endpoint} if trial else busy
+        found = shares(rates, busy, self._exploration.customers_share)
+        if_busy = found if busy == rates.keys() else shares(rates, set(rates), self._exploration.customers_share)
+        for name, endpoint in self._endpoints.items():
+            endpoint.participants = rates[name] * max(found[name], if_busy[name])
+        first = sorted(rates, key=lambda name: (name not in busy or rates[name] < _SILENT, -rates[name]))
+        # one that has nothing to do keeps a few: it may reach something new, or recover
+        self._shares = {name: max(found[name], if_busy[name] / 20) for name in first[: limits.EXPLORE_ENDPOINTS]}
+
+    def _has_work(self, endpoint: Endpoint, turn: int | None) -> bool:
+        return endpoint.usable and (self._in_question(endpoint, turn) or self._drawings[endpoint.name].open(turn))
+
+    def _in_question(self, endpoint: Endpoint, turn: int | None) -> bool:
+        sets = (*endpoint.suspects.sets, *endpoint.routes.questions)
+        return any(one.turn == turn for one in self._referee.at(endpoint.name)) or any(
+            self._field.turn_of(faults) == turn and not self._referee.contested.hit(faults) for faults in sets
+        )
+
+    def _busy(self, turn: int | None, *, holding: bool = True) -> bool:
+        """Whether an endpoint that is worth waiting for has work in this turn; without `holding`, only the work of
+        finding weak spots counts."""
+        for name, endpoint in self._endpoints.items():
+            if endpoint.participants < _SILENT or not self._has_work(endpoint, turn):
+                continue
+            if (holding and endpoint.participants >= min(_RARE, self._fastest() / 4)) or self._in_question(
+                endpoint, turn
+            ):
+                return True
+            if not self._drawings[name].swept(turn):
+                return True
+        return False
+
+    def _fastest(self) -> float:
+        return max((one.participants for one in self._endpoints.values() if one.proofs), default=0.0)
+
+    def _waiting(self) -> list[int]:
+        """The faults for everybody that still need turns."""
+        faults = sorted(self._field.everybody)
+        return [one for one in faults if not self._turns.spent(one) and self._busy(one)]
+
+    def _take_turns(self) -> None:
+        field, turns = self._field, self._turns
+        total = sum(map(self._rate, self._endpoints.values()))
+        for endpoint in self._endpoints.values():
+            if endpoint.baseline.looked >= LOOK and (endpoint.routes.to or self._rate(endpoint) >= 0.05 * total):
+                for fault in sorted(field.everybody):
+                    endpoint.include(field.proxy[fault])
+                endpoint.plan()
+        if self._exploration.look_only:
+            return
+        if (trial := turns.schedule.trial) is not None and (trial.won or trial.lost):
+            turns.close(self._now_ms, trial)
+            if trial.won:
+                self._referee.find(self._now_ms, trial.endpoint, trial.number, trial.tallies, self._endpoints)
+        # a fault that breaks the service for everybody may end the task, so what can be found without one comes first
+        if not self._turns_begun and self._now_ms - self._began_ms >= 5_000 and not self._busy(None, holding=False):
+            self._turns_begun = not self._busy(None) or (self._remaining_seconds() or 0) > 120
+        if turns.step(self._now_ms, self._waiting() if self._turns_begun else [], self._busy):
+            self._void()
+
+    def _remaining_seconds(self) -> float | None:
+        if self._now_ms - self._remaining[0] >= 2_000:
+            self._remaining = self._now_ms, summary.remaining_seconds(self._field, list(self._endpoints.values()))
+        return self._remaining[1]
+
+    def _end(self) -> Ending:
+        endpoints, age_ms = self._endpoints.values(), self._now_ms - self._began_ms
+        if self._exploration.look_only:
+            clear = bool(endpoints) and age_ms >= 10_000 and all(one.baseline.looked >= 40 for one in endpoints)
+            return Ending.LOOKED if clear or self._now_ms >= _LOOKING_MS else Ending.NONE
+        if self._allowance() + self._table.harmful < 1 or len(self._referee.spots) >= 200:
+            return Ending.BUDGET
+        if not any(one.routes.to for one in endpoints):
+            clear = age_ms >= 10_000 and bool(endpoints) and all(one.baseline.looked >= 100 for one in endpoints)
+            over = self._now_ms >= _LOOKING_MS and any(one.baseline.looked >= LOOK for one in endpoints)
+            return Ending.NOTHING_REACHED if clear or over or self._now_ms >= 5 * _LOOKING_MS else Ending.NONE
+        unready = self._now_ms < _PATIENCE_MS and not all(one.usable and not one.noisy for one in endpoints)
+        quiet = any(one.proofs for one in endpoints) and self._fastest() < _SILENT
+        turning = self._turns.turn is not None or not self._turns.steady(self._now_ms)
+        if unready or quiet or turning or self._busy(None) or self._waiting():
+            self._busy_ms = self._now_ms
+        # tickets that are still out may fail
+        settled = self._now_ms - self._busy_ms >= 3_000
+        return Ending.SETTLED if settled else Ending.NONE
+
+    # ---- what it has found
+
+    def findings(self) -> Findings:
+        """All that is known, in at most `limits.EXPLORE_FINDINGS` bytes."""
+        field, endpoints = self._field, list(self._endpoints.values())
+        looked = self._ending or any(one.baseline.looked >= LOOK for one in endpoints)
+        reach = summary.reach(field, self._memory.proxies, endpoints) if looked else ()
+        suspected = {
+            one.faults: (one.standing.tallies[0].requests, one.standing.tallies[0].failed)
+            for one in self._referee.contests
+        }
+        if (trial := self._turns.schedule.trial) is not None:
+            suspected[(trial.fault,)] = trial.tallies[0].requests, trial.tallies[0].failed
+        passing, settled = {one.proxy: one.passing for one in reach}, self._ending is Ending.SETTLED
+        cells = list(summary.cells(field, endpoints, self._referee.spots, suspected, passing, settled))
+        if self._exploration.look_only:
+            cells = [summary.used_together(field, endpoints, cell) for cell in cells]
+        found = Findings(
+            seconds=round(self._now_ms / 1000, 3),
+            requests=self._requests,
+            participants=self._participants,
+            failed=self._failed,
+            weak_spots=tuple(self._referee.spots),
+            reach=reach,
+            strains=tuple(summary.strains(field, endpoints)),
+            turn=trial.fault if trial else self._turns.turn,
+            remaining_seconds=0.0 if settled else self._remaining_seconds(),
+            ending=self._ending,
+        )
+        state = replace(
+            self._memory,
+            dealt=self._table.next - self._first,
+            numbers=self._referee.numbers,
+            schedule=self._turns.schedule,
+            standings=[one.standing for one in self._referee.contests],
+            odd=field.odd.sets,
+        )
+        room = limits.EXPLORE_FINDINGS - len(pack(found)) - 64
+        kept = b"" if self._ending else memory.written(state, endpoints, room // 3)
+        room -= len(kept)
+        if len(pack(cells)) > room:  # a set without a cell reads as open, so nothing false is said
+            cells.sort(key=lambda cell: (cell.state is State.OPEN, cell.state is State.NEVER_TOGETHER))
+            while cells and len(pack(cells)) > room:
+                del cells[len(cells) * 9 // 10 :]
+        return replace(found, cells=tuple(cells), memory=kept)

@@ -1,0 +1,168 @@
+"""What people read of a search: a cell for each fault and pair, what each proxy sees, what faults multiply."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from math import comb, sqrt
+from statistics import median
+from typing import Final
+
+from raftchaos.core.exploring.baseline import LOOK
+from raftchaos.core.exploring.endpoint import Endpoint
+from raftchaos.core.exploring.memory import Counts
+from raftchaos.core.exploring.proofs import SWEPT, Proof
+from raftchaos.core.exploring.sets import Field, parts
+from raftchaos.core.judging.duel import good_needed
+from raftchaos.model.weak_spots import Cell, Doubt, Faults, Passing, Reach, State, Strain, WeakSpot
+
+_BLIND: Final = (Passing.DROPPED, Passing.REWRITTEN, Passing.NOT_HTTP)
+_ORDER: Final = (State.NEVER_TOGETHER, State.HELD, State.UNDECIDED, State.OPEN)
+"""Of the states that a set has at the endpoints, its cell has the last."""
+
+
+def reach(field: Field, counts: Mapping[str, Counts], endpoints: Sequence[Endpoint]) -> tuple[Reach, ...]:
+    """What becomes of the header on the way to each proxy; nothing before enough requests had it."""
+    found = []
+    for proxy in field.at:
+        at = counts.get(proxy, Counts())
+        if not at.requests:
+            passing = Passing.NOT_HTTP if at.other else Passing.UNUSED
+        elif not at.marked:
+            passing = Passing.REWRITTEN if at.rewritten else Passing.DROPPED
+        else:
+            passing = Passing.SOMETIMES if _loses(proxy, at, endpoints) else Passing.ARRIVES
+        found.append(Reach(proxy, passing, at.requests, at.marked))
+    return tuple(found)
+
+
+def _loses(proxy: str, at: Counts, endpoints: Sequence[Endpoint]) -> bool:
+    """Whether more requests come without a ticket than the others would send if they did as participants do."""
+    expected = variance = 0.0
+    for baseline in (endpoint.baseline for endpoint in endpoints):
+        looked, calls = max(1, baseline.looked), baseline.calls.get(proxy, 0)
+        missed = 1 - baseline.users.get(proxy, 0) / looked
+        expected += baseline.others * calls / looked
+        variance += (baseline.others / looked) ** 2 * (calls * missed + 1)
+    beyond = at.requests - at.marked - expected
+    return max(beyond - 3 * sqrt(variance), at.rewritten) > 5 + 0.1 * at.requests
+
+
+def cells(
+    field: Field,
+    endpoints: Sequence[Endpoint],
+    spots: Sequence[WeakSpot],
+    suspected: Mapping[Faults, tuple[int, int]],
+    passing: Mapping[str, Passing],
+    ended: bool,
+) -> Iterator[Cell]:
+    """`suspected`: with the requests and failures of their duels. `ended`: nothing is open any longer."""
+    largest = min(2, field.exploration.at_once)
+    proofs: dict[Faults, list[tuple[Endpoint, Proof]]] = {}
+    for endpoint in endpoints:
+        for faults, proof in endpoint.proofs.items():
+            if len(faults) <= largest:
+                proofs.setdefault(faults, []).append((endpoint, proof))
+    broken = {spot.faults: spot.arms[0] for spot in spots}
+    banned, odd = set(field.broken.sets), set(field.odd.sets)
+    for faults in parts(tuple(range(len(field.proxy))), largest):
+        own = (faults, faults[:1], faults[1:])
+        if faults in broken:
+            yield Cell(faults, State.BROKEN, broken[faults].requests, broken[faults].failed)
+        elif not banned.isdisjoint(own) or (len(faults) == 2 and field.proxy[faults[0]] == field.proxy[faults[1]]):
+            continue
+        elif not odd.isdisjoint(own):
+            yield Cell(faults, State.UNDECIDED, *_sums(proofs.get(faults, ())), Doubt.ERROR_TEXT)
+        elif faults in suspected and not ended:
+            yield Cell(faults, State.SUSPECTED, *suspected[faults])
+        elif faults in proofs and not _idle(field, faults, passing):
+            yield _cell(faults, proofs[faults], ended)
+        elif passing:
+            yield _unmet(field, faults, passing)
+
+
+def _sums(proofs: Sequence[tuple[Endpoint, Proof]]) -> tuple[int, int]:
+    return sum(proof.touched for _, proof in proofs), sum(proof.failed for _, proof in proofs)
+
+
+def _idle(field: Field, faults: Faults, passing: Mapping[str, Passing]) -> bool:
+    """Whether it has a fault for everybody at a proxy without traffic: its turns prove nothing."""
+    turn = field.turn_of(faults)
+    return turn is not None and passing.get(field.proxy[turn]) is Passing.UNUSED
+
+
+def _cell(faults: Faults, proofs: list[tuple[Endpoint, Proof]], ended: bool) -> Cell:
+    healthy = [one for one in proofs if one[1].held or not one[0].baseline.sick] or proofs
+    rank, doubt = 0, Doubt.NONE
+    for endpoint, proof in healthy:
+        if proof.held:
+            state = State.HELD
+        elif not ended and not endpoint.baseline.sick and endpoint.is_open(faults, proof):
+            state = State.OPEN
+        elif not proof.touched and proof.doubt(endpoint.noisy):
+            state = State.NEVER_TOGETHER
+        else:
+            state = State.UNDECIDED
+            doubt = endpoint.doubt(proof) if doubt in (Doubt.NONE, Doubt.RARE) else doubt
+        rank = max(rank, _ORDER.index(state))
+    return Cell(faults, _ORDER[rank], *_sums(healthy), doubt if _ORDER[rank] is State.UNDECIDED else Doubt.NONE)
+
+
+def _unmet(field: Field, faults: Faults, passing: Mapping[str, Passing]) -> Cell:
+    """The cell of a set that no endpoint examines. Requests may use it unseen, if it cannot be told or dealt."""
+    blind = any(fault not in field.everybody and passing[field.proxy[fault]] in _BLIND for fault in faults)
+    unused = any(passing[field.proxy[fault]] is Passing.UNUSED for fault in faults)
+    if not unused and (blind or field.everybody.issuperset(faults)):
+        return Cell(faults, State.UNDECIDED, 0, 0, Doubt.RARE)
+    return Cell(faults, State.NEVER_TOGETHER, 0, 0)
+
+
+def used_together(field: Field, endpoints: Sequence[Endpoint], cell: Cell) -> Cell:
+    """The cell of a search that only looks: it counts the requests that reached all of its proxies."""
+    if cell.state is not State.OPEN:
+        return cell
+    proxies = [field.proxy[fault] for fault in cell.faults if fault not in field.everybody]
+    count = sum(one.history.reaching(one.history.having(()), proxies) for one in endpoints)
+    return Cell(cell.faults, State.OPEN if count else State.NEVER_TOGETHER, count, 0)
+
+
+def strains(field: Field, endpoints: Sequence[Endpoint]) -> Iterator[Strain]:
+    """The faults that bring half as many calls again to their proxy, or keep twice as many requests open."""
+    weights = [(one.baseline, one.baseline.others + one.baseline.looked) for one in endpoints]
+    usual_ms = sum(weight * baseline.usual_ms for baseline, weight in weights)
+    for fault, proxy in enumerate(field.proxy):
+        without = calls = 1.0
+        extra_ms = 0.0
+        for baseline, weight in weights:
+            samples, users = baseline.alone.get(fault, ()), baseline.users.get(proxy, 0)
+            if len(samples) < 2:
+                continue
+            before, now = baseline.calls[proxy] / users if users else 1.0, median(count for _, count in samples)
+            if now / before > calls / without or calls == without:
+                without, calls = before, max(before, now)
+            # the least of them: on a busy machine any request may take long
+            least_ms = min(ms for ms, _ in samples)
+            if least_ms >= 20:
+                share = 1.0 if fault in field.everybody else users / baseline.looked
+                extra_ms += weight * share * baseline.extra_ms(fault)
+        factor = 1 + extra_ms / usual_ms if usual_ms else 1.0
+        if calls >= 1.5 * without or factor >= 2:
+            yield Strain(fault, round(without, 1), round(calls, 1), round(factor, 1))
+
+
+def remaining_seconds(field: Field, endpoints: Sequence[Endpoint]) -> float | None:
+    """About how long the slowest endpoint needs for its open sets, turn after turn; None if that is unknown."""
+    longest: dict[int | None, float] = {}
+    for endpoint in endpoints:
+        if endpoint.baseline.looked < LOOK or endpoint.baseline.sick or endpoint.participants < 0.05:
+            continue
+        needs: dict[int | None, list[float]] = {}
+        for faults, proof in endpoint.proofs.items():
+            if endpoint.is_open(faults, proof):
+                need = SWEPT if len(faults) > 2 else good_needed(proof.money, field.goal)
+                needs.setdefault(field.turn_of(faults), []).append(need * (proof.drawn + 4) / (proof.touched + 4))
+        at_once = min(4, len(endpoint.routes.to)) if field.exploration.at_once > 1 else 1
+        per_ticket = 0.6 * (at_once + comb(at_once, 2))
+        for turn, some in needs.items():
+            tickets = 1.2 * max(*some, sum(some) / max(1.0, per_ticket))
+            longest[turn] = max(longest.get(turn, 0.0), tickets / endpoint.participants)
+    return float(round(sum(longest.values()))) if longest else None
