@@ -3,8 +3,8 @@
 A summary has at most `limits.TASK_ENCODED` bytes. What does not fit is dropped in a fixed order (`SHEDDING`), and the
 summary says so: the runs, then what each probe saw, then what each node's faults did, then the parameters of faults,
 then what a search knows beside its weak spots, then the names of pods, then the details of steps, then the reasons of
-nodes, then the last weak spots, then the names of nodes, the successful ones first. How many nodes had which outcome
-always stays.
+nodes, then the counts of duels, then the last weak spots, then the names of nodes, the successful ones first. How many
+nodes had which outcome always stays.
 """
 
 from __future__ import annotations
@@ -300,6 +300,11 @@ def _only_weak_spots(task: FinishedTask) -> FinishedTask:
     return replace(task, exploration=exploration, findings=findings)
 
 
+def _no_duels(task: FinishedTask) -> FinishedTask:
+    spots = tuple(replace(one, arms=(), endpoints=one.endpoints[:1]) for one in task.findings.weak_spots)
+    return replace(task, findings=replace(task.findings, weak_spots=spots))
+
+
 def _few_weak_spots(task: FinishedTask) -> FinishedTask:
     """Keeps the first ones that fit beside the rest without steps and nodes."""
     assert task.exploration is not None
@@ -372,6 +377,7 @@ SHEDDING: Final = (
     _Stage("assertions", _no_assertions),
     _Stage("step details", _short_steps),
     _Stage("node details", _no_node_details),
+    _Stage("duels", _no_duels, of_search=True),
     _Stage("weak spots", _few_weak_spots, of_search=True),
     _Stage("steps", _few_steps),
     _Stage("nodes", _few_nodes),

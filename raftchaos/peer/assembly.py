@@ -19,6 +19,7 @@ from raftchaos.address import parse_address
 from raftchaos.agent.abilities import Abilities
 from raftchaos.agent.agent import Agent
 from raftchaos.agent.data_directory import DataDirectory
+from raftchaos.agent.dealer import Dealer
 from raftchaos.agent.halts import LocalHalts
 from raftchaos.agent.leader import Leader
 from raftchaos.agent.lease_keeper import LeaseKeeper
@@ -27,6 +28,7 @@ from raftchaos.agent.pod_replacements import PodReplacements
 from raftchaos.agent.registration import Registration
 from raftchaos.agent.scheduler import Scheduler
 from raftchaos.agent.this_peer import ThisPeer
+from raftchaos.agent.tickets import Tickets
 from raftchaos.api.callers import Door
 from raftchaos.api.feed import EventFeed
 from raftchaos.api.server import ApiServer
@@ -120,6 +122,8 @@ class Assembly:
         self.halts = LocalHalts(data, peer)
         self.agent = Agent(peer, lease=self.keeper.lease, executor=self.executor, halts=self.halts)
         self.leader = Leader(peer)
+        self.dealer = Dealer(peer, acting=lambda: self.leader.acting)
+        self.tickets = Tickets(peer, data_plane.proxy)
         self.membership = Membership(peer)
         self.abilities = Abilities(peer, self.executor)
         self.vitals = Vitals(
@@ -252,6 +256,8 @@ class Assembly:
                 self.agent.run(),
                 self.keeper.run(),
                 self.leader.run(),
+                self.dealer.run(),
+                self.tickets.run(),
                 self.scheduler.run(),
                 self.pod_replacements.run(),
                 self.membership.run(),

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 from raftchaos import limits
 from raftchaos.agent.agent import Agent
 from raftchaos.agent.data_directory import DataDirectory, Identity
+from raftchaos.agent.dealer import Dealer
 from raftchaos.agent.halts import LocalHalts
 from raftchaos.agent.leader import Leader
 from raftchaos.agent.lease_keeper import LeaseKeeper
@@ -24,6 +25,7 @@ from raftchaos.agent.observer import Observer
 from raftchaos.agent.registration import Registration
 from raftchaos.agent.scheduler import Scheduler
 from raftchaos.agent.this_peer import ThisPeer
+from raftchaos.agent.tickets import Tickets
 from raftchaos.consensus.replica import ReplicaConfig
 from raftchaos.consensus.storage import DiskLog
 from raftchaos.consensus.synced import SyncedLog, _Append
@@ -40,6 +42,7 @@ from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.executor import FaultExecutor
 from raftchaos.model.nodes import Node
+from raftchaos.model.proxy_faults import EXPLORE
 from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.peer.ending import Ending
 from raftchaos.peer.membership import PeerReplica, wait_for_membership
@@ -185,7 +188,7 @@ class PeerProcess:
         self.reaper = ReaperLink(machine, self)
         host = Host(proxy=self.proxy, data_dir=machine.folder)
         faults = {
-            **{name: build_fault(host, name) for name in sorted(ON_PROXIES)},
+            **{name: build_fault(host, name) for name in sorted({*ON_PROXIES, EXPLORE})},
             BURN: BurnFault(machine),
             STRIKE: StrikeFault(machine),
         }
@@ -204,6 +207,8 @@ class PeerProcess:
         self.halts = LocalHalts(machine.folder, peer)
         self.agent = Agent(peer, lease=self.keeper.lease, executor=self.executor, halts=self.halts)
         self.leader = Leader(peer)
+        self.dealer = Dealer(peer, acting=lambda: self.leader.acting)
+        self.tickets = Tickets(peer, self.proxy)
         self.membership = Membership(peer)
         self.scheduler = Scheduler(peer, acting=lambda: self.leader.acting, complete=_without_pods)
         self.observer = Observer(
@@ -260,6 +265,8 @@ class PeerProcess:
                 self.keeper.run(),
                 self.leader.run(),
                 self.membership.run(),
+                self.dealer.run(),
+                self.tickets.run(),
                 self.scheduler.run(),
                 self.observer.run(),
                 self._take_part(),

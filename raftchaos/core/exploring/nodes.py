@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from raftchaos.core import answers
@@ -10,9 +10,13 @@ from raftchaos.core.answers import Answer
 from raftchaos.core.progress import UNSETTLED, Progress, SlotState
 from raftchaos.core.state import ClusterState
 from raftchaos.model.nodes import Node
+from raftchaos.model.runs import Run, RunStatus
+from raftchaos.model.statuses import TaskStatus
+from raftchaos.model.tasks import Task
 from raftchaos.model.weak_spots import Exploration
 
 _PATIENCE: Final = 60_000  # ms in which a peer is restarted, or a node comes back
+_JOINING: Final = 10_000  # ms in which a node that can begins its run
 
 
 def _proxies(exploration: Exploration) -> set[str]:
@@ -35,6 +39,15 @@ def refusals(nodes: Mapping[str, Node], names: Sequence[str], exploration: Explo
     told = f"no target of the search has the proxy {answers.listing(missing)} ({has})"
     hint = "correct the name or targetNodes, or add the proxy: `raftchaos proxy add`"
     return [answers.refuse(answers.REFUSED, told, hint=hint)]
+
+
+def may_deal(task: Task, runs: Iterable[Run], now_ms: int) -> bool:
+    """Whether requests may get tickets now. A node that is about to take part is waited for: its proxies would seem to
+    be unused."""
+    if task.status is not TaskStatus.RUNNING or task.searched.over:
+        return False
+    joining = (run for run in runs if run.status in (RunStatus.PLANNED, RunStatus.GRANTED))
+    return all(now_ms - run.planned_ms >= _JOINING for run in joining)
 
 
 def entry_is_gone(state: ClusterState, progress: Progress, now_ms: int) -> bool:

@@ -79,7 +79,7 @@ def _without_weak_spots(progress: Progress, exploration: Exploration, judged: Ju
     if None in decided:
         return Verdict.INCONCLUSIVE, f"{UNDECIDED}: {decided[None]}; {none}"
     held = sum(cell.state is State.HELD for cell in cells)
-    apart = f", {many(len(cells) - held)} are never used by one request" if held < len(cells) else ""
+    apart = f", {many(len(cells) - held)} never used by one request" if held < len(cells) else ""
     return Verdict.PASSED, f"{none}: {many(held)} of {_sets(exploration, cells)} held{apart}; {_cost(findings)}"
 
 

@@ -1,0 +1,102 @@
+"""A search for weak spots in a whole cluster, whose leader is killed: the next one continues from the log."""
+
+from __future__ import annotations
+
+from collections import deque
+from itertools import pairwise
+
+import pytest
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.core.history import load
+from raftchaos.core.tickets import AtEndpoint, AtProxy, Deal, Ended, Result, Seen, Ticket
+from raftchaos.model.loading import parse_submission
+from raftchaos.model.statuses import TaskStatus, Verdict
+from raftchaos.model.weak_spots import Ending, Findings, State
+from tests.simulation.cluster import Cluster
+from tests.simulation.script_actions import Actions
+from tests.simulation.world import World
+
+FAULTS = [{"name": name, "type": type_} for name, type_ in (("slow", "latency"), ("down", "http_error"))]
+DOWN = (1,)
+SPEC = {"explore": {"entry": "api", "proxies": ["db"], "faults": FAULTS}, "safety": {"customersPercent": 100}}
+DOCUMENT = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "x"}, "spec": SPEC}
+RATE = 8  # requests a second at each node
+PAGE = "GET /"
+
+
+class Customers:
+    """Those of one node. Each request asks the database once, and fails if that is down."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self._tickets: deque[Ticket] = deque()
+        self._dealt_at, self._count = 0.0, 0
+        self.used: list[tuple[float, Ticket]] = []
+
+    def __call__(self, key_prefix: str, deal: Deal | None) -> Seen:
+        now = self._world.now
+        requests, self._count = min(int(now * RATE) - self._count, RATE), int(now * RATE)
+        valid = now - self._dealt_at < limits.EXPLORE_TICKET_LIFE
+        used = [self._tickets.popleft() for _ in range(min(requests, len(self._tickets)) * valid)]
+        self.used += [(now, ticket) for ticket in used]
+        unused: tuple[int, ...] = ()
+        if deal is not None:
+            unused = tuple(ticket.number for ticket in self._tickets)
+            self._tickets, self._dealt_at = deque(ticket for hand in deal.hands for ticket in hand.tickets), now
+        return Seen(
+            ended=tuple(Ended(one.number, Result.FAILED if one.faults == DOWN else Result.SERVED, 5.0) for one in used),
+            unused=unused,
+            endpoints=(AtEndpoint(PAGE, requests - len(used), 0),),
+            proxies=(AtProxy("db", requests, 0, 0, tuple(ticket.number for ticket in used)),),
+        )
+
+
+@pytest.mark.parametrize("moment", ["looking", "in a duel", "after a finding"])
+def test_the_next_leader_continues(moment: str) -> None:
+    world = World(f"a search {moment}")
+    with Cluster(world, 3) as cluster:
+        actions = Actions(cluster)
+        assert world.run(10, lambda: actions.ready() and cluster.leader() is not None), world.trace
+        customers = [Customers(world) for _ in cluster.machines]
+        for machine, theirs in zip(cluster.machines.values(), customers, strict=True):
+            (machine.proxy or machine.start_proxy()).explored = theirs
+        first = actions.machine("leader")
+        assert first.main is not None
+        wanted = replace(parse_submission(DOCUMENT, "x.yaml"), steady_state=())  # simulated proxies count nothing
+        first.main.run(first.main.services.submit("t", wanted))
+        written: list[tuple[float, Findings]] = [(0.0, Findings())]
+
+        def findings() -> Findings:
+            task = cluster.checks.state.state.tasks.get("t")
+            if task is not None and task.searched.findings != written[-1][1]:
+                written.append((world.now, task.searched.findings))
+            return written[-1][1]
+
+        reached = {
+            "looking": lambda: findings().requests > 0,
+            "in a duel": lambda: findings().failed > 0,
+            "after a finding": lambda: bool(findings().weak_spots),
+        }
+        assert world.run(60, reached[moment]), world.trace
+        assert not findings().ending
+        first.kill_main()
+        assert world.run(200, lambda: bool(findings()) and "t" in cluster.checks.state.state.finished), world.trace
+        ended = load(cluster.checks.state.state.finished["t"])
+        assert world.violations == []
+    assert (ended.status, ended.verdict, ended.findings.ending) == (
+        TaskStatus.COMPLETED,
+        Verdict.FAILED,
+        Ending.SETTLED,
+    )
+    assert [spot.faults for spot in ended.findings.weak_spots] == [DOWN]
+    assert {cell.faults: cell.state for cell in ended.findings.cells}[0,] is State.HELD
+    assert max(run.id.attempt for run in ended.runs if run.node == first.name) > 1, "it takes part again"
+    for (before, old), (after, new) in pairwise(written[1:]):
+        assert after - before > 0.9
+        assert (new.participants, new.failed) >= (old.participants, old.failed)
+    used = [one for theirs in customers for one in theirs.used]
+    assert len({ticket.number for _, ticket in used}) == len(used)
+    known_at = next(at for at, found in written if found.weak_spots)
+    assert max(at for at, ticket in used if ticket.faults == DOWN) < known_at + limits.EXPLORE_TICKET_LIFE
