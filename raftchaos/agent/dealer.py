@@ -5,21 +5,25 @@ A search lives for one term. The next leader makes another one from what the log
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
 from raftchaos.agent.pauses import wake_for, woken
 from raftchaos.agent.this_peer import ThisPeer
 from raftchaos.agent.tickets import Dealt, SearchReport
-from raftchaos.core.commands import RecordFindings, encode
+from raftchaos.core import reasons
+from raftchaos.core.commands import EndSearch, LeaderCommand, RecordFindings, encode
 from raftchaos.core.exploring.nodes import may_deal
 from raftchaos.core.exploring.search import Search
 from raftchaos.core.exploring.writing import WRITES_APART, is_due
 from raftchaos.model.tasks import Task
-from raftchaos.model.weak_spots import Findings
 
 _LOOK: Final = WRITES_APART / 4
+
+LOGGER = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
@@ -52,7 +56,8 @@ class Dealer:
             term = state.term if self._acting() else None
             self._led = {key: led for key, led in self._led.items() if key in state.tasks and led.term == term}
             for key, led in self._led.items():
-                self._write(state.tasks[key], led)
+                with self._contained(key):
+                    self._write(state.tasks[key], led)
             await woken(self._wake, _LOOK if self._led else None)
 
     def _on_report(self, sender: str, report: SearchReport) -> None:
@@ -62,27 +67,37 @@ class Dealer:
             return
         if task.orchestration.explore is None or not self._acting():
             return
-        now = self._peer.clock.boot()
-        led = self._led.get(task.id)
-        if led is None or led.term != state.term:
-            known = task.searched.findings
-            search = Search(
-                task.orchestration.explore, task.orchestration.seed, state.term, None if known == Findings() else known
-            )
-            led = self._led[task.id] = _Led(state.term, search, now, now)
-            self._wake.set()
         # Not the clock of the log: that may be set back, and a search only measures spans of time.
-        led.search.hear(int(now * 1000), sender, report.seen)
-        led.news = True
-        if may_deal(task, state.runs_of(task.id), int(self._peer.clock.wall() * 1000)):
-            self._peer.mailbox.send(sender, Dealt(task.id, led.term, led.search.deal(int(now * 1000), sender)))
+        now = self._peer.clock.boot()
+        with self._contained(task.id):
+            led = self._led.get(task.id)
+            if led is None or led.term != state.term:
+                search = Search(task.orchestration.explore, task.orchestration.seed, state.term, task.searched.findings)
+                led = self._led[task.id] = _Led(state.term, search, now, now)
+                self._wake.set()
+            led.search.hear(int(now * 1000), sender, report.seen)
+            led.news = True
+            if may_deal(task, state.runs_of(task.id), int(self._peer.clock.wall() * 1000)):
+                self._peer.mailbox.send(sender, Dealt(task.id, led.term, led.search.deal(int(now * 1000), sender)))
 
     def _write(self, task: Task, led: _Led) -> None:
         now = self._peer.clock.boot()
         if not led.news or now - led.looked_at < WRITES_APART:
             return
-        led.looked_at, findings = now, led.search.findings()
-        if is_due(task, findings, now - led.written_at):
-            command = encode(RecordFindings(led.term, task.id, findings))
-            if self._peer.log.propose_as_leader(self._peer.request_ids.next(), command, led.term):
-                led.written_at, led.news = now, False
+        led.looked_at, led.news, findings = now, False, led.search.findings()
+        if is_due(task, findings, now - led.written_at) and self._propose(RecordFindings(led.term, task.id, findings)):
+            led.written_at = now
+        else:
+            led.news = findings != task.searched.findings
+
+    @contextmanager
+    def _contained(self, task: str) -> Iterator[None]:
+        """A defect of a search ends that search. If it ended the peer, it would end each next leader, too."""
+        try:
+            yield
+        except Exception:
+            LOGGER.exception("a defect of raftchaos ends the search of task=%s", task)
+            self._propose(EndSearch(self._peer.state.term, task, reasons.DEFECT))
+
+    def _propose(self, command: LeaderCommand) -> bool:
+        return self._peer.log.propose_as_leader(self._peer.request_ids.next(), encode(command), command.term)

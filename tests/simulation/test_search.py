@@ -9,6 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos import limits
+from raftchaos.core import reasons
+from raftchaos.core.exploring.search import Search
 from raftchaos.core.history import load
 from raftchaos.core.tickets import AtEndpoint, AtProxy, Deal, Ended, Result, Seen, Ticket
 from raftchaos.model.loading import parse_submission
@@ -53,19 +55,40 @@ class Customers:
         )
 
 
+def told(world: World) -> str:
+    return "\n".join([*world.trace[-40:], *world.violations])
+
+
+def begin(cluster: Cluster) -> list[Customers]:
+    """Submits the search as the task t."""
+    actions, world = Actions(cluster), cluster.world
+    assert world.run(10, lambda: actions.ready() and cluster.leader() is not None), told(world)
+    customers = [Customers(world) for _ in cluster.machines]
+    for machine, theirs in zip(cluster.machines.values(), customers, strict=True):
+        (machine.proxy or machine.start_proxy()).explored = theirs
+    leader = cluster.leader()
+    assert leader is not None
+    wanted = replace(parse_submission(DOCUMENT, "x.yaml"), steady_state=())  # simulated proxies count nothing
+    leader.run(leader.services.submit("t", wanted))
+    return customers
+
+
+def test_a_defect_of_the_search_ends_its_task_and_no_peer(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(Search, "deal")
+    world = World("a search with a defect")
+    with Cluster(world, 3) as cluster:
+        begin(cluster)
+        assert world.run(20, lambda: "t" in cluster.checks.state.state.finished), told(world)
+        ended = load(cluster.checks.state.state.finished["t"])
+        assert (ended.verdict, ended.reason, world.violations) == (Verdict.INCONCLUSIVE, reasons.DEFECT, [])
+
+
 @pytest.mark.parametrize("moment", ["looking", "in a duel", "after a finding"])
 def test_the_next_leader_continues(moment: str) -> None:
     world = World(f"a search {moment}")
     with Cluster(world, 3) as cluster:
-        actions = Actions(cluster)
-        assert world.run(10, lambda: actions.ready() and cluster.leader() is not None), world.trace
-        customers = [Customers(world) for _ in cluster.machines]
-        for machine, theirs in zip(cluster.machines.values(), customers, strict=True):
-            (machine.proxy or machine.start_proxy()).explored = theirs
-        first = actions.machine("leader")
-        assert first.main is not None
-        wanted = replace(parse_submission(DOCUMENT, "x.yaml"), steady_state=())  # simulated proxies count nothing
-        first.main.run(first.main.services.submit("t", wanted))
+        customers = begin(cluster)
+        first = Actions(cluster).machine("leader")
         written: list[tuple[float, Findings]] = [(0.0, Findings())]
 
         def findings() -> Findings:
@@ -79,10 +102,10 @@ def test_the_next_leader_continues(moment: str) -> None:
             "in a duel": lambda: findings().failed > 0,
             "after a finding": lambda: bool(findings().weak_spots),
         }
-        assert world.run(60, reached[moment]), world.trace
+        assert world.run(60, reached[moment]), told(world)
         assert not findings().ending
         first.kill_main()
-        assert world.run(200, lambda: bool(findings()) and "t" in cluster.checks.state.state.finished), world.trace
+        assert world.run(200, lambda: bool(findings()) and "t" in cluster.checks.state.state.finished), told(world)
         ended = load(cluster.checks.state.state.finished["t"])
         assert world.violations == []
     assert (ended.status, ended.verdict, ended.findings.ending) == (

@@ -63,6 +63,8 @@ def _without_weak_spots(progress: Progress, exploration: Exploration, judged: Ju
     decided = {one.held: one.told for one in reversed(judged.assertions)}
     if False in decided:
         return Verdict.FAILED, f"{ASSERTION}: {decided[False]}"
+    if progress.task.searched.over == reasons.DEFECT:
+        return Verdict.INCONCLUSIVE, reasons.DEFECT
     if not findings.requests:
         idle = f"no request came to the proxy {exploration.entry}: let customers connect to it, or add `load`"
         return Verdict.INCONCLUSIVE, _joined(*_lost(progress)) or idle
