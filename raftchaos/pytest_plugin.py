@@ -3,6 +3,7 @@ nothing but pytest itself."""
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
@@ -26,3 +27,11 @@ def raftchaos(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFact
         folder = folder.parent  # which they have in common
     with joined(folder / "raftchaos") as member:
         yield Chaos(member)
+
+
+def pytest_assertrepr_compare(op: str, left: object, right: object) -> list[str] | None:
+    """Shows each weak spot with its error in `assert raftchaos.explore(call) == []`."""
+    exploring = sys.modules.get("raftchaos.testing.exploring")
+    if exploring is None or op != "==" or not isinstance(left, exploring.WeakSpots):
+        return None
+    return [f"{left!r} == {right!r}", *left.lines()]

@@ -8,7 +8,7 @@ import itertools
 import os
 import time
 import warnings
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -26,6 +26,7 @@ from raftchaos.testing.shared_peer import NODE, Member
 
 if TYPE_CHECKING:
     from raftchaos.model.api.tasks import TaskView
+    from raftchaos.testing.exploring import Kind, WeakSpots
 
 T = TypeVar("T")
 
@@ -55,6 +56,7 @@ class Chaos:
         self._member = member
         self._made = itertools.count(1)
         """Tells proxies of one name apart: a test may make one that a fixture has made, too."""
+        self._open: list[Proxy] = []
 
     @contextmanager
     def proxy(self, name: str, upstream: str, *, listen: str = "127.0.0.1:0", **files: str) -> Iterator[Proxy]:
@@ -66,9 +68,12 @@ class Chaos:
         """
         own = f"{name}-{self._member.number}-{next(self._made)}"
         view = self.ask(lambda client: client.add_proxy(own, listen, upstream, **files))
+        proxy = Proxy(self, own, view.listen, name)
+        self._open.append(proxy)
         try:
-            yield Proxy(self, own, view.listen)
+            yield proxy
         finally:
+            self._open.remove(proxy)
             self.ask(lambda client: client.remove_proxy(own))
 
     @contextmanager
@@ -91,10 +96,37 @@ class Chaos:
             yield fault
         finally:
             fault.end(self.ask(lambda client: _revert(client, fault.task)))
-        if not fault.touched:
+        if not (fault.touched or fault.may_be_untouched):
             why = ": does your program connect to the address of the proxy?" if type_ in PROXY_FAULTS else ""
             why = f": it {fault.unread}" if fault.unread else why
             warnings.warn(f"the fault {type_} touched nothing{why}", UntouchedFault, stacklevel=3)
+
+    def explore(
+        self,
+        call: Callable[[], object],
+        *,
+        at_once: int = 2,
+        proxies: Iterable[Proxy] | None = None,
+        faults: Mapping[str, Kind] | None = None,
+        known: Iterable[Iterable[str]] = (),
+        recover_within_seconds: float = 10.0,
+    ) -> WeakSpots:
+        """The smallest sets of at most `at_once` faults under which `call` fails: it raises, or returns False.
+
+        `proxies` get the faults; None: all that are open. `faults` are what is tried at each, by name, such as
+        `{"slow": lambda proxy: proxy.latency(latency_ms=500)}`; None: `down` (status 503, or without HTTP a reset) and
+        `slow` (3 s). `known` are accepted weak spots, each a list of PROXY.FAULT; they are not tried. After each set
+        `call` has `recover_within_seconds` to pass again, and to use the proxies that it used before.
+
+        Raises ExplorationFailed if it does not, fails without faults, is flaky or uses no proxy; ValueError for a wrong
+        argument; and what `fault` raises. No fault is active afterwards, however it ends.
+        """
+        from raftchaos.testing.exploring import Explorer
+
+        if at_once < 1:
+            raise ValueError(f"found at_once={at_once}, expected at least 1")
+        chosen = list(self._open if proxies is None else proxies)
+        return Explorer(self, call, chosen, faults, recover_within_seconds).search(at_once, known)
 
     def ask(self, question: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
         """Asks the peer, in a thread since the caller's may have a running event loop, and returns the answer."""
@@ -117,9 +149,11 @@ class Proxy:
     Their parameters are those of docs/faults.md in Python's spelling; mappings in them are written as there.
     """
 
-    def __init__(self, chaos: Chaos, name: str, address: str) -> None:
+    def __init__(self, chaos: Chaos, name: str, address: str, label: str) -> None:
         self.name = name
         """As the peer knows it."""
+        self.label = label
+        """As the test has named it."""
         self.address = address
         """Where the program under test connects to, HOST:PORT."""
         self.host, self.port = parse_address(address)
@@ -161,6 +195,8 @@ class Fault:
 
     unread = ""
     """Once it has ended: which connections it could not touch, as they have TLS, say; empty if none."""
+    may_be_untouched = False
+    """True: there is no warning if it touches nothing."""
 
     @property
     def touched(self) -> int:

@@ -1,0 +1,184 @@
+"""`raftchaos.explore` of the pytest plug-in, with HTTP servers and a Redis."""
+
+from __future__ import annotations
+
+import itertools
+import socket
+import urllib.error
+import urllib.request
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import grpc
+import pytest
+
+from raftchaos.testing.chaos import Chaos, Proxy, UntouchedFault
+from raftchaos.testing.exploring import ExplorationFailed, Kind
+from tests.system.servers import redis
+from tests.system.traffic import Upstream
+
+DOWN: dict[str, Kind] = {"down": lambda proxy: proxy.http_error(status_code=503)}
+Opener = Callable[[str], Proxy]
+
+
+@pytest.fixture
+def web(raftchaos: Chaos) -> Iterator[Opener]:
+    """Opens proxies in front of an HTTP server."""
+    with closing(Upstream()) as server, ExitStack() as stack:
+        yield lambda name: stack.enter_context(raftchaos.proxy(name, f"127.0.0.1:{server.port}"))
+
+
+def get(*proxies: Proxy) -> None:
+    """Asks one after another until one answers."""
+    for proxy in proxies:
+        try:
+            urllib.request.urlopen(f"http://{proxy.address}", timeout=30).close()
+        except OSError as error:
+            if isinstance(error, urllib.error.HTTPError):
+                error.close()
+            if proxy is proxies[-1]:
+                raise
+        else:
+            return
+
+
+class Carts:
+    """A client of Redis that notices a dead connection only when it uses it."""
+
+    def __init__(self, proxy: Proxy) -> None:
+        self._address = proxy.host, proxy.port
+        self._connection: socket.socket | None = None
+
+    def ping(self) -> None:
+        try:
+            self._connection = self._connection or socket.create_connection(self._address, 30)
+            self._connection.sendall(b"PING\r\n")
+            if self._connection.recv(100) != b"+PONG\r\n":
+                raise ConnectionError("no answer")
+        except OSError:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+        self._connection = None
+
+
+def test_it_names_the_least_that_breaks_a_function(raftchaos: Chaos, web: Opener, tmp_path: Path) -> None:
+    prices, catalogue, _ = web("prices"), web("catalogue"), web("unused")
+    with (
+        redis(tmp_path) as port,
+        raftchaos.proxy("redis", f"127.0.0.1:{port}") as cache,
+        closing(Carts(cache)) as carts,
+    ):
+
+        def checkout() -> None:
+            carts.ping()
+            get(prices, catalogue)
+
+        known = [["redis.slow"], ["catalogue.slow"]]  # each call under them would take three seconds
+        found = raftchaos.explore(checkout, known=known)
+    assert found == [("redis.down",), ("prices.down", "catalogue.down")]
+    assert found.held == [("prices.down",), ("prices.slow",)], "the fallback is tried only where it is reached"
+    assert isinstance(found.errors["redis.down",], ConnectionError)
+    with pytest.raises(AssertionError) as failure:
+        assert found == []
+    assert "<2 weak spots: redis.down; prices.down + catalogue.down> == []" in str(failure.value)
+    assert "prices.down + catalogue.down: HTTPError: HTTP Error 503" in str(failure.value)
+
+
+def test_a_service_with_grpc_can_be_down(raftchaos: Chaos) -> None:
+    with ThreadPoolExecutor(1) as threads:
+        server = grpc.server(threads)
+        methods = {"Get": grpc.unary_unary_rpc_method_handler(lambda asked, _: asked)}
+        server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("Stock", methods)])
+        port = server.add_insecure_port("127.0.0.1:0")
+        server.start()
+        try:
+            with raftchaos.proxy("stock", f"127.0.0.1:{port}") as stock:
+
+                def call() -> None:
+                    with grpc.insecure_channel(stock.address, [("grpc.enable_http_proxy", 0)]) as channel:
+                        channel.unary_unary("/Stock/Get")(b"tea", timeout=30)
+
+                assert raftchaos.explore(call, known=[["stock.slow"]]) == [("stock.down",)]
+        finally:
+            server.stop(None).wait()
+
+
+def test_it_follows_fallbacks_as_deep_as_it_may(raftchaos: Chaos, web: Opener) -> None:
+    chain = [web(name) for name in "abc"]
+    assert raftchaos.explore(lambda: get(*chain), faults=DOWN) == []
+    assert raftchaos.explore(lambda: get(*chain), faults=DOWN, at_once=3, known=[["c.down", "a.down", "b.down"]]) == []
+    only_a: dict[str, Kind] = {"gone": lambda proxy: proxy.reset_peer() if proxy is chain[0] else None}
+    assert raftchaos.explore(lambda: get(*chain), faults=only_a, proxies=chain[:2]).held == [("a.gone",)]
+    with pytest.raises(ValueError, match=r"found 'a\.dwon' in known, expected PROXY\.FAULT: one of a\.down"):
+        raftchaos.explore(lambda: get(*chain), known=[["a.dwon"]])
+
+
+@pytest.mark.parametrize(
+    ("failing", "words"),
+    [
+        ({1}, "fails without any fault: AssertionError: it returned False"),
+        ({3}, "is flaky: call 3 failed without any fault"),
+        ({4}, r"is flaky: it failed under a\.down .*, then passed under the same"),
+        ({4, 6, 8}, "then failed under no fault, which had held"),
+        (range(5, 1000), r"has not recovered 0 s after a\.down was reverted: it still fails"),
+    ],
+)
+def test_what_fails_by_itself_is_no_finding(raftchaos: Chaos, web: Opener, failing: set[int], words: str) -> None:
+    first, second, calls = web("a"), web("b"), itertools.count(1)
+
+    def call() -> bool:
+        get(first, second)
+        return next(calls) not in failing
+
+    with pytest.raises(ExplorationFailed, match=words):
+        raftchaos.explore(call, faults=DOWN, recover_within_seconds=0)
+
+
+def test_an_open_circuit_breaker_does_not_count_against_the_next_fault(raftchaos: Chaos, web: Opener) -> None:
+    first, second, skipped = web("a"), web("b"), [0]
+
+    def call() -> None:
+        skipped[0] -= 1
+        if skipped[0] < 0:
+            try:
+                return get(first)
+            except OSError:
+                skipped[0] = 2
+        return get(second)
+
+    assert raftchaos.explore(call, faults=DOWN, recover_within_seconds=60) == [("a.down", "b.down")]
+
+
+def test_what_has_not_met_a_fault_does_not_pass_in_silence(raftchaos: Chaos, web: Opener) -> None:
+    proxy, calls = web("a"), itertools.count()
+    with pytest.raises(ExplorationFailed, match=r"reached no proxy .* a \(127"):
+        raftchaos.explore(lambda: None)
+    with pytest.warns(UntouchedFault, match=r"a\.down touched nothing"):
+        assert raftchaos.explore(lambda: next(calls) or get(proxy), faults=DOWN).held == []
+
+    async def never_awaited() -> None:
+        get(proxy)
+
+    with pytest.raises(TypeError, match="async"):
+        raftchaos.explore(never_awaited)
+
+
+def test_faults_end_with_ctrl_c(raftchaos: Chaos, web: Opener) -> None:
+    first, second = web("a"), web("b")
+
+    def call() -> None:
+        try:
+            get(first, second)
+        except OSError:
+            raise KeyboardInterrupt from None
+
+    with pytest.raises(KeyboardInterrupt):
+        raftchaos.explore(call, faults=DOWN)
+    get(first)
+    get(second)
