@@ -281,7 +281,7 @@ def _takes_part(view: View, offer: Run) -> bool:
 
 
 def _free(view: View, run: Run) -> bool:
-    """Whether no fault of the same type is, or may be, active on any of its targets on this node."""
+    """Whether no fault of the same type and matcher is, or may be, active on any of its targets on this node."""
     types = types_of(view.state, run)
     taken = {
         target

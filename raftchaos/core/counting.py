@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
 from raftchaos.core.answers import listing
 from raftchaos.core.state import ClusterState
+from raftchaos.model.resolved import ResolvedFault
 from raftchaos.model.runs import Run
 from raftchaos.model.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.tasks import Task
@@ -24,10 +26,17 @@ def nodes_of(runs: Sequence[Run]) -> set[str]:
 
 
 def types_of(state: ClusterState, run: Run) -> frozenset[str]:
-    """The types of the faults of a run; empty if its task is not known any more."""
+    """The types of the faults of a run; empty if its task is not known any more. Faults of a node's proxies with
+    different matchers count as different types: a proxy applies each to what it matches."""
     task = state.tasks.get(run.id.task)
     steps = () if task is None else task.orchestration.steps
-    return frozenset(fault.type for step in steps[run.id.step : run.id.step + 1] for fault in step.faults)
+    own = steps[run.id.step : run.id.step + 1]
+    return frozenset(fault.type if step.pod_rules else _matched(fault) for step in own for fault in step.faults)
+
+
+def _matched(fault: ResolvedFault) -> str:
+    match = fault.parameters.get("match")
+    return f"{fault.type} {json.dumps(match, sort_keys=True)}" if match else fault.type
 
 
 def pods_of(state: ClusterState, runs: Iterable[Run]) -> set[str]:
@@ -56,7 +65,7 @@ class BlastRadius:
         """Why a run may not start on this node now though it may later; empty if it may start.
 
         No running task may see more nodes or pods under faults than its limits, counting what may still be under one;
-        no two runs share a target for a fault of the same type; a sequential task is on one node at a time.
+        no two runs share a target for a fault of the same type and matcher; a sequential task is on one node at a time.
         """
         under = nodes_of(self._runs) | {node}
         tight = next((item for item in self._running if len(under) > item.max_nodes), None)

@@ -86,9 +86,10 @@ def _is_path(text: str) -> bool:
 
 
 def tells_clients_apart(text: str) -> bool:
-    """Whether it is clientAddress, connection, header:NAME or cookie:NAME."""
+    """Whether it is clientAddress, connection, trace, header:NAME or cookie:NAME."""
     kind, _, name = text.partition(":")
-    return text in ("clientAddress", "connection") or (kind in ("header", "cookie") and bool(_TOKEN.fullmatch(name)))
+    named = kind in ("header", "cookie") and bool(_TOKEN.fullmatch(name))
+    return named or text in ("clientAddress", "connection", "trace")
 
 
 Probability = Annotated[float, Meta(ge=0, le=1)]
@@ -112,7 +113,7 @@ Traffic = Annotated[int, Meta(ge=0, le=limits.TRAFFIC_BYTES)]
 Direction = Literal["downstream", "upstream", "both"]
 """downstream: what the service sends; upstream: what the client sends."""
 
-Client = Annotated[str, Rule(tells_clients_apart, "clientAddress, connection, header:NAME or cookie:NAME")]
+Client = Annotated[str, Rule(tells_clients_apart, "clientAddress, connection, trace, header:NAME or cookie:NAME")]
 """What tells clients apart."""
 
 Network = Annotated[

@@ -87,14 +87,15 @@ class Sample(Part):
     percent: Annotated[Percent, "How many of them, in percent, 0 to 100."]
     by: Annotated[
         Client,
-        "What identifies a user: clientAddress (the default), connection, header:NAME or cookie:NAME. A request "
-        "without that header or cookie is not in the sample.",
+        "What identifies a user: clientAddress (the default), connection, header:NAME, cookie:NAME, or trace: the "
+        "trace id in `traceparent`, with which all faults of the same percent choose the same traces at every proxy. "
+        "A request without that header or cookie is not in the sample.",
     ] = "clientAddress"
 
     @property
     def http(self) -> bool:
         """Whether it can be told only of HTTP."""
-        return self.by.startswith(("header:", "cookie:"))
+        return self.by == "trace" or self.by.startswith(("header:", "cookie:"))
 
 
 class ConnectionSample(Sample):

@@ -22,7 +22,7 @@ class RateLimitParameters(RequestFaultParameters):
     burst: Annotated[int, Meta(ge=1, le=1_000_000), "Requests that may arrive at once after a pause; default 1."] = 1
     per: Annotated[
         str,
-        Rule(_counts_together, "proxy, route, clientAddress, connection, header:NAME or cookie:NAME"),
+        Rule(_counts_together, "proxy, route, clientAddress, connection, trace, header:NAME or cookie:NAME"),
         "Whose requests are counted together: those of a client (clientAddress, the default, connection, "
         "header:NAME or cookie:NAME), of a route (route: method and path) or all (proxy).",
     ] = "clientAddress"

@@ -232,3 +232,13 @@ def test_the_example(suite: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) ->
         monkeypatch.setenv("POSTGRES", f"127.0.0.1:{database}")
         monkeypatch.setenv("PGUSER", "shop")
         suite.runpytest_subprocess(timeout=110).assert_outcomes(passed=3)
+
+
+def test_faults_of_one_type_with_different_matchers_are_active_together(web: Proxy) -> None:
+    def statuses() -> list[int | str]:
+        return [probe(web.port, path, 30)[2] for path in ("/a", "/b", "/c")]
+
+    with web.http_error(status_code=502, match={"path": "/a"}):
+        with web.http_error(status_code=504, match={"path": "/b"}):
+            assert statuses() == [502, 504, 200]
+        assert statuses() == [502, 200, 200]

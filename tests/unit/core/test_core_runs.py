@@ -126,6 +126,19 @@ def test_faults_of_different_types_compose_on_a_target() -> None:
     assert refused(start(world, third), "refused", "overlapping target", "proxy:web")["retryable"]
 
 
+def test_faults_of_one_type_share_a_proxy_if_their_matchers_differ() -> None:
+    world = World(1)
+
+    def asked(task: str, **said: Any) -> dict[str, Any]:
+        errors = step("one", faults=(ResolvedFault("http_error", {"proxy": ["web"], **said}),))
+        return start(world, planned(world, task=task, steps=(errors,)))
+
+    assert asked("a", match={"path": ["/a"], "method": ["GET"]})["granted"]
+    assert asked("b", match={"path": ["/b"], "method": ["GET"]})["granted"]
+    assert asked("c")["granted"]
+    refused(asked("d", match={"method": ["GET"], "path": ["/a"]}, statusCode=500), "refused", "overlapping target")
+
+
 def test_a_sequential_task_is_on_one_node_even_if_its_runs_were_planned() -> None:
     world = World(2)
     world.accept("t", orchestration("sequential"))

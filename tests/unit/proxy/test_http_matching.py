@@ -7,6 +7,7 @@ import pytest
 from raftchaos.proxy.commands import Reset
 from raftchaos.proxy.toxic import Fault
 from tests.unit.proxy.engine_driver import Driver, fault
+from tests.unit.proxy.grpc_wire import Wire
 from tests.unit.proxy.http_exchange import GET, exchange
 from tests.unit.proxy.proxy_world import request
 
@@ -68,6 +69,40 @@ def test_a_sample_is_the_same_wherever_the_seed_is() -> None:
 
     assert users(1) == users(1) != users(2)
     assert 30 < sum(users(1)) < 75
+
+
+def test_a_trace_is_in_the_sample_at_every_hop_or_at_none() -> None:
+    sample = {"percent": 30, "by": "trace"}
+    error, slow = fault("http_error", 1, sample=sample), fault("latency", 2, sample=sample)
+    wire = Wire(fault("grpc", 3, sample=sample))
+
+    def hops(trace: int) -> set[bool]:
+        first, second, third = (f"00-{trace:032x}-{span:016x}-0{span % 2}" for span in (1, 2, 3))
+        return {
+            touched(error, request("GET", "/", traceparent=first)),
+            touched(slow, request("GET", "/", Traceparent=second)),
+            wire.unary(traceparent=third).head.get("grpc-status") == "14",
+        }
+
+    found = [hops(trace) for trace in range(1, 101)]
+    assert {True, False} not in found
+    assert 15 < found.count({True}) < 45
+
+
+@pytest.mark.parametrize(
+    ("header", "valid"),
+    [
+        (f"00-{'a' * 32}-{'b' * 16}-01", True),
+        (f"01-{'a' * 32}-{'b' * 16}-01-of-a-later-version", True),
+        (f"00-{'0' * 32}-{'b' * 16}-01", False),
+        (f"ff-{'a' * 32}-{'b' * 16}-01", False),
+        (f"00-{'a' * 31}-{'b' * 16}-01", False),
+        ("", False),
+    ],
+)
+def test_only_a_valid_trace_is_in_a_sample(header: str, valid: bool) -> None:
+    error = fault("http_error", sample={"percent": 100, "by": "trace"})
+    assert touched(error, request("GET", "/", traceparent=header)) is valid
 
 
 def test_a_sample_of_clients_and_of_connections() -> None:
