@@ -105,6 +105,7 @@ bench: $(READY)
 	$(BIN)/python benchmarks/cluster.py
 	$(BIN)/python benchmarks/consensus.py
 	$(BIN)/python benchmarks/console.py
+	$(BIN)/python benchmarks/draws.py
 	$(BIN)/python benchmarks/failover.py
 	$(BIN)/python benchmarks/followers.py
 	$(BIN)/python benchmarks/proxy.py

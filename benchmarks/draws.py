@@ -1,6 +1,6 @@
 """What a search for weak spots costs a proxy for each request, beside the same request under one matching fault.
 
-Without sockets, so these are the microseconds of CPU that differ: `python -m benchmarks.draws`.
+Without sockets, so these are the microseconds of CPU that differ.
 """
 
 from __future__ import annotations

@@ -49,6 +49,12 @@ class DelayLine:
         self._hold(-size)
         return ready
 
+    def change(self, place: int, data: bytes) -> None:
+        """Let this wait instead of the chunk at that place."""
+        at, before, exchange = self.chunks[place]
+        self.chunks[place] = at, data, exchange
+        self._hold(len(data) - len(before))
+
     def flush(self) -> list[tuple[float, bytes, Exchange | None]]:
         """Take out everything."""
         self._newest = 0.0

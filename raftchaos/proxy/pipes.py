@@ -202,6 +202,8 @@ class Pipes:
             if stage.over:
                 return
             stage.over = True
+            if stage.line.chunks:
+                stage.toxic.ends_behind(direction, stage.line)
             at = stage.toxic.end(direction, at)
             if at > now or stage.line.chunks:
                 stage.line.push(at, _END)

@@ -23,7 +23,7 @@ from raftchaos.model.proxy_faults import declared
 from raftchaos.proxy.calls import Call, Touch
 from raftchaos.proxy.chance import draw
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Ending
-from raftchaos.proxy.delayline import NEVER
+from raftchaos.proxy.delayline import NEVER, DelayLine
 from raftchaos.proxy.editing import Edit
 from raftchaos.proxy.frames import FramePiece
 from raftchaos.proxy.http1_messages import Exchange
@@ -198,6 +198,9 @@ class Toxic:
     def end(self, direction: int, at: float) -> float:
         """When to send on the end of a direction that it shapes; that end came at this instant, after all data."""
         return at
+
+    def ends_behind(self, direction: int, line: DelayLine) -> None:
+        """The end of a direction that it shapes has come while this still waits, which it may change."""
 
     def succeed(self, before: Toxic) -> None:
         """It replaces this toxic on the same connection, since the fault has new values."""

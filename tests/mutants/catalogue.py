@@ -204,6 +204,12 @@ MUTANTS = (
            "unit/model/test_variables.py"),
     Mutant("a link opens one browser", "console.sessions:Sessions.open", "_links",
            "unit/console/test_console_server.py", "self._links[known] < self._now()"),
+    # ---- a search harms nobody without a ticket
+    Mutant("a member from outside is removed", "proxy.exploring.entry:Entry.admit", "removed",
+           "unit/proxy/test_explore_entry.py", "head = request.head"),
+    Mutant("tickets expire", "proxy.exploring.entry:Entry.admit", "_until", "unit/proxy/test_explore_entry.py", "True"),
+    Mutant("a turn expires", "proxy.faults.explore:Explore.parts", "_until", "unit/proxy/test_explore_faults.py",
+           "True"),
     # ---- the proxy is invisible
     Mutant("a silent address does not hide the next", "proxy.upstream:connect", "PROXY_NEXT_ADDRESS",
            "unit/proxy/test_upstream.py", "sock = await start_connection(addresses)"),

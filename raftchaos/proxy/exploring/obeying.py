@@ -11,10 +11,11 @@ from raftchaos.core.tickets import AtProxy
 from raftchaos.model.parameters.proxied import ProxyParameters
 from raftchaos.proxy.calls import Call, Touch
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Ending
-from raftchaos.proxy.delayline import NEVER
-from raftchaos.proxy.editing import Edit
+from raftchaos.proxy.delayline import NEVER, DelayLine
+from raftchaos.proxy.editing import Edit, Head
 from raftchaos.proxy.exploring.candidates import PerRequest
 from raftchaos.proxy.exploring.member import REWRITTEN, Member
+from raftchaos.proxy.heads import whole_response
 from raftchaos.proxy.http1_messages import Exchange
 from raftchaos.proxy.toxic import Answer, Chunks, Client, Fault, Toxic
 
@@ -142,6 +143,20 @@ class _ObeyingToxic(Toxic):
         if direction == UPSTREAM and (self._ender is not None or self._held_until != NEVER):
             self.ending = Ending.HANG_UP
         return at
+
+    def ends_behind(self, direction: int, line: DelayLine) -> None:
+        """The service has closed what it takes for an idle connection. A delayed response has to say so, or the client
+        sends its next request before it sees the end, and that fails although nothing was down."""
+        last = line.chunks[-1][2]
+        if direction == UPSTREAM or last is None or last.drawn is None:
+            return
+        place, data = next((place, chunk[1]) for place, chunk in enumerate(line.chunks) if chunk[2] is last)
+        known = last.response  # None if it came in one piece
+        if whole_response(data) if known is None else known.plain and data == known.fields:
+            size = data.index(b"\r\n\r\n") + 4
+            head = Head(data[:size])
+            head.set(b"Connection", b"close")
+            line.change(place, head.encode() + data[size:])
 
     def wake(self, now: float) -> None:
         if self._ender is not None and self._ender.wake_at <= now:

@@ -25,6 +25,7 @@ from raftchaos.core.tickets import Deal, Result, Seen
 from raftchaos.errors import ProxyUnavailable
 from raftchaos.proxy.workers import ProxyWorkers
 from tests.system.faults.test_grpc import Shop
+from tests.unit.proxy.certificates import write_certificate
 from tests.unit.proxy.explored import SEED, candidate, deal, member, parameters
 from tests.unit.proxy.proxy_world import boot, echo, listener
 
@@ -39,7 +40,7 @@ SEARCH = parameters(
 
 @dataclass
 class World:
-    """Three proxies, each in two processes."""
+    """Three proxies, each in two processes; the entry ends TLS."""
 
     proxies: ProxyWorkers
     addresses: dict[str, str]
@@ -47,7 +48,7 @@ class World:
     stock: Shop
 
     async def get(self, **headers: str) -> tuple[int, str]:
-        async with self.session.get(f"http://{self.addresses['shop']}/", headers=headers) as answer:
+        async with self.session.get(f"https://{self.addresses['shop']}/", headers=headers, ssl=False) as answer:
             return answer.status, await answer.text()
 
     async def get_with(self, number: int, *faults: int) -> tuple[int, str]:
@@ -97,7 +98,8 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
         await proxies.start()
         stack.push_async_callback(proxies.stop)
         for name, sock in sockets.items():
-            await proxies.add_proxy(ProxySpec(name, addresses[name], f"127.0.0.1:{ports[name]}"), sock)
+            certificate, key = write_certificate(tmp_path) if name == "shop" else ("", "")
+            await proxies.add_proxy(ProxySpec(name, addresses[name], f"127.0.0.1:{ports[name]}", certificate, key), sock)
             await proxies.inject(FaultSpec(f"{RUN}@{name}", "explore", name, SEARCH, SEED, boot() + 120))
         session = await stack.enter_async_context(aiohttp.ClientSession())
         async with asyncio.timeout(90):

@@ -85,6 +85,19 @@ def test_a_delay_is_as_long_as_it_says_and_ends_with_the_run() -> None:
     assert driver.sent[DOWNSTREAM] == OK * 2
 
 
+@pytest.mark.parametrize("pieces", [[OK], [OK[:-1], OK[-1:]]])
+def test_a_delayed_response_says_that_the_service_has_closed_meanwhile(pieces: list[bytes]) -> None:
+    driver = connection(explore("stock", candidate("latency", latencyMs=3000.0)))
+    driver.client(get(f"baggage: {member(1, 0)}"))
+    for piece in pieces:
+        driver.service(piece)
+    driver.advance(2)
+    driver.eof(DOWNSTREAM)
+    driver.advance(1)
+    assert driver.sent[DOWNSTREAM] == OK.replace(b"\r\n\r\n", b"\r\nConnection: close\r\n\r\n")
+    assert (driver.shut[DOWNSTREAM], driver.budget.held) == (True, 0)
+
+
 def test_a_reset_comes_before_the_service_sees_the_request() -> None:
     driver = connection(explore("stock", candidate("reset_peer", afterMs=200.0)))
     ask(driver, f"baggage: {member(1, 0)}")
