@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final
 
 from raftchaos.core.proxied import ProxySpec
@@ -22,8 +23,8 @@ from raftchaos.proxy.stats import Stats
 from raftchaos.proxy.toxic import Fault
 from raftchaos.records.record import to_plain
 
-_TIMES: Final = 1000
-_ROUNDS: Final = 15
+_TIMES: Final = 300
+_ROUNDS: Final = 40
 _HEAD: Final = (
     b"GET /api/stock/17 HTTP/1.1\r\nHost: stock.shop.svc:8080\r\nUser-Agent: python-httpx/0.27.0\r\nAccept: */*\r\n"
     b"Accept-Encoding: gzip, deflate\r\ntraceparent: 00-%032x-00f067aa0ba902b7-01\r\nbaggage: tenant=acme%s\r\n\r\n"
@@ -52,20 +53,25 @@ def _explore(proxy: str, deal: Deal | None = None) -> Case:
     return made
 
 
-def _matching(candidate: Candidate, wanted: str) -> Case:
-    parameters: dict[str, Any] = {**candidate.parameters, "match": {"header": {"baggage": [wanted]}}}
-    return lambda: [FAULTS[candidate.type].read(parameters, 1)]
+def _matching(candidate: Candidate, *, hits: bool) -> list[Case]:
+    """By a header, as one would inject faults into marked requests by hand, and by the cheaper path."""
+    wanted = ["*" if hits else "*other*"]
+
+    def made(match: dict[str, Any]) -> Sequence[Fault]:
+        return [FAULTS[candidate.type].read({**candidate.parameters, "match": match}, 1)]
+
+    return [partial(made, {"header": {"baggage": wanted}}), partial(made, {"path": wanted})]
 
 
-CASES: Final[dict[str, tuple[Case, Case, tuple[int, ...] | None]]] = {
-    "entry, with a ticket": (_explore("shop", _DEAL), _matching(_MARKS, "*acme*"), None),
-    "entry, without": (_explore("shop"), _matching(_MARKS, "*other*"), None),
-    "behind it, an error": (_explore("stock"), _matching(_DOWN, "*raftchaos*"), (0, 5)),
-    "behind it, a delay": (_explore("stock"), _matching(_SLOW, "*raftchaos*"), (1, 5)),
-    "behind it, a ticket for others": (_explore("stock"), _matching(_DOWN, "*other*"), (4, 5)),
-    "behind it, no ticket": (_explore("stock"), _matching(_DOWN, "*other*"), None),
+CASES: Final[dict[str, tuple[Case, list[Case], tuple[int, ...] | None]]] = {
+    "entry, with a ticket": (_explore("shop", _DEAL), _matching(_MARKS, hits=True), None),
+    "entry, without": (_explore("shop"), _matching(_MARKS, hits=False), None),
+    "behind it, an error": (_explore("stock"), _matching(_DOWN, hits=True), (0, 5)),
+    "behind it, a delay": (_explore("stock"), _matching(_SLOW, hits=True), (1, 5)),
+    "behind it, a ticket for others": (_explore("stock"), _matching(_DOWN, hits=False), (4, 5)),
+    "behind it, no ticket": (_explore("stock"), _matching(_DOWN, hits=False), None),
 }
-"""The search, the fault to compare it with, and the faults of the requests' tickets."""
+"""The search, the faults to compare it with, and the faults of the requests' tickets."""
 
 
 def microseconds(faults: Sequence[Fault], requests: Sequence[bytes]) -> float:
@@ -85,12 +91,12 @@ def microseconds(faults: Sequence[Fault], requests: Sequence[bytes]) -> float:
 def main() -> None:
     """Print the least of several rounds, which take turns."""
     member = Member("baggage", 1)
-    for name, (search, fault, drawn) in CASES.items():
+    for name, (search, faults, drawn) in CASES.items():
         members = (b"" if drawn is None else b"," + member.text(Ticket(number, drawn)) for number in range(_TIMES))
         requests = [_HEAD % pair for pair in enumerate(members)]
-        rounds = [(microseconds(search(), requests), microseconds(fault(), requests)) for _ in range(_ROUNDS)]
-        ours, theirs = map(min, zip(*rounds, strict=True))
-        print(f"{name:32} {ours:5.1f} µs, one fault {theirs:5.1f} µs: {ours - theirs:+.1f}")
+        rounds = [[microseconds(case(), requests) for case in (search, *faults)] for _ in range(_ROUNDS)]
+        ours, header, path = map(min, zip(*rounds, strict=True))
+        print(f"{name:32} {ours:5.1f} µs: {ours - header:+5.1f} beside a match by header, {ours - path:+5.1f} by path")
 
 
 if __name__ == "__main__":

@@ -99,7 +99,9 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
         stack.push_async_callback(proxies.stop)
         for name, sock in sockets.items():
             certificate, key = write_certificate(tmp_path) if name == "shop" else ("", "")
-            await proxies.add_proxy(ProxySpec(name, addresses[name], f"127.0.0.1:{ports[name]}", certificate, key), sock)
+            await proxies.add_proxy(
+                ProxySpec(name, addresses[name], f"127.0.0.1:{ports[name]}", certificate, key), sock
+            )
             await proxies.inject(FaultSpec(f"{RUN}@{name}", "explore", name, SEARCH, SEED, boot() + 120))
         session = await stack.enter_async_context(aiohttp.ClientSession())
         async with asyncio.timeout(90):
