@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from heapq import heappop, heappush
 from statistics import median
-from typing import Final
 
 from msgspec import Struct
 
@@ -14,8 +13,6 @@ from raftchaos.core.exploring.table import Dealt, Purpose
 from raftchaos.core.judging.duel import Duel
 from raftchaos.core.tickets import Ended, Result
 from raftchaos.model.weak_spots import Arm, Faults
-
-_STALE_MS: Final = 120_000  # without a block: its endpoint has no more requests
 
 
 class Numbers(Struct, array_like=True):
@@ -83,20 +80,29 @@ class Contest:
     has a fault for everybody, the arm without that one has its requests afterwards, between the turns.
     """
 
-    def __init__(self, standing: Standing, chance: Chance, now_ms: float) -> None:
+    def __init__(self, standing: Standing, chance: Chance, at_once: int) -> None:
         self.standing = standing
         self.faults = standing.tallies[0].faults
-        self._chance = chance
+        self._chance, self._at_once = chance, at_once
         turn = standing.turn
         self._arms = [one for one in standing.tallies if turn is None or turn in one.faults]
         self._check = next((one for one in standing.tallies if turn is not None and turn not in one.faults), None)
         self._blocks: list[list[tuple[Tally, Dealt | None]]] = []
-        self._moved_ms = now_ms
 
     @property
     def turn(self) -> int | None:
         """In which turn it needs tickets."""
         return None if self.standing.duel.won else self.standing.turn
+
+    @property
+    def rate(self) -> float:
+        """About which share of its blocks the whole set fails in."""
+        return (self._arms[0].failed + 1) / (self.standing.duel.blocks + 1)
+
+    @property
+    def minor(self) -> bool:
+        """Whether it is slow, or about a larger set than was asked for."""
+        return self.rate < 0.2 or len(self.faults) > self._at_once
 
     def tickets(self, most: int) -> list[Dealt]:
         """Up to this many: for empty seats, then for as many new blocks as it may still need."""
@@ -104,9 +110,8 @@ class Contest:
         if self._check is not None and duel.won:
             arms, ahead = [self._check], duel.blocks - self._check.requests
         else:
-            # those that reach none of its proxies harm nobody
-            rate = max(0.25, (self._arms[0].failed + 1) / (duel.blocks + 1))
-            arms, ahead = self._arms, min(int(duel.needed / rate), 4 + 2 * duel.blocks)
+            # blocks in which the whole set passes harm nobody
+            arms, ahead = self._arms, min(int(duel.needed / max(0.25, self.rate)), 4 + 2 * duel.blocks)
         found: list[Dealt] = []
         for place in range(max(ahead, len(self._blocks))):
             if len(found) >= most:
@@ -120,7 +125,7 @@ class Contest:
                     block[seat] = arm, found[-1]
         return found
 
-    def count(self, now_ms: float) -> None:
+    def count(self) -> None:
         """Count the blocks that are complete, up to the first that is not."""
         duel = self.standing.duel
         while self._blocks and not duel.lost:
@@ -128,7 +133,6 @@ class Contest:
             if len(seats) < len(self._blocks[0]) or any(dealt.void for _, dealt, _ in seats):
                 return
             del self._blocks[0]
-            self._moved_ms = now_ms
             failed, touched = {}, False
             for arm, dealt, ended in seats:
                 odd = ended.result is Result.LOOKS_WRONG
@@ -150,6 +154,7 @@ class Contest:
         """Whether the set fails without the fault for everybody, too."""
         return self._check is not None and self._check.failed > max(1, self._arms[0].failed / 3)
 
-    def lost(self, now_ms: float) -> bool:
+    @property
+    def lost(self) -> bool:
         """Whether it is given up."""
-        return self.standing.duel.lost or self._needless or now_ms - self._moved_ms > _STALE_MS
+        return self.standing.duel.lost or self._needless

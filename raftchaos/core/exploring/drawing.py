@@ -55,7 +55,16 @@ class Drawing:
                 heapify(queue)
 
     def _entry(self, faults: Faults, proof: Proof) -> _Entry:
-        return proof.examined, len(faults) << 20 | self._chance.below(1 << 20), faults
+        return self._rank(faults, proof), len(faults) << 20 | self._chance.below(1 << 20), faults
+
+    def _rank(self, faults: Faults, proof: Proof, more: int = 0) -> float:
+        """Sets that break a fallback, or whose delays add up to too much, are the likeliest weak spots."""
+        endpoint, examined = self.endpoint, proof.examined + more
+        if len(faults) == 1 or proof.streak >= SWEPT:
+            return examined
+        took_ms = endpoint.baseline.usual_ms + sum(endpoint.extra_ms.get(fault, 0.0) for fault in faults)
+        slow = took_ms > _MOST_TIME * (endpoint.field.exploration.late_ms or inf)
+        return examined / 6 if slow or not all(endpoint.routes.lead((), fault) for fault in faults) else examined
 
     def open(self, turn: int | None) -> bool:
         """Whether any set needs tickets in this turn."""
@@ -68,6 +77,11 @@ class Drawing:
     def _is_open(self, faults: Faults) -> bool:
         proof = self.endpoint.proofs.get(faults)
         return proof is not None and self.endpoint.is_open(faults, proof)
+
+    def least(self, turn: int | None) -> float:
+        """About how often the least examined open set of this turn was met."""
+        queue = self._queues.get(turn)
+        return queue[0][0] if queue else 0.0
 
     def swept(self, turn: int | None) -> bool:
         """Whether no weak spot is likely to be left among the sets of this turn."""
@@ -115,18 +129,18 @@ class Drawing:
     def _wanted(self, turn: int | None) -> Faults:
         queue = self._queues.get(turn, [])
         while queue and len(self._waiting) < _MOST_WAITING:
-            entry = examined, _, faults = heappop(queue)
+            entry = rank, _, faults = heappop(queue)
             if not self._is_open(faults):
                 continue
             proof = self.endpoint.proofs[faults]
-            if proof.examined > examined * 1.1 + 0.5:  # other tickets had it meanwhile
+            if self._rank(faults, proof) > rank * 1.1 + 0.1:  # other tickets had it meanwhile
                 heappush(queue, self._entry(faults, proof))
             elif self._shunned.hit(faults):
                 self._parked.append(entry)
             elif not self._ready(faults):
                 self._waiting.append(entry)
             else:
-                heappush(queue, (proof.examined + 1, entry[1], faults))
+                heappush(queue, (self._rank(faults, proof, 1), entry[1], faults))
                 return faults
         return ()
 

@@ -17,8 +17,8 @@ from raftchaos.core.exploring.traffic import Rate
 from raftchaos.core.tickets import Ended, Result
 from raftchaos.model.weak_spots import Doubt, Faults
 
-MOST_SETS: Final = 10_000
-"""Of one endpoint. Triples are the first to be left out."""
+MOST_SETS: Final = 40_000
+"""Of one endpoint. All pairs fit; triples may be left out."""
 _ILL_MS: Final = 600
 
 
@@ -52,6 +52,10 @@ class Endpoint:
     def usable(self) -> bool:
         """Whether its requests may get faults."""
         return self.baseline.looked >= LOOK and not self.baseline.sick
+
+    def per_second(self, now_ms: float) -> float:
+        """Its requests at all nodes, lately."""
+        return sum(rate.per_second(now_ms) for rate in self.rates.values())
 
     def is_open(self, faults: Faults, proof: Proof) -> bool:
         """Whether this set needs more tickets."""
@@ -89,7 +93,7 @@ class Endpoint:
 
     def give(self, dealt: Dealt) -> None:
         """A ticket is dealt."""
-        if dealt.purpose is Purpose.DRAW:
+        if dealt.purpose is Purpose.DRAW and dealt.faults:
             found = self.proofs
             sets = [(one, found[one]) for one in parts(dealt.faults, self.field.exploration.at_once) if one in found]
             for _, proof in sets:
@@ -104,11 +108,12 @@ class Endpoint:
             proof.out -= 1
         if dealt.purpose is Purpose.QUESTION:
             self.suspects.answered(dealt)
+            self.routes.answered(dealt)
         if dealt.ended is not None and not dealt.void and not dealt.ill and dealt.purpose is not Purpose.WATCH:
             self._learn(dealt, dealt.ended, sets)
         else:
             sets.clear()
-        while self._drawn and self._drawn[0][0].closed:
+        while self._drawn and self._drawn[0][0] not in self._proofs_of:
             first, sets = self._drawn.popleft()
             for _, proof in () if first.ill else sets:
                 proof.bet(first.bad, self.field.goal)

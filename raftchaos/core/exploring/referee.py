@@ -5,13 +5,16 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from raftchaos import limits
 from raftchaos.core.exploring.chance import Chance
 from raftchaos.core.exploring.contests import Contest, Numbers, Standing, Tally
 from raftchaos.core.exploring.endpoint import Endpoint
 from raftchaos.core.exploring.sets import Bans, Field, within
-from raftchaos.model.weak_spots import Faults, WeakSpot
+from raftchaos.core.exploring.traffic import SILENT
+from raftchaos.model.weak_spots import WeakSpot
+from raftchaos.records.record import pack
 
-_MOST_AT_AN_ENDPOINT: Final = 4
+_MOST_AT_AN_ENDPOINT: Final = 5
 _MOST_ENDPOINTS: Final = 4  # that a weak spot names
 
 
@@ -24,10 +27,12 @@ class Referee:
         self.spots = list(spots)
         self.contests: list[Contest] = []
         self.contested = Bans()
+        self.full = False
+        """The log has no room for more weak spots."""
 
-    def resume(self, now_ms: float, standing: Standing) -> None:
+    def resume(self, standing: Standing) -> None:
         """Fight this duel, in place of those of larger sets."""
-        contest = Contest(standing, self._chance, now_ms)
+        contest = Contest(standing, self._chance, self._field.exploration.at_once)
         self._keep([*(one for one in self.contests if not within(contest.faults, one.faults)), contest])
 
     def _keep(self, contests: list[Contest]) -> None:
@@ -41,19 +46,18 @@ class Referee:
     def think(self, now_ms: float, endpoints: Mapping[str, Endpoint]) -> None:
         """Count what has ended, and challenge what is suspected."""
         for contest in list(self.contests):
-            contest.count(now_ms)
-            if contest in self.contests and (contest.won or contest.lost(now_ms)):
+            contest.count()
+            if contest in self.contests and (contest.won or contest.lost):
                 self._end(now_ms, contest, endpoints)
         field = self._field
         for endpoint in sorted(endpoints.values(), key=lambda one: -one.participants):
             baseline = endpoint.baseline
             usual = baseline.failing + (baseline.odd if baseline.odd < 0.5 else 0)
             for faults, odd in endpoint.suspects.think(self.contested, usual):
-                if endpoint.usable and len(self.at(endpoint.name)) < _MOST_AT_AN_ENDPOINT:
-                    if self.contested.hit(faults):
-                        continue
+                free = endpoint.usable and len(self.at(endpoint.name)) < _MOST_AT_AN_ENDPOINT
+                if free and endpoint.participants >= SILENT and not self.contested.hit(faults):
                     turn, promise = field.turn_of(faults), field.exploration.error_share
-                    self.resume(now_ms, Standing.begin(endpoint.name, faults, self.numbers.take(), odd, turn, promise))
+                    self.resume(Standing.begin(endpoint.name, faults, self.numbers.take(), odd, turn, promise))
 
     def _end(self, now_ms: float, contest: Contest, endpoints: Mapping[str, Endpoint]) -> None:
         standing = contest.standing
@@ -79,11 +83,13 @@ class Referee:
             endpoint.explain(faults)
         self.numbers.give_back(number)
         self._field.broken.add(faults)
-        self.drop(faults)
+        self._keep([one for one in self.contests if not within(faults, one.faults)])
         arms = tuple(tally.arm() for tally in tallies)
         spot = WeakSpot(faults, tuple(names[:_MOST_ENDPOINTS]), arms, round(now_ms / 1000, 1))
         self.spots = [*(one for one in self.spots if not within(faults, one.faults)), spot]
+        self.full = len(pack(self.spots)) > limits.EXPLORE_FINDINGS // 2
 
-    def drop(self, faults: Faults) -> None:
-        """End the duels of the sets that contain this one."""
-        self._keep([one for one in self.contests if not within(faults, one.faults)])
+    def leave(self, endpoint: str) -> None:
+        """End the duels of an endpoint that has no more requests, so that others can fight them."""
+        if self.at(endpoint):
+            self._keep([one for one in self.contests if one.standing.endpoint != endpoint])

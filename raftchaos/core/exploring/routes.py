@@ -23,6 +23,7 @@ class Routes:
         self.questions: list[Faults] = []
         """Sets that may lead somewhere."""
         self._asked: Counter[tuple[str, Faults]] = Counter()
+        self._asking: set[Faults] = set()
 
     def lead(self, faults: Faults, fault: int) -> bool:
         """Whether a request with these faults can be touched by that one."""
@@ -55,6 +56,20 @@ class Routes:
         if best is not None and best not in self.questions:
             self._asked[proxy, best] += 1
             self.questions.append(best)
+
+    def ask(self, turn: int | None) -> Iterator[Faults]:
+        """The questions of this turn that have no ticket. Each that is taken counts as having one."""
+        self.questions = [one for one in self.questions if not self._field.broken.hit(one)]
+        for faults in self.questions:
+            if faults not in self._asking and self._field.turn_of(faults) == turn:
+                self._asking.add(faults)
+                yield faults
+
+    def answered(self, dealt: Dealt) -> None:
+        """The ticket of a question is closed."""
+        self._asking.discard(dealt.faults)
+        if dealt.ended is not None and dealt.faults in self.questions:
+            self.questions.remove(dealt.faults)
 
     def sets(self) -> Iterator[Faults]:
         """All sets that can touch one request and contain no broken one, the smaller ones first."""

@@ -10,15 +10,15 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.core.exploring import memory, summary
-from raftchaos.core.exploring.baseline import LOOK, Baseline
+from raftchaos.core.exploring.agenda import Agenda
+from raftchaos.core.exploring.baseline import LOOK
 from raftchaos.core.exploring.chance import Chance
 from raftchaos.core.exploring.contests import Numbers
-from raftchaos.core.exploring.drawing import Drawing
 from raftchaos.core.exploring.endpoint import Endpoint
 from raftchaos.core.exploring.referee import Referee
 from raftchaos.core.exploring.sets import Field, minus
 from raftchaos.core.exploring.table import Dealt, Purpose, Table
-from raftchaos.core.exploring.traffic import Rate, hand_size, shares
+from raftchaos.core.exploring.traffic import SILENT, Rate, hand_size
 from raftchaos.core.exploring.turns import Schedule, Turns
 from raftchaos.core.measures.cells import OTHER
 from raftchaos.core.tickets import Deal, Hand, Result, Seen
@@ -27,12 +27,10 @@ from raftchaos.records.record import pack
 
 _LONGEST_GAP_MS: Final = 1_000  # between two calls; more is a pause
 _THINK_MS: Final = 200
-_OPEN_MS: Final = 15_000
-_MOST_ENDPOINTS: Final = 4 * limits.EXPLORE_ENDPOINTS
+_OPEN_MS: Final = 1000 * limits.EXPLORE_PATIENCE
 _PATIENCE_MS: Final = 30_000  # for endpoints that have too few requests, or fail without faults
+_LEAST_MS: Final = 10_000  # until a leader knows the endpoints and their traffic
 _LOOKING_MS: Final = 60_000
-_RARE: Final = 0.5  # participants a second, with which an endpoint is not waited for until its sets hold
-_SILENT: Final = 0.05  # with which it is not waited for at all
 
 
 class Search:
@@ -54,22 +52,20 @@ class Search:
         self._called_ms: float | None = None
         self._requests, self._participants, self._failed = known.requests, known.participants, known.failed
         self._ending = known.ending
-        self._endpoints = {one.name: one for one in endpoints}
-        self._drawings = {one.name: Drawing(one, self._chance) for one in endpoints}
-        self._shares: dict[str, float] = {}
-        # beyond what a leader of the same term may have dealt after it last wrote
         self._first = term << 36
-        self._table = Table(self._first + self._memory.dealt + bool(known.memory) * 2**16, self._open_ms())
-        self._turns = Turns(self._memory.schedule or Schedule(), self._chance, min(3_000, exploration.late_ms or 500))
+        # beyond what a leader of the same term may have dealt after it last wrote
+        first = self._first + self._memory.dealt + bool(known.memory) * 2**16
+        self._table = Table(first, (exploration.late_ms or _OPEN_MS) + _OPEN_MS)
+        self._turns = Turns(self._memory.schedule or Schedule(), self._chance, exploration)
         self._referee = Referee(field, self._memory.numbers or Numbers(), known.weak_spots, self._chance)
         for standing in self._memory.standings:
-            self._referee.resume(self._now_ms, standing)
+            self._referee.resume(standing)
+        self._agenda = Agenda(field, endpoints, self._referee, self._chance)
+        self._endpoints = self._agenda.endpoints
         self._turns_begun = bool(self._turns.schedule.active_ms)
+        if self._turns_begun:
+            self._turns.stop(self._now_ms)
         self._remaining: tuple[float, float | None] = -_PATIENCE_MS, known.remaining_seconds
-
-    def _open_ms(self) -> float:
-        """After how long the entry reports a request that has not ended."""
-        return (self._exploration.late_ms or _OPEN_MS) + _OPEN_MS
 
     def _tick(self, now_ms: float) -> None:
         if self._called_ms is not None:
@@ -93,7 +89,10 @@ class Search:
                     self._turns.unsettle(self._now_ms)
         for others in seen.endpoints:
             self._requests += others.requests
-            if others.endpoint != OTHER and (endpoint := self._endpoint(others.endpoint)) is not None:
+            if (
+                others.endpoint != OTHER
+                and (endpoint := self._agenda.endpoint(self._now_ms, others.endpoint)) is not None
+            ):
                 requests[endpoint.name] += others.requests
                 self._hear_others(endpoint, others.requests, others.failed)
         self._requests += len(seen.ended)
@@ -104,22 +103,6 @@ class Search:
                 self._endpoints[name].rates.setdefault(node, Rate(self._now_ms)).add(self._now_ms, count)
         for dealt in self._table.hear(self._now_ms, node, seen):
             self._close(dealt)
-
-    def _endpoint(self, name: str) -> Endpoint | None:
-        """When there are too many, a new one replaces the quietest of those that reach nothing."""
-        if name not in self._endpoints:
-            if len(self._endpoints) >= _MOST_ENDPOINTS:
-                idle = [one for one in self._endpoints.values() if not one.proofs]
-                if not idle:
-                    return None
-                quietest = min(idle, key=self._rate).name
-                del self._endpoints[quietest], self._drawings[quietest]
-            self._endpoints[name] = Endpoint(name, self._field, Baseline(), {})
-            self._drawings[name] = Drawing(self._endpoints[name], self._chance)
-        return self._endpoints[name]
-
-    def _rate(self, endpoint: Endpoint) -> float:
-        return sum(rate.per_second(self._now_ms) for rate in endpoint.rates.values())
 
     def _hear_others(self, endpoint: Endpoint, requests: int, failed: int) -> None:
         if self._turns.turn is None:
@@ -134,9 +117,12 @@ class Search:
 
     def _watch(self, endpoint: Endpoint, requests: int, failed: int) -> None:
         """Requests that had only the fault of the turn: if they fail, it ends at once."""
-        fault = self._turns.turn
-        if fault is not None and self._turns.alarms(endpoint.name, requests, failed, endpoint.baseline.failing):
-            least_ms = max(700, 3_000 / max(_SILENT, endpoint.participants))
+        if self._turns.alarms(endpoint.name, requests, failed, endpoint.baseline.failing):
+            self._accuse(endpoint)
+
+    def _accuse(self, endpoint: Endpoint) -> None:
+        if (fault := self._turns.turn) is not None:
+            least_ms = max(700, 3_000 / max(SILENT, endpoint.participants))
             self._turns.accuse(self._now_ms, fault, endpoint.name, self._referee.numbers.take(), least_ms)
             self._void()
             for one in self._endpoints.values():
@@ -160,7 +146,7 @@ class Search:
             return
         endpoint.close(dealt)
         if dealt.unused and dealt.purpose is Purpose.DRAW and dealt.faults:
-            self._drawings[endpoint.name].returned.append(dealt.faults)
+            self._agenda.drawings[endpoint.name].returned.append(dealt.faults)
         elif ended is not None and dealt.touched == (self._turns.turn,) and not endpoint.baseline.sick:
             self._watch(endpoint, 1, failed)
 
@@ -175,7 +161,7 @@ class Search:
         if self._ending:
             return Deal()
         hands = []
-        for name, share in self._shares.items():
+        for name, share in self._agenda.shares.items():
             if (endpoint := self._endpoints.get(name)) is not None and node in endpoint.rates:
                 size = hand_size(share * endpoint.rates[node].per_second(self._now_ms))
                 hands.append(self._hand(endpoint, node, share, size))
@@ -188,11 +174,9 @@ class Search:
     def _hand(self, endpoint: Endpoint, node: str, share: float, size: int) -> Hand:
         turn, steady = self._turns.turn, self._turns.steady(self._now_ms)
         nothing, ill = () if turn is None else (turn,), self._now_ms < endpoint.ill_until_ms
-        drawing, tickets = self._drawings[endpoint.name], []
+        drawing, tickets = self._agenda.prepare(endpoint), []
         active = steady and endpoint.usable and not ill and not self._exploration.look_only
         asked = self._asked(endpoint, min(size, int(self._allowance())))[::-1] if active else []
-        if active:
-            drawing.prepare({*self._referee.contested.sets, *endpoint.suspects.sets})
         for _ in range(size):
             if asked:
                 dealt = asked.pop()
@@ -209,17 +193,15 @@ class Search:
 
     def _asked(self, endpoint: Endpoint, most: int) -> list[Dealt]:
         """Up to this many tickets whose sets are not drawn: questions, then duels."""
-        field, turn, most = self._field, self._turns.turn, max(0, most)
+        turn, most = self._turns.turn, max(0, most)
         questions = list(islice(endpoint.suspects.questions(turn, self._referee.contested), most))
-        for faults in list(endpoint.routes.questions):
-            if field.broken.hit(faults):
-                endpoint.routes.questions.remove(faults)
-            elif len(questions) < most and field.turn_of(faults) == turn:
-                endpoint.routes.questions.remove(faults)
-                questions.append(faults)
+        questions += islice(endpoint.routes.ask(turn), most - len(questions))
         found = [Dealt(Purpose.QUESTION, faults) for faults in questions]
-        for contest in self._referee.at(endpoint.name):
-            if contest.turn == turn:
+        # while sets are hardly examined, duels that are slow or that nobody asked for leave them most of the tickets
+        drawing = self._agenda.drawings[endpoint.name]
+        hurry = drawing.open(turn) and drawing.least(turn) < 4 and self._chance.below(4) > 0
+        for contest in sorted(self._referee.at(endpoint.name), key=lambda one: -one.rate):
+            if contest.turn == turn and not (hurry and contest.minor):
                 found += contest.tickets(most - len(found))
         return found
 
@@ -229,76 +211,43 @@ class Search:
         if self._field.everybody:
             self._take_turns()
         self._referee.think(self._now_ms, self._endpoints)
-        for name, endpoint in self._endpoints.items():
-            endpoint.plan()
-            self._drawings[name].prepare({*self._referee.contested.sets, *endpoint.suspects.sets})
-        self._share()
+        for endpoint in self._endpoints.values():
+            if endpoint.participants < SILENT and self._now_ms - self._began_ms > _PATIENCE_MS:
+                self._referee.leave(endpoint.name)
+            self._agenda.prepare(endpoint)
+        trial = self._turns.schedule.trial
+        self._agenda.share(self._now_ms, self._turns.turn, trial.endpoint if trial else None)
         self._ending = self._end()
-
-    def _share(self) -> None:
-        rates = {name: self._rate(endpoint) for name, endpoint in self._endpoints.items()}
-        turn, trial = self._turns.turn, self._turns.schedule.trial
-        busy = {
-            name for name, one in self._endpoints.items() if one.baseline.looked < LOOK or self._has_work(one, turn)
-        }
-        busy = {trial.endpoint} if trial else busy
-        found = shares(rates, busy, self._exploration.customers_share)
-        if_busy = found if busy == rates.keys() else shares(rates, set(rates), self._exploration.customers_share)
-        for name, endpoint in self._endpoints.items():
-            endpoint.participants = rates[name] * max(found[name], if_busy[name])
-        first = sorted(rates, key=lambda name: (name not in busy or rates[name] < _SILENT, -rates[name]))
-        # one that has nothing to do keeps a few: it may reach something new, or recover
-        self._shares = {name: max(found[name], if_busy[name] / 20) for name in first[: limits.EXPLORE_ENDPOINTS]}
-
-    def _has_work(self, endpoint: Endpoint, turn: int | None) -> bool:
-        return endpoint.usable and (self._in_question(endpoint, turn) or self._drawings[endpoint.name].open(turn))
-
-    def _in_question(self, endpoint: Endpoint, turn: int | None) -> bool:
-        sets = (*endpoint.suspects.sets, *endpoint.routes.questions)
-        return any(one.turn == turn for one in self._referee.at(endpoint.name)) or any(
-            self._field.turn_of(faults) == turn and not self._referee.contested.hit(faults) for faults in sets
-        )
-
-    def _busy(self, turn: int | None, *, holding: bool = True) -> bool:
-        """Whether an endpoint that is worth waiting for has work in this turn; without `holding`, only the work of
-        finding weak spots counts."""
-        for name, endpoint in self._endpoints.items():
-            if endpoint.participants < _SILENT or not self._has_work(endpoint, turn):
-                continue
-            if (holding and endpoint.participants >= min(_RARE, self._fastest() / 4)) or self._in_question(
-                endpoint, turn
-            ):
-                return True
-            if not self._drawings[name].swept(turn):
-                return True
-        return False
-
-    def _fastest(self) -> float:
-        return max((one.participants for one in self._endpoints.values() if one.proofs), default=0.0)
 
     def _waiting(self) -> list[int]:
         """The faults for everybody that still need turns."""
         faults = sorted(self._field.everybody)
-        return [one for one in faults if not self._turns.spent(one) and self._busy(one)]
+        return [one for one in faults if not self._turns.spent(one) and self._agenda.busy(one)]
 
     def _take_turns(self) -> None:
         field, turns = self._field, self._turns
-        total = sum(map(self._rate, self._endpoints.values()))
+        total = sum(one.per_second(self._now_ms) for one in self._endpoints.values())
         for endpoint in self._endpoints.values():
-            if endpoint.baseline.looked >= LOOK and (endpoint.routes.to or self._rate(endpoint) >= 0.05 * total):
+            if endpoint.baseline.looked >= LOOK and (
+                endpoint.routes.to or endpoint.per_second(self._now_ms) >= 0.05 * total
+            ):
                 for fault in sorted(field.everybody):
                     endpoint.include(field.proxy[fault])
                 endpoint.plan()
         if self._exploration.look_only:
             return
+        hanging = self._endpoints.get(turns.hanging(self._now_ms, self._table.out.values()) or "")
+        if hanging is not None and not hanging.baseline.sick:
+            self._accuse(hanging)
         if (trial := turns.schedule.trial) is not None and (trial.won or trial.lost):
             turns.close(self._now_ms, trial)
             if trial.won:
                 self._referee.find(self._now_ms, trial.endpoint, trial.number, trial.tallies, self._endpoints)
         # a fault that breaks the service for everybody may end the task, so what can be found without one comes first
-        if not self._turns_begun and self._now_ms - self._began_ms >= 5_000 and not self._busy(None, holding=False):
-            self._turns_begun = not self._busy(None) or (self._remaining_seconds() or 0) > 120
-        if turns.step(self._now_ms, self._waiting() if self._turns_begun else [], self._busy):
+        known = self._now_ms - self._began_ms >= _LEAST_MS / 2
+        if not self._turns_begun and known and not self._agenda.busy(None, holding=False):
+            self._turns_begun = not self._agenda.busy(None) or (self._remaining_seconds() or 0) > 120
+        if turns.step(self._now_ms, self._waiting() if self._turns_begun else [], self._agenda.busy):
             self._void()
 
     def _remaining_seconds(self) -> float | None:
@@ -309,21 +258,20 @@ class Search:
     def _end(self) -> Ending:
         endpoints, age_ms = self._endpoints.values(), self._now_ms - self._began_ms
         if self._exploration.look_only:
-            clear = bool(endpoints) and age_ms >= 10_000 and all(one.baseline.looked >= 40 for one in endpoints)
+            clear = bool(endpoints) and age_ms >= _LEAST_MS and all(one.baseline.looked >= 40 for one in endpoints)
             return Ending.LOOKED if clear or self._now_ms >= _LOOKING_MS else Ending.NONE
-        if self._allowance() + self._table.harmful < 1 or len(self._referee.spots) >= 200:
+        if self._allowance() + self._table.harmful < 1 or self._referee.full:
             return Ending.BUDGET
         if not any(one.routes.to for one in endpoints):
-            clear = age_ms >= 10_000 and bool(endpoints) and all(one.baseline.looked >= 100 for one in endpoints)
+            clear = age_ms >= _LEAST_MS and bool(endpoints) and all(one.baseline.looked >= 100 for one in endpoints)
             over = self._now_ms >= _LOOKING_MS and any(one.baseline.looked >= LOOK for one in endpoints)
             return Ending.NOTHING_REACHED if clear or over or self._now_ms >= 5 * _LOOKING_MS else Ending.NONE
         unready = self._now_ms < _PATIENCE_MS and not all(one.usable and not one.noisy for one in endpoints)
-        quiet = any(one.proofs for one in endpoints) and self._fastest() < _SILENT
+        quiet = any(one.proofs for one in endpoints) and self._agenda.fastest < SILENT
         turning = self._turns.turn is not None or not self._turns.steady(self._now_ms)
-        if unready or quiet or turning or self._busy(None) or self._waiting():
+        if age_ms < _LEAST_MS or unready or quiet or turning or self._agenda.busy(None) or self._waiting():
             self._busy_ms = self._now_ms
-        # tickets that are still out may fail
-        settled = self._now_ms - self._busy_ms >= 3_000
+        settled = self._now_ms - self._busy_ms >= 2_000 and not self._table.harmful
         return Ending.SETTLED if settled else Ending.NONE
 
     # ---- what it has found

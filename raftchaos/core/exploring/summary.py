@@ -12,6 +12,7 @@ from raftchaos.core.exploring.endpoint import Endpoint
 from raftchaos.core.exploring.memory import Counts
 from raftchaos.core.exploring.proofs import SWEPT, Proof
 from raftchaos.core.exploring.sets import Field, parts
+from raftchaos.core.exploring.traffic import SILENT
 from raftchaos.core.judging.duel import good_needed
 from raftchaos.model.weak_spots import Cell, Doubt, Faults, Passing, Reach, State, Strain, WeakSpot
 
@@ -146,14 +147,14 @@ def strains(field: Field, endpoints: Sequence[Endpoint]) -> Iterator[Strain]:
                 extra_ms += weight * share * baseline.extra_ms(fault)
         factor = 1 + extra_ms / usual_ms if usual_ms else 1.0
         if calls >= 1.5 * without or factor >= 2:
-            yield Strain(fault, round(without, 1), round(calls, 1), round(factor, 1))
+            yield Strain(fault, round(without, 1), round(float(calls), 1), round(factor, 1))
 
 
 def remaining_seconds(field: Field, endpoints: Sequence[Endpoint]) -> float | None:
     """About how long the slowest endpoint needs for its open sets, turn after turn; None if that is unknown."""
     longest: dict[int | None, float] = {}
     for endpoint in endpoints:
-        if endpoint.baseline.looked < LOOK or endpoint.baseline.sick or endpoint.participants < 0.05:
+        if endpoint.baseline.looked < LOOK or endpoint.baseline.sick or endpoint.participants < SILENT:
             continue
         needs: dict[int | None, list[float]] = {}
         for faults, proof in endpoint.proofs.items():

@@ -12,9 +12,10 @@ from raftchaos.core.exploring.history import History
 from raftchaos.core.exploring.routes import Routes
 from raftchaos.core.exploring.sets import Bans, Field, minus, parts, within
 from raftchaos.core.exploring.table import Dealt
+from raftchaos.core.tickets import Result
 from raftchaos.model.weak_spots import Faults
 
-_MOST_FAILURES: Final = 12
+_MOST_FAILURES: Final = 32
 _WORTH_ASKING: Final = 0.02  # odds
 _WORTH_A_DUEL: Final = 5.0
 _MOST_QUESTIONS: Final = 12  # about one failure
@@ -26,7 +27,9 @@ class _Failure:
     odd: bool
     """It only looked like one."""
     best: Faults | None = None
-    asked: Counter[Faults] = field(default_factory=Counter)
+    questions: int = 0
+    passed: Counter[Faults] = field(default_factory=Counter)
+    """How often each set was tried alone, and did not do it."""
 
 
 class Suspects:
@@ -36,6 +39,7 @@ class Suspects:
         self._field, self._history, self._routes = field, history, routes
         self._failures: dict[Faults, _Failure] = {}
         self._asking: set[Faults] = set()
+        self._certain: set[Faults] = set()  # they wait for their duels
         self.cleared: dict[Faults, int] = {}
         """How many duels each set has lost."""
         self.room = 6.0
@@ -51,7 +55,7 @@ class Suspects:
         if not failed and not odd:
             self.room = min(limits.EXPLORE_DRAWN, self.room + 0.01 + usual)
         elif touched in self._failures:
-            self._failures[touched].asked.pop(touched, None)
+            self._failures[touched].passed.pop(touched, None)
             self._failures[touched].odd = odd
         else:
             self._failures[touched] = _Failure(odd)
@@ -77,12 +81,13 @@ class Suspects:
                     del self._failures[touched]
                     if odds < _WORTH_ASKING and len(touched) > field.exploration.at_once:
                         self.room = max(field.exploration.at_once, min(self.room, len(touched) + 1) - 0.5)
+        self._certain = {faults for faults, _ in challenges}
         return challenges
 
     def _answered(self, touched: Faults, failure: _Failure) -> bool:
         """Whether questions about this failure would tell nothing new."""
         best = failure.best or touched
-        return failure.asked.total() >= _MOST_QUESTIONS or self._for_everybody(best)
+        return failure.questions >= _MOST_QUESTIONS or self._for_everybody(best)
 
     def _for_everybody(self, faults: Faults) -> bool:
         """No ticket can tell what such a fault does alone; its turns do."""
@@ -94,7 +99,7 @@ class Suspects:
             cleared = self.cleared.get(part, 0)
             if cleared >= _MOST_DUELS:
                 continue
-            odds = min(1e4, self._history.odds(part, among, usual)) * 0.05**cleared * 0.3 ** failure.asked[part]
+            odds = min(1e4, self._history.odds(part, among, usual)) * 0.05**cleared * 0.3 ** failure.passed[part]
             if odds > best[0] and (part == touched or all(self._routes.lead(minus(part, one), one) for one in part)):
                 best = odds, part
         return best
@@ -103,17 +108,19 @@ class Suspects:
         """The sets to try alone in this turn. Each that is taken counts as asked."""
         for failure in self._failures.values():
             best = failure.best
-            if best and best not in self._asking and self._field.turn_of(best) == turn and not contested.hit(best):
+            if not best or best in self._asking or best in self._certain:
+                continue
+            if self._field.turn_of(best) == turn and not contested.hit(best):
                 self._asking.add(best)
                 yield best
 
     def answered(self, dealt: Dealt) -> None:
         """The ticket of a question is closed."""
         self._asking.discard(dealt.faults)
-        if dealt.ended is not None:
-            for failure in self._failures.values():
-                if failure.best == dealt.faults:
-                    failure.asked[dealt.faults] += 1
+        for failure in self._failures.values():
+            if dealt.ended is not None and failure.best == dealt.faults:
+                failure.questions += 1
+                failure.passed[dealt.faults] += dealt.ended.result is Result.SERVED or dealt.touched != dealt.faults
 
     def clear(self, faults: Faults) -> None:
         """This set has lost a duel."""

@@ -8,6 +8,8 @@ from typing import Final
 
 from raftchaos import limits
 
+SILENT: Final = 0.05
+"""Participants a second, with which an endpoint is not waited for at all."""
 _MEMORY_MS: Final = 8_000
 _REPORT_SECONDS: Final = 0.25
 _MOST_PER_SECOND: Final = 300  # participants of all endpoints: more would cost the leader much, and save little time
@@ -32,17 +34,16 @@ class Rate:
         return 1000 * count / (_MEMORY_MS * (1 - exp((self._since_ms - now_ms) / _MEMORY_MS)))
 
 
-def shares(rates: Mapping[str, float], busy: set[str], customers_share: float) -> dict[str, float]:
-    """Which share of each endpoint's requests takes part. The busy ones get equal numbers of participants as far as
-    their traffic allows; the others get what is left."""
+def shares(rates: Mapping[str, float], weights: Mapping[str, float], customers_share: float) -> dict[str, float]:
+    """Which share of each endpoint's requests takes part: their numbers of participants are as their weights, all
+    above 0, as far as their traffic allows."""
     left = min(_MOST_PER_SECOND, customers_share * sum(rates.values()))
     most = max(limits.EXPLORE_ENDPOINT_SHARE, customers_share)
-    found = {}
-    for group in (busy & rates.keys(), rates.keys() - busy):
-        for done, name in enumerate(sorted(group, key=lambda name: (rates[name], name))):
-            rate = max(rates[name], 1e-6)
-            found[name] = min(most, left / (len(group) - done) / rate)
-            left = max(0.0, left - found[name] * rate)
+    found, names = {}, sorted(rates, key=lambda name: rates[name] / weights[name])
+    for done, name in enumerate(names):
+        rate = max(rates[name], 1e-6)
+        found[name] = min(most, left * weights[name] / sum(weights[one] for one in names[done:]) / rate)
+        left = max(0.0, left - found[name] * rate)
     return found
 
 

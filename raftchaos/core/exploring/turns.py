@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from msgspec import Struct
@@ -12,6 +12,7 @@ from raftchaos.core.exploring.contests import Tally
 from raftchaos.core.exploring.table import Dealt
 from raftchaos.core.judging.duel import enough, lineup
 from raftchaos.core.tickets import Result
+from raftchaos.model.weak_spots import Exploration
 
 _SETTLING_MS: Final = 750  # until all nodes have a new turn
 _LONGEST_MS: Final = 20_000
@@ -56,12 +57,13 @@ class Schedule(Struct, array_like=True):
 class Turns:
     """A turn with a fault, then one without, each of a drawn length; and trials, which interrupt both."""
 
-    def __init__(self, schedule: Schedule, chance: Chance, open_ms: float) -> None:
-        """`open_ms`: for how long requests are waited for before a turn ends."""
+    def __init__(self, schedule: Schedule, chance: Chance, exploration: Exploration) -> None:
         self.schedule = schedule
         self.turn: int | None = None
         """What everybody has now."""
-        self._chance, self._open_ms = chance, open_ms
+        self._chance, self._promise = chance, exploration.error_share
+        self._open_ms = min(9_000, exploration.late_ms or 500)  # that requests are waited for before a turn ends
+        self._overdue_ms = (exploration.late_ms or 5_000) + _SETTLING_MS
         self._began_ms = self._steady_ms = self._until_ms = self._now_ms = 0.0
         self._closing: tuple[float, int | None] | None = None
         self._excess: dict[str, float] = {}
@@ -109,16 +111,31 @@ class Turns:
         """Count requests that had only the fault of the turn; returns whether they visibly fail."""
         if self.turn is None or self.schedule.trial is not None:
             return False
-        excess = self._excess.get(endpoint, 0.0) + failed - (0.05 + 1.5 * usual) * requests
+        excess = self._excess.get(endpoint, 0.0) + failed - (self._promise + 0.04 + 1.5 * usual) * requests
         self._excess[endpoint] = max(0.0, excess)
         return excess >= _ALARM
+
+    def hanging(self, now_ms: float, out: Iterable[Dealt]) -> str | None:
+        """An endpoint whose requests with only the fault of the turn do not end. The tickets of one or two deals may
+        merely be lost."""
+        if self.turn is None or self.schedule.trial is not None:
+            return None
+        deals: dict[str, set[float]] = {}
+        for dealt in out:
+            if dealt.faults == (self.turn,) and not dealt.ended and now_ms - dealt.dealt_ms > self._overdue_ms:
+                deals.setdefault(dealt.endpoint, set()).add(dealt.dealt_ms)
+        return next((endpoint for endpoint, times in deals.items() if len(times) >= _ALARM), None)
+
+    def stop(self, now_ms: float) -> None:
+        """End the turn at once, whoever began it."""
+        self._change(now_ms, None)
+        self._periods, self._until_ms = [], self._steady_ms
 
     def accuse(self, now_ms: float, fault: int, endpoint: str, number: int, least_ms: float) -> None:
         """End the turn at once, and begin a trial whose periods last at least this long."""
         period_ms = min(10_000.0, max(least_ms, min(now_ms - self._began_ms, self._open_ms + _SETTLING_MS)))
         self.schedule.trial = Trial(fault, endpoint, number, period_ms, (Tally((fault,)), Tally(())))
-        self._change(now_ms, None)
-        self._periods, self._until_ms = [], self._steady_ms
+        self.stop(now_ms)
 
     def watch(self, now_ms: float, dealt: Dealt) -> None:
         """A ticket without faults is dealt."""
@@ -141,7 +158,7 @@ class Turns:
             shares = []
             for place, period in enumerate(self._periods):
                 ends = [(one.ended, one.ended.result in (Result.FAILED, Result.LATE)) for one in period if one.ended]
-                shares.append(sum(failed for _, failed in ends) / max(1, len(ends)))
+                shares.append(max(0.0, sum(failed for _, failed in ends) / max(1, len(ends)) - self._promise))
                 for ended, failed in ends:
                     trial.tallies[place != self._drawn].add(ended, failed)
             trial.money *= lineup(shares, self._drawn)

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from raftchaos.core.tickets import Result
 from raftchaos.model.weak_spots import Candidate, Exploration, Faults
-from tests.weak_spots.stage import Answer
+from tests.unit.exploring.stage import Answer
 
 LATE_MS, SLOW_MS = 1000.0, 3000.0
 KINDS = ("down", "slow")
@@ -97,7 +97,7 @@ class Shop:
         for fallback in call.fallbacks if depth < 3 else ():
             good, ms = self._use(fallback, active, seen, caches, depth + 3)
             spent_ms += ms
-            if good or (not self.calls[fallback].needed and len(call.fallbacks) == 1 and self.lenient):
+            if good or (self.lenient and not self.calls[fallback].needed):
                 return True, spent_ms
         return False, spent_ms
 

@@ -1,0 +1,230 @@
+"""The search, driven through its reports and deals, on simulated services whose weak spots are known."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import pytest
+
+from raftchaos import limits
+from raftchaos.core.exploring.search import Search
+from raftchaos.core.tickets import AtEndpoint, Result, Seen
+from raftchaos.model.weak_spots import Doubt, Ending, Faults, Findings, Passing, State
+from raftchaos.records.record import pack, unpack
+from tests.unit.exploring.nothing import finds_falsely, holds_falsely
+from tests.unit.exploring.services import KINDS, Call, Shop, drawn_shop
+from tests.unit.exploring.stage import Answer, Stage
+
+CALLS = {
+    "prices": Call(needed=True, fallbacks=("catalogue",)),
+    "catalogue": Call(),
+    "stock": Call(needed=True, retries=2),
+    "mail": Call(),
+    "one": Call(needed=True, fallbacks=("two", "three")),
+    "two": Call(),
+    "three": Call(),
+}
+ENDPOINTS = {"GET /": (20, ["prices", "mail"]), "POST /buy": (15, ["stock", "one", "mail"]), "GET /health": (1, [])}
+SINGLES = {"stock down", "stock slow"}
+PAIRS = {f"prices {one} + catalogue {two}" for one in KINDS for two in KINDS}
+TRIPLES = {f"one {one} + two {two} + three {three}" for one in KINDS for two in KINDS for three in KINDS}
+
+
+def spots(shop: Shop, found: Findings) -> set[str]:
+    return {shop.named(spot.faults) for spot in found.weak_spots}
+
+
+def cells(shop: Shop, found: Findings) -> dict[str, tuple[State, Doubt]]:
+    return {shop.named(cell.faults): (cell.state, cell.doubt) for cell in found.cells}
+
+
+def searched(shop: Shop, seconds: float = 120, stage: Mapping[str, Any] | None = None, **options: Any) -> Findings:
+    return Stage(shop.exploration(**options), shop, **(stage or {})).finish(seconds, every=5)
+
+
+@pytest.mark.parametrize(("at_once", "expected"), [(1, SINGLES), (2, SINGLES | PAIRS), (3, SINGLES | PAIRS | TRIPLES)])
+def test_a_laptop_finds_the_least_sets_and_is_done_within_a_minute(at_once: int, expected: set[str]) -> None:
+    shop = Shop(CALLS, ENDPOINTS)
+    stage, largest = Stage(shop.exploration(at_once=at_once), shop), [0]
+    stage.dealt = lambda faults: largest.append(len(faults))
+    found = stage.finish(70, every=5)
+    assert (found.ending, spots(shop, found)) == (Ending.SETTLED, expected)
+    assert found.failed == stage.harmed <= 14 * len(expected)
+    assert {cell.state for cell in found.cells} <= {State.BROKEN, State.HELD, State.NEVER_TOGETHER}
+    assert (max(largest) == 1) == (at_once == 1)
+    for spot in found.weak_spots:
+        assert [arm.failed for arm in spot.arms] == [spot.arms[0].requests] + [0] * len(spot.faults)
+
+
+def test_it_says_what_holds_what_never_meets_and_what_multiplies() -> None:
+    shop = Shop(CALLS, ENDPOINTS)
+    found = searched(shop)
+    states = {name: state for name, (state, _) in cells(shop, found).items()}
+    assert states["mail slow"] is states["prices down + mail slow"] is states["one down + two slow"] is State.HELD
+    assert states["prices down + one down"] is State.NEVER_TOGETHER
+    assert "stock down + mail down" not in states
+    strains = {shop.named((one.fault,)): one for one in found.strains}
+    assert (strains["stock down"].calls_without, strains["stock down"].calls_with) == (1, 3)
+    assert 5 < strains["mail slow"].open_factor < 8
+    assert "mail down" not in strains
+
+
+def test_what_is_known_or_broken_is_never_dealt_again() -> None:
+    shop = Shop(CALLS, ENDPOINTS)
+    banned = [shop.set("stock down"), shop.set("prices down + catalogue slow")]
+    stage = Stage(shop.exploration(known=tuple(banned)), shop)
+
+    def check(faults: Faults) -> None:
+        assert not any(set(one) <= set(faults) for one in banned)
+
+    stage.dealt = check
+    for _ in range(20):
+        stage.run(1)
+        banned += [spot.faults for spot in stage.findings().weak_spots if spot.faults not in banned]
+    assert len(banned) == len(SINGLES | PAIRS)
+
+
+@pytest.mark.parametrize("budget", [0, 7, 30])
+def test_no_more_requests_fail_than_the_budget_has(budget: int) -> None:
+    shop = Shop(CALLS, {"GET /": (400, ["prices", "stock"])})
+    stage = Stage(shop.exploration(failures_at_most=budget), shop, entries=2)
+    assert stage.finish(20, every=1).ending is Ending.BUDGET
+    stage.run(2)
+    assert stage.harmed == budget
+
+
+def test_participants_are_a_share_of_all_requests_and_of_each_endpoint() -> None:
+    shop = Shop(CALLS, {"GET /": (1000, []), "POST /buy": (20, ["stock", "one", "mail"])})
+    search = Search(shop.exploration(customers_share=0.05), 1, 1)
+    for now_ms in range(0, 2_000, 250):
+        search.hear(now_ms, "a", Seen(endpoints=(AtEndpoint("GET /", 250, 0), AtEndpoint("POST /buy", 5, 0))))
+        shares = {hand.endpoint: hand.share for hand in search.deal(now_ms, "a").hands}
+    assert shares["POST /buy"] == limits.EXPLORE_ENDPOINT_SHARE
+    assert 1000 * shares["GET /"] + 20 * shares["POST /buy"] == pytest.approx(0.05 * 1020)
+    assert not search.deal(2_000, "a node without the entry").hands
+
+
+def test_several_nodes_and_lost_messages_change_nothing() -> None:
+    shop = Shop(CALLS, ENDPOINTS)
+    found = searched(shop, 300, {"entries": 2, "apart": True, "loss": 0.01})
+    assert (found.ending, spots(shop, found)) == (Ending.SETTLED, SINGLES | PAIRS)
+
+
+def test_new_leaders_continue_duels_and_proofs() -> None:
+    shop = Shop(CALLS, ENDPOINTS)
+    stage = Stage(shop.exploration(), shop)
+    for _ in range(4):
+        stage.run(3)
+        logged = stage.findings()
+        stage.run(0.5)
+        stage.elect(logged)
+        assert cells(shop, stage.findings()) == cells(shop, logged)
+    found = stage.finish(60, every=5)
+    assert (found.ending, spots(shop, found)) == (Ending.SETTLED, SINGLES | PAIRS)
+    assert stage.harmed <= 27 * len(found.weak_spots)
+
+
+def test_a_pause_is_no_search_time() -> None:
+    search = Search(Shop(CALLS, ENDPOINTS).exploration(), 1, 1)
+    for now_ms in (5_000, 5_250, 900_000):
+        search.hear(now_ms, "a", Seen())
+    assert search.findings().seconds == 1.25
+
+
+def test_an_endpoint_that_fails_anyway_neither_blocks_the_end_nor_gives_findings() -> None:
+    endpoints = {"GET /": (30, ["mail"]), "GET /broken": (10, ["mail", "stock"]), "GET /flaky": (10, ["one"])}
+    shop = Shop(CALLS, endpoints, noise=lambda endpoint, _: {"GET /broken": 1.0, "GET /flaky": 0.25}.get(endpoint, 0))
+    found = searched(shop)
+    assert (found.ending, found.weak_spots) == (Ending.SETTLED, ())
+    assert cells(shop, found)["mail down"] == (State.HELD, Doubt.NONE)
+    assert (
+        cells(shop, found)["stock down"] == cells(shop, found)["one down"] == (State.UNDECIDED, Doubt.FAILS_SOMETIMES)
+    )
+
+
+def test_responses_that_look_like_errors_are_neither_held_nor_weak_spots() -> None:
+    shop = Shop({"ads": Call(hushed=True), "mail": Call()}, {"GET /": (40, ["ads", "mail"])})
+    found = searched(shop)
+    assert (found.ending, found.weak_spots, found.failed) == (Ending.SETTLED, (), 0)
+    for name, cell in cells(shop, found).items():
+        assert cell == ((State.UNDECIDED, Doubt.ERROR_TEXT) if "ads" in name else (State.HELD, Doubt.NONE))
+
+
+def test_a_header_that_gets_lost_is_reported_and_nothing_behind_it_holds() -> None:
+    shop = Shop(CALLS, ENDPOINTS)
+    found = searched(shop, stage={"passes": {"stock": 0.0, "mail": 0.5}})
+    passing = {one.proxy: one.passing for one in found.reach}
+    assert [passing[name] for name in ("prices", "mail", "stock")] == [
+        Passing.ARRIVES,
+        Passing.SOMETIMES,
+        Passing.DROPPED,
+    ]
+    assert cells(shop, found)["stock down"] == (State.UNDECIDED, Doubt.RARE)
+    assert searched(shop, stage={"passes": dict.fromkeys(CALLS, 0.0)}).ending is Ending.NOTHING_REACHED
+
+
+def test_looking_harms_nobody_and_estimates_the_search() -> None:
+    shop = Shop(CALLS, ENDPOINTS)
+    stage = Stage(shop.exploration(["one"], look_only=True), shop)
+    stage.dealt = lambda faults: pytest.fail(f"{faults} were dealt")
+    assert stage.finish(61, every=5).ending is Ending.LOOKED
+    assert not stage.turn_ms
+    found = searched(shop, look_only=True)
+    assert cells(shop, found)["prices down + mail down"][0] is State.OPEN
+    assert cells(shop, found)["prices down + stock down"][0] is State.NEVER_TOGETHER
+    assert 0.4 < (found.remaining_seconds or 0) / searched(shop).seconds < 2.5
+
+
+def test_pairs_with_a_fault_for_everybody_are_found_in_its_turns() -> None:
+    shop = Shop(CALLS, {"GET /": (30, ["prices", "mail"])})
+    found = searched(shop, 200, everybody=["prices"])
+    assert (found.ending, spots(shop, found)) == (Ending.SETTLED, PAIRS)
+    assert all(arm.requests >= 9 for spot in found.weak_spots for arm in spot.arms)
+    assert cells(shop, found)["prices slow"][0] is cells(shop, found)["prices down + mail slow"][0] is State.HELD
+
+
+def test_a_fault_that_breaks_the_service_for_everybody_comes_last_and_is_active_for_seconds() -> None:
+    shop = Shop({**CALLS, "stock": Call(needed=True, timeout_ms=10_000)}, {"GET /": (20, ["prices", "stock"])})
+    stage = Stage(shop.exploration(["stock"]), shop)
+    found = stage.finish(240, every=10)
+    assert (found.ending, spots(shop, found)) == (Ending.SETTLED, SINGLES | PAIRS)
+    assert {shop.named(spot.faults) for spot in found.weak_spots[-2:]} == SINGLES
+    assert max(stage.turn_ms.values()) <= 10_000
+
+
+def test_a_turn_ends_when_requests_hang() -> None:
+    class Hanging(Shop):
+        def answer(self, endpoint: str, faults: Faults, *, caches: bool = True) -> Answer:
+            answer = super().answer(endpoint, faults)
+            return Answer(Result.SERVED, 16_000, answer.calls) if faults else answer
+
+    shop = Hanging({"redis": Call()}, {"GET /": (20, ["redis"])})
+    stage = Stage(shop.exploration(["redis"]), shop)
+    stage.run(10)
+    assert 0 < stage.turn_ms.total() <= 3_000
+
+
+def test_a_drawn_service_has_all_of_its_weak_spots_found_and_no_others() -> None:
+    shop = drawn_shop(5, 3, rate=100)
+    truth, found = shop.weak_spots(), searched(shop, 60, customers_share=0.3)
+    sets = {spot.faults for spot in found.weak_spots}
+    assert len(truth) >= 3
+    assert all(any(set(one) <= set(faults) for one in sets) for faults in truth)
+    assert all(map(shop.breaks, sets))
+
+
+def test_the_findings_of_the_largest_search_fit_into_the_log() -> None:
+    calls = {f"p{place}": Call(ms=1) for place in range(limits.EXPLORE_PROXIES)}
+    shop = Shop(calls, {"GET /": (100, list(calls))})
+    stage = Stage(shop.exploration(), shop)
+    stage.run(1.5)
+    data = pack(stage.findings())
+    assert limits.EXPLORE_FINDINGS / 2 < len(data) <= limits.EXPLORE_FINDINGS
+    assert unpack(data, Findings).memory
+
+
+@pytest.mark.parametrize("errs", [finds_falsely, holds_falsely])
+def test_bursts_losses_and_elections_seldom_mislead_it(errs: Callable[[int, int], bool]) -> None:
+    # `benchmarks/explore.py --errors` measures the share with hundreds
+    assert sum(errs(seed, 20) for seed in range(10)) <= 1
