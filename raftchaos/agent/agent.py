@@ -70,7 +70,8 @@ class Agent:
 
     def on_renewed(self, end: float, epoch: int) -> None:
         """The lease keeper's listener."""
-        self.wake()
+        if not self._idle:
+            self.wake()
 
     def on_lapsed(self, epoch: int) -> None:
         """The lease keeper's listener: every fault under that lease is reverted."""
@@ -185,8 +186,15 @@ class Agent:
             offered=self._offered,
         )
 
-    def _pause(self) -> float:
+    @property
+    def _idle(self) -> bool:
+        """There is no run, here or in the cluster: only the log can bring work, and neither clock nor lease."""
+        return self._replayed and not (self._runs or self._peer.state.runs)
+
+    def _pause(self) -> float | None:
         """Seconds until the clock alone makes a difference. Bounded, as timers do not count a suspend."""
+        if self._idle:
+            return None
         now = self._peer.clock.boot()
         instants = [run.started + run.duration for run in self._runs.values() if run.phase is Phase.ON]
         instants.append(self._lease.end)

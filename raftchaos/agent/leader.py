@@ -17,9 +17,11 @@ from raftchaos.core.leases.leader_leases import LeaderLeases, Ping, PingVerdict,
 from raftchaos.core.planning.planner import plan
 from raftchaos.core.state import ClusterState
 from raftchaos.errors import NoQuorum
+from raftchaos.model.nodes import NodeStatus
 
 _ROUND_TIMEOUT: Final = 1.0  # seconds for a majority's answer to the leader; then it is the turn of later pings
 _ROUNDS_APART: Final = 0.1  # seconds, in a large cluster: a round costs more than the ping that asks for it
+_REST: Final = 1.0  # seconds between the ticks of a leader that has no task, and whose nodes are well
 
 Planner = Callable[[ClusterState, int, Judge], list[Command]]
 """`core.planning.planner.plan`: the commands that are due for a state, a wall-clock time in milliseconds, and what the
@@ -60,6 +62,7 @@ class Leader:
         self._peer, self._plan = peer, plan
         self._reign: _LeaderTerm | None = None
         self._wake = asyncio.Event()
+        self._rests = False
         self._round_wanted = asyncio.Event()
         peer.mailbox.register(Ping, self._on_ping)
         peer.mailbox.register(Readings, self._on_readings)
@@ -106,7 +109,10 @@ class Leader:
         if reign is None or ping.name != sender:
             return
         now = self._peer.clock.boot()
-        verdict = reign.leases.on_ping(now, ping, self._peer.state.nodes.get(sender))
+        node = self._peer.state.nodes.get(sender)
+        verdict = reign.leases.on_ping(now, ping, node)
+        if self._rests and node is not None and (ping.unwell or node.status is NodeStatus.FAILED):
+            self._wake.set()
         if verdict is PingVerdict.WAITING:
             self._round_wanted.set()
 
@@ -157,8 +163,9 @@ class Leader:
 
     async def _act(self) -> None:
         while True:
+            self._rests = False
             self._tick()
-            await woken(self._wake, None if self._reign is None else limits.LEADER_TICK)
+            await woken(self._wake, None if self._reign is None else _REST if self._rests else limits.LEADER_TICK)
             self._wake.clear()
 
     def _tick(self) -> None:
@@ -181,6 +188,8 @@ class Leader:
             self._plan_next(reign, now, status)
             if reign.leases.has_waiting:
                 self._round_wanted.set()
+            state = self._peer.state
+            self._rests = not (state.tasks or due or reign.proposed) and reign.leases.calm(now + _REST, state)
 
     def _plan_next(self, reign: _LeaderTerm, now: float, status: ReplicaStatus) -> None:
         if reign.planner_waits(now, status.applied_index):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 import time
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 from raftchaos import limits
 from raftchaos.consensus.doubts import Doubts
@@ -24,6 +24,8 @@ from raftchaos.consensus.snapshot_transfer import SnapshotTransfer
 from raftchaos.consensus.state import Progress, RaftState
 from raftchaos.consensus.storage import MemoryLog
 from raftchaos.consensus.timings import Timings
+
+_ALONE: Final = 1.0  # seconds between the ticks of a leader whose heartbeats nobody waits for
 
 
 class Raft:
@@ -125,7 +127,10 @@ class Raft:
     def next_tick_at(self) -> float:
         """When the timer must tick next if nothing else happens."""
         state = self.state
-        return min(state.beat_at, self.observers.spread_at()) if state.role == LEADER else state.election_at
+        if state.role != LEADER:
+            return state.election_at
+        alone = not (self.members.receivers() or state.log.doubt)
+        return min(state.beat_at + (_ALONE if alone else 0.0), self.observers.spread_at())
 
     # ---- the network
 

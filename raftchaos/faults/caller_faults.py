@@ -98,9 +98,12 @@ class OwnFaults:
             await self._begin(uses)
         except BaseException:
             self._ending[key] = _Over(self._starting.pop(key))
+            self.wake()  # if it cannot be reverted now, it is tried again
             await self._end(key)
             raise
         self._uses[key] = self._starting.pop(key)
+        if len(self._uses) == 1:
+            self.wake()  # from now on there is a lease to renew
         return key
 
     async def replace(self, key: str, faults: Sequence[WantedFault]) -> None:
@@ -187,7 +190,7 @@ class OwnFaults:
                     if not over.turn.locked():
                         group.create_task(self._end(key))
                 try:
-                    async with asyncio.timeout(_MAIN_RENEWAL):
+                    async with asyncio.timeout(_MAIN_RENEWAL if self._uses or self._ending else None):
                         await self._look.wait()
                 except TimeoutError:
                     continue

@@ -106,6 +106,7 @@ class FaultExecutor:
         self._troubles: dict[str, str] = {}
         self._group: asyncio.TaskGroup | None = None
         self._renewed = asyncio.Event()
+        self._in_use = asyncio.Event()  # while there are `_uses`: only then is there anything to watch
         self.on_trouble: Callable[[], None] = lambda: None
         """Called when `troubles` has changed, or somebody else has written into the undo journal."""
         self._journal.on_change = lambda: self.on_trouble()
@@ -171,8 +172,8 @@ class FaultExecutor:
         async with asyncio.TaskGroup() as group:
             self._group = group
             group.create_task(self._watch_faults())
-            group.create_task(self._replacements.watch())
-            group.create_task(self._pods.watch())
+            group.create_task(self._replacements.watch(self._in_use))
+            group.create_task(self._pods.watch(self._in_use))
             while True:
                 await self._renewed.wait()
                 self._renewed.clear()
@@ -201,8 +202,10 @@ class FaultExecutor:
 
     async def _watch_faults(self) -> None:
         """Notice faults that ended before their run did: the agent ends such a run."""
-        while True:
+        while await self._in_use.wait():
             await asyncio.sleep(limits.LOST_LOOK)
+            if not self._uses:
+                self._in_use.clear()
             for run, problem in (await find_lost(self._uses)).items():
                 if not await self._replacements.next_pod(run):
                     self._tell(run, problem)
@@ -232,6 +235,7 @@ class FaultExecutor:
                 if run in self._journal.seen.records:
                     raise Conflict(f"the run {run} was started before; a run is started once")
                 self._uses[run] = uses
+                self._in_use.set()
                 await self._journal.record_open(run, kind_of(uses), undo_plan_of(uses))
                 lease_end = permit()  # writing may have taken long
                 self._check(epoch)
@@ -254,6 +258,7 @@ class FaultExecutor:
         The caller ends them by `revert`."""
         async with self._journal.turn():
             self._uses[run] = uses  # first: a disk that fails may have kept the record all the same
+            self._in_use.set()
             await self._journal.record_open(run, kind_of(uses), undo_plan_of(uses), holder)
 
     async def _plan(self, run: str, step: ResolvedStep, targets: tuple[str, ...], seed: int) -> tuple[Use, ...]:

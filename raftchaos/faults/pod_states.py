@@ -69,10 +69,10 @@ class PodStates:
         }
         return {name: count for name, count in counts.items() if count}
 
-    async def watch(self) -> None:
-        """Look until cancelled."""
+    async def watch(self, in_use: asyncio.Event) -> None:
+        """Look while `in_use` is set, until cancelled."""
         apart = Apart("the look at pods")
-        while True:
+        while await in_use.wait():
             await asyncio.sleep(_LOOK)
             for seen in [one for some in self._runs.values() for one in some]:
                 try:

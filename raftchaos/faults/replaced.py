@@ -64,9 +64,9 @@ class Replacements:
         self._resolve, self._tell = resolve, tell
         self.runs: dict[str, Followed] = {}
 
-    async def watch(self) -> None:
-        """Notice targets that were replaced, which may take long to find out, until it is cancelled."""
-        while True:
+    async def watch(self, in_use: asyncio.Event) -> None:
+        """Notice targets that were replaced, which may take long to find out, while `in_use`; until cancelled."""
+        while await in_use.wait():
             await asyncio.sleep(limits.LOST_LOOK)
             for run, targets in list(self.runs.items()):
                 if await self._moved(targets) and run in self.runs:  # nobody has begun to revert it meanwhile

@@ -4,6 +4,7 @@ voter, renews in time, reports to the cluster what it has, and as the leader com
 from __future__ import annotations
 
 import asyncio
+import functools
 import logging
 from typing import Final
 
@@ -45,6 +46,11 @@ class Certificate(Message, frozen=True):
     chain: str
 
 
+@functools.lru_cache(maxsize=8)  # it is asked every second
+def _cluster_of(certificate: str) -> str:
+    return cluster_of(split(certificate.encode())[0])
+
+
 class IdentityKeeper:
     """One for each secure peer. `run` until cancelled."""
 
@@ -72,8 +78,9 @@ class IdentityKeeper:
                 self._tell(str(error) or type(error).__name__, None if _usual(error) else error)
             else:
                 self._tell("")
-            await asyncio.sleep(TICK / 10)  # one check for many commands
+            rested = self._peer.clock.boot() + TICK / 10
             await woken(self._wake, TICK)
+            await asyncio.sleep(max(0.0, rested - self._peer.clock.boot()))  # one check for many commands
 
     def _tell(self, problem: str, unusual: BaseException | None = None) -> None:
         """Log a problem, once."""
@@ -113,9 +120,7 @@ class IdentityKeeper:
     def _ours(self) -> bool:
         """Whether the state knows a CA of this cluster."""
         authorities = self._peer.state.access.authorities
-        return any(
-            cluster_of(split(one.certificate.encode())[0]) == self._identity.cluster for one in authorities.values()
-        )
+        return any(_cluster_of(one.certificate) == self._identity.cluster for one in authorities.values())
 
     async def _found(self) -> None:
         """The peer that made the CA tells the others of it once it leads."""

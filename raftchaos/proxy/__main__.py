@@ -57,7 +57,7 @@ async def serve(arguments: argparse.Namespace, said: logs.Kept) -> None:
         await server.run()
         return
     async with asyncio.TaskGroup() as group:
-        guard = group.create_task(guard_reaper(plane.table, command, arguments.reaper_lock))
+        guard = group.create_task(guard_reaper(plane.table, command, arguments.reaper_lock, plane.faulty))
         try:
             await server.run()
         finally:

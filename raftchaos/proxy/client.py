@@ -16,7 +16,7 @@ from raftchaos.errors import FaultRefused, ProxyUnavailable, Refused
 from raftchaos.files import socket_name
 from raftchaos.proxy.channel import Channel, close_all
 from raftchaos.proxy.control_messages import Answer, Dealt, Greeting, Lease, News, Request
-from raftchaos.proxy.table import Effects
+from raftchaos.proxy.effects import Effects
 from raftchaos.records.record import from_plain
 from raftchaos.records.wire import BadFrame
 

@@ -19,6 +19,7 @@ from raftchaos.errors import UsageError
 from raftchaos.proxy.cells import Folding
 from raftchaos.proxy.cluster import Cluster
 from raftchaos.proxy.delayline import Budget
+from raftchaos.proxy.effects import Effects
 from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.faults.explore import Explore
 from raftchaos.proxy.outgoing import Unread
@@ -27,7 +28,7 @@ from raftchaos.proxy.refused import Resets
 from raftchaos.proxy.serving import Proxy
 from raftchaos.proxy.shared import Memory, SharedLedger
 from raftchaos.proxy.splice import Splices
-from raftchaos.proxy.table import Effects, FaultTable
+from raftchaos.proxy.table import FaultTable
 from raftchaos.proxy.timers import Timers
 from raftchaos.proxy.toxic import Fault
 
@@ -51,6 +52,8 @@ class DataPlane:
         self.cells: deque[bytes] = deque(maxlen=limits.CELLS_WAITING)
         """Of the last seconds, oldest first, until somebody takes them."""
         self.cells_dropped = 0
+        self.faulty = asyncio.Event()
+        """Set from a fault's begin until its lease would have ended."""
         self._second = int(clock.wall())
         self._cell_timer = asyncio.get_running_loop().call_later(1.0, self._close_cell)
         self._lease_timer: asyncio.TimerHandle | None = None
@@ -207,5 +210,8 @@ class DataPlane:
         now = self.clock.boot()
         self.table.expire(now)
         if self.table.keys():
+            self.faulty.set()
             left = self.table.next_end - now
             self._lease_timer = asyncio.get_running_loop().call_later(left, self._watch_lease)
+        else:
+            self.faulty.clear()

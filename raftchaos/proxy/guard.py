@@ -26,11 +26,12 @@ def reaper_runs(lock: Path) -> bool:
         return True  # the data directory is gone or unreadable: a reaper could do nothing either
 
 
-async def guard_reaper(table: FaultTable, command: Sequence[str], lock: Path) -> None:
-    """Check repeatedly, until cancelled. Starting a reaper is always safe: a second one ends by itself at once."""
+async def guard_reaper(table: FaultTable, command: Sequence[str], lock: Path, faulty: asyncio.Event) -> None:
+    """Check repeatedly while `faulty` is set, until cancelled. Starting a reaper is always safe: a second one ends by
+    itself at once."""
     started: starting.Process | None = None
     pause = limits.REAPER_LOOK
-    while True:
+    while started is not None or await faulty.wait():
         await asyncio.sleep(pause)
         pause = limits.REAPER_LOOK
         if started is not None and started.poll() is not None:

@@ -22,7 +22,7 @@ from raftchaos.core.tickets import Deal, Seen
 from raftchaos.errors import FaultRefused, ProxyUnavailable, RaftchaosError
 from raftchaos.proxy.child import Child
 from raftchaos.proxy.client import ProxyClient
-from raftchaos.proxy.table import Effects, merged
+from raftchaos.proxy.effects import Effects, merged
 from raftchaos.subprocesses.shielded import shielded
 
 _CONTROL_START: Final = 30.0  # a started proxy process answers by then, also on a machine that is starved
@@ -66,6 +66,7 @@ class ProxyProcess:
         self._inherited: dict[str, HasFileno] = {}  # sockets of a process of another release
         self._lease_ends = dict.fromkeys(LEASES, 0.0)
         self._lease_news = asyncio.Event()
+        self._injecting = 0
         self._bringing_up = asyncio.Lock()
         self._task: asyncio.Task[None] | None = None
         self._asked: dict[str, asyncio.Future[Any]] = {}
@@ -158,7 +159,8 @@ class ProxyProcess:
             try:
                 if self._client is None or self._client.is_closed:  # a call timed out
                     self._client = await self._connected()
-                self._seen = await self._client.effects()
+                if self._wanted or self._seen:
+                    self._seen = await self._client.effects()
                 news = await self._client.cells()
                 self._keep_cells(news.cells, news.dropped)
                 self.traffic = Traffic.unpacked(news.traffic)
@@ -265,11 +267,12 @@ class ProxyProcess:
     # ---- the lease
 
     def set_lease(self, end: float, lease: str = NODE_LEASE) -> None:
-        """Tell the process the end of a lease, without waiting."""
+        """Tell the process the end of a lease, without waiting; one without faults is not woken for it."""
         self._expire()
         if end > self._lease_ends[lease]:
             self._lease_ends[lease] = end
-            self._lease_news.set()
+            if self._wanted or self._injecting:  # an injection brings its lease along
+                self._lease_news.set()
 
     def _expire(self) -> None:
         now = self._clock.boot()
@@ -301,7 +304,13 @@ class ProxyProcess:
         spec = structs.replace(wanted, began=(known or wanted).began or self._clock.boot())
         self.set_lease(wanted.lease_end, wanted.lease)
         client = self._present()
-        await client.inject(spec, *shared)
+        if wanted.lease_end < self._lease_ends[wanted.lease]:
+            self._lease_news.set()
+        self._injecting += 1
+        try:
+            await client.inject(spec, *shared)
+        finally:
+            self._injecting -= 1
         self._wanted[wanted.key] = spec
         if shared:
             self._ledgers[wanted.key] = shared

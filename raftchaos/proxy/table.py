@@ -17,16 +17,12 @@ from raftchaos import limits
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.core.proxied import LEASES, NODE_LEASE, FaultSpec
 from raftchaos.errors import FaultRefused
+from raftchaos.proxy.effects import SEEN, Effects, merged
 from raftchaos.proxy.ledger import Ledger
 from raftchaos.proxy.schedule import Schedule, schedule_of
 from raftchaos.proxy.toxic import Fault
 
 _PROXY_RUNS_REMEMBERED: Final = 10_000  # ended runs that are refused when they are asked for again
-
-Effects = dict[str, int]
-
-_SEEN: Final = "seen"
-"""How many connections a fault saw in a process where it counted nothing, though it may have in others."""
 
 _LEAVING: Final = ""
 """The key of what another one takes the place of, while that begins."""
@@ -44,22 +40,6 @@ class ActiveFault:
     def on(self, now: float) -> bool:
         """Whether it touches anything now."""
         return self.schedule is None or self.schedule.on(now)
-
-
-def merged(effects: Iterable[Mapping[str, int]]) -> Effects:
-    """The sum of several effects."""
-    total: Effects = {}
-    for effect in effects:
-        for name, amount in effect.items():
-            total[name] = total.get(name, 0) + amount
-    return total
-
-
-def of_all_processes(effects: Iterable[Mapping[str, int]]) -> Effects:
-    """The effect of one fault, as a single process would report it."""
-    total = merged(effects)
-    seen = total.pop(_SEEN, 0)
-    return {**total, "connections": seen} if seen and not any(total.values()) else total
 
 
 class FaultTable:
@@ -206,7 +186,7 @@ class FaultTable:
         try:
             fault = kind.read(spec.parameters, spec.seed)
             if ledger is not None:
-                fault.ledger, fault.effect.seen_as = ledger, _SEEN
+                fault.ledger, fault.effect.seen_as = ledger, SEEN
             self._place(fault, spec.proxy)
         except ValueError as error:
             raise FaultRefused(f"{spec.fault}: {error}") from None

@@ -19,9 +19,9 @@ from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.core.tickets import Deal, Seen, together
 from raftchaos.errors import FaultRefused, ProxyUnavailable, UsageError
 from raftchaos.identity.local import listens
+from raftchaos.proxy.effects import Effects, merged, of_all_processes
 from raftchaos.proxy.process import ProxyProcess
 from raftchaos.proxy.shared import Memory
-from raftchaos.proxy.table import Effects, merged, of_all_processes
 
 _CELL_LATE: Final = 3  # seconds after which the cell of a process that is busy is not waited for
 

@@ -186,6 +186,16 @@ class LeaderLeases:
                 commands.append(command)
         return commands
 
+    def calm(self, until: float, state: ClusterState) -> bool:
+        """Whether nothing becomes due before this instant, as long as no failed or unwell node pings. Call it after
+        `due`, with the same state."""
+        for name, watch in self._watches.items():
+            status, silent = state.nodes[name].status, until - self._last_answerable(watch) > limits.FAILURE_AFTER
+            troubled = status is NodeStatus.DEGRADED or watch.unwell or watch.failing or silent
+            if watch.returned if status is NodeStatus.FAILED else troubled:
+                return False
+        return not self._live
+
     def silences(self, now: float) -> dict[str, float]:
         """Seconds since the last ping of every node that could be answered, by name; for people and metrics."""
         return {name: now - self._last_answerable(watch) for name, watch in sorted(self._watches.items())}

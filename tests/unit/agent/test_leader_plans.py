@@ -5,13 +5,22 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
+import pytest
+
 from raftchaos import limits
-from raftchaos.core.commands import Command, LeaderStarted, NodeDegraded, WindDownTask
+from raftchaos.agent import leader
+from raftchaos.core.commands import Command, LeaderStarted, NodeDegraded, NodeFailed, WindDownTask
 from raftchaos.core.judging.steady_state import Judge
 from raftchaos.core.state import ClusterState
 from tests.unit.agent.lease_cluster import Cluster, Peer
 from tests.unit.agent.virtual_time import run_virtually
 from tests.waiting import until
+
+
+@pytest.fixture(autouse=True)
+def restless(monkeypatch: pytest.MonkeyPatch) -> None:
+    """These planners have work although there is no task."""
+    monkeypatch.setattr(leader, "_REST", limits.LEADER_TICK)
 
 
 class Plan:
@@ -76,6 +85,20 @@ def test_it_plans_at_every_tick_with_the_wall_clock_in_milliseconds() -> None:
         times = [now_ms for _, now_ms in plans["a"].asked]
         assert times[-1] - times[-2] <= limits.LEADER_TICK * 1000 + 1
         assert abs(times[-1] / 1000 - peers["a"].clock.wall()) < 0.2
+
+    play(scenario)
+
+
+def test_without_tasks_it_rests_and_fails_a_silent_node_no_later(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.undo()
+
+    async def scenario(cluster: Cluster, peers: dict[str, Peer], plans: dict[str, Plan]) -> None:
+        loop, asked = asyncio.get_running_loop(), plans["a"].asked
+        began, before = loop.time(), len(asked)
+        await asyncio.sleep(3.5)
+        assert len(asked) - before <= 5
+        await asyncio.sleep(began + limits.FAILURE_AFTER + 1.5 * limits.LEADER_TICK - loop.time())
+        assert proposals(cluster, NodeFailed) == 1
 
     play(scenario)
 

@@ -62,7 +62,9 @@ async def test_what_became_of_pods_is_counted(monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr(pod_states, "state_of", look)
     states = PodStates(clock)
     states.begin("run", (), [WEB])
-    watching = asyncio.create_task(states.watch())
+    in_use = asyncio.Event()
+    in_use.set()
+    watching = asyncio.create_task(states.watch(in_use))
     await until(lambda: not found)
     watching.cancel()
     assert states.end("run") == {"not_ready_ms": 6000, "restarts": 1}
