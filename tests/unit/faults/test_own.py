@@ -100,6 +100,7 @@ async def test_it_stays_as_long_as_main_looks_after_it(bench: Bench) -> None:
 
 async def test_a_main_that_stood_still_for_too_long_finds_it_over(bench: Bench) -> None:
     key = await bench.put()
+    await asyncio.sleep(0.01)  # main has taken its first look; the next is not due yet
     bench.clock.now += limits.MAIN_LEASE + 0.1
     assert bench.proxy.faults == {}, "the proxy process ends it by itself"
     with pytest.raises(RaftchaosError):

@@ -82,7 +82,7 @@ def effects(self, what: None, fds):
         pass
     return answer(self, what, fds)
 
-answer, server.ControlServer._do_effects = server.ControlServer._do_effects, effects
+answer, server.ControlServer._do_cells = server.ControlServer._do_cells, effects
 sys.exit(__main__.main())
 """
 
