@@ -73,16 +73,13 @@ BUSY = """
 import sys, time
 from raftchaos.proxy import __main__, server
 
-asked = []
-
-def effects(self, what: None, fds):
-    asked.append(what)
+def cells(self, what: None, fds):
     began = time.process_time()
-    while len(asked) > 1 and time.process_time() - began < 0.7:  # who starts is answered at once
+    while time.process_time() - began < 0.7:
         pass
     return answer(self, what, fds)
 
-answer, server.ControlServer._do_cells = server.ControlServer._do_cells, effects
+answer, server.ControlServer._do_cells = server.ControlServer._do_cells, cells
 sys.exit(__main__.main())
 """
 
