@@ -69,6 +69,7 @@ def reverts(task: TaskView) -> list[float]:
         for step in task.steps
         for run in step.runs
         if run.status is RunStatus.SUCCEEDED and run.active_ms and run.attempt == 1 and step.duration_seconds
+        if task.exploration is None
     ]
 
 

@@ -34,6 +34,7 @@ _FIXED = 512
 _HOOK_CALLED = limits.REASON + 16  # what came of a hook
 _PROBE_SEEN = 96  # what a probe has seen, without its name
 _VERSION = 64  # of a scenario, without its text
+_SEARCHED = limits.EXPLORE_FINDINGS + limits.RUN_REASON + (limits.EXPLORE_PROXIES + 1) * (limits.PROXY_NAME + 2)
 _SERVICES = limits.TASK_SERVICES * (limits.PROXY_NAME + 2)
 
 
@@ -140,7 +141,7 @@ def reserve(task: Task, nodes: dict[str, Node]) -> int:
     judged = 3 * SENTENCE + sum(len(probe.name.encode()) + _PROBE_SEEN for probe in task.orchestration.steady_state)
     judged += len(task.orchestration.hooks) * len(HookAt) * _HOOK_CALLED
     judged += sum(len(one.name.encode()) + SENTENCE + _PROBE_SEEN for one in task.orchestration.assertions)
-    judged += limits.EXPLORE_FINDINGS + limits.RUN_REASON if searches else 0
+    judged += _SEARCHED if searches else 0
     return (
         _FIXED
         + limits.REASON

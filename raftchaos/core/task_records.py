@@ -20,7 +20,7 @@ from raftchaos.core.measures.cells import ALL, totals
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.core.task_operations import SeenOperation
 from raftchaos.model.api.report import ProbeState, ReportedProbe, ReportedTraffic, Told, TrafficPhase
-from raftchaos.model.for_people import experiment_for_people
+from raftchaos.model.for_people import experiment_for_people, findings_for_people
 from raftchaos.model.probes import traffic
 from raftchaos.model.resolved import ResolvedProbe
 from raftchaos.model.runs import Run
@@ -148,7 +148,9 @@ def record(
     longest: int = LONGEST,
 ) -> TaskRecord:
     """Sums up what a node has seen of a task. Every viewer may read it, so it has no secrets."""
-    asked = replace(asked, task=replace(asked.task, orchestration=experiment_for_people(asked.task.orchestration)))
+    searched = replace(asked.task.searched, findings=findings_for_people(asked.task.searched.findings))
+    wanted = experiment_for_people(asked.task.orchestration)
+    asked = replace(asked, task=replace(asked.task, orchestration=wanted, searched=searched))
     spans, own = Spans.of(asked.task, ended_ms, longest), [one for one in readings if one.task == asked.task.id]
     on_ms = min((run.active_ms for run in asked.runs if run.active_ms), default=ended_ms)
     seen = tuple(

@@ -203,6 +203,8 @@ class Searched(Record, frozen=True, omit_defaults=True):
     findings: Findings = Findings()
     over: str = ""
     """Why no proxy takes part any more, a word of `core.reasons`; empty while the search continues."""
+    absent: tuple[str, ...] = ()
+    """Its proxies that took part on no node when it was over."""
     last_turn: Place | None = None
     """The last fault that everybody had: the others are judged some seconds after they have suffered."""
     turn_ended_ms: Count = 0

@@ -148,6 +148,8 @@ def run_finished(draft: Draft, command: commands.RunFinished) -> Answer:
     if run.live:
         reason = run.reason if run.status is RunStatus.REVERTING and run.reason else command.reason
         keep = reason if status in (RunStatus.INTERRUPTED, RunStatus.DONE) else command.reason
+        if status is RunStatus.INTERRUPTED and keep == reasons.SEARCHED and run.active_ms:
+            status = RunStatus.SUCCEEDED  # it has done all that it was to do
         draft.move_run(run, command.kind, status, reason=keep, effects=effects)
         return answers.ok()
     if run.ended and not run.effects and effects:

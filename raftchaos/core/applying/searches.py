@@ -11,6 +11,7 @@ from raftchaos.core import answers, commands
 from raftchaos.core.answers import Answer
 from raftchaos.core.applying.draft import Draft
 from raftchaos.core.applying.tasks import stop_runs
+from raftchaos.core.exploring.nodes import absent
 from raftchaos.model.events import EventType
 from raftchaos.model.statuses import TaskStatus
 from raftchaos.model.weak_spots import Findings
@@ -60,6 +61,7 @@ def end_search(draft: Draft, command: commands.EndSearch) -> Answer:
     if task.orchestration.explore is None or task.status is not TaskStatus.RUNNING or not command.reason:
         return answers.refuse(answers.REFUSED, f"the task {task.id} is {task.status}, or is no search")
     reason = answers.clip(command.reason, limits.RUN_REASON)
-    draft.tasks.put(task.id, replace(task, searched=replace(task.searched, over=reason)))
+    searched = replace(task.searched, over=reason, absent=absent(task.orchestration.explore, draft.runs_of(task.id)))
+    draft.tasks.put(task.id, replace(task, searched=searched))
     stop_runs(draft, task.id, command.kind, reason)
     return answers.ok(task=task.id)

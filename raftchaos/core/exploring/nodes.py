@@ -10,7 +10,7 @@ from raftchaos.core.answers import Answer
 from raftchaos.core.progress import UNSETTLED, Progress, SlotState
 from raftchaos.core.state import ClusterState
 from raftchaos.model.nodes import Node
-from raftchaos.model.runs import Run, RunStatus
+from raftchaos.model.runs import ON_PROXY, Run, RunStatus
 from raftchaos.model.statuses import TaskStatus
 from raftchaos.model.tasks import Task
 from raftchaos.model.weak_spots import Exploration
@@ -41,13 +41,21 @@ def refusals(nodes: Mapping[str, Node], names: Sequence[str], exploration: Explo
     return [answers.refuse(answers.REFUSED, told, hint=hint)]
 
 
-def may_deal(task: Task, runs: Iterable[Run], now_ms: int) -> bool:
-    """Whether requests may get tickets now. A node that is about to take part is waited for: its proxies would seem to
-    be unused."""
-    if task.status is not TaskStatus.RUNNING or task.searched.over:
+def absent(exploration: Exploration, runs: Iterable[Run]) -> tuple[str, ...]:
+    """Its proxies that take part on no node now, sorted."""
+    there = {name.removeprefix(ON_PROXY) for run in runs if run.status is RunStatus.ACTIVE for name in run.targets}
+    return tuple(sorted(_proxies(exploration) - there))
+
+
+def may_deal(task: Task, runs: Sequence[Run], now_ms: int) -> bool:
+    """Whether requests may get tickets now. The proxies of a node that does not take part would seem to be unused, so
+    it is waited for: if it is about to, and for longer if it was lost and no other node has them."""
+    if task.orchestration.explore is None or task.status is not TaskStatus.RUNNING or task.searched.over:
         return False
-    joining = (run for run in runs if run.status in (RunStatus.PLANNED, RunStatus.GRANTED))
-    return all(now_ms - run.planned_ms >= _JOINING for run in joining)
+    if any(run.status in (RunStatus.PLANNED, RunStatus.GRANTED) and now_ms - run.planned_ms < _JOINING for run in runs):
+        return False
+    lost_ms = max((run.ended_ms for run in runs), default=0)
+    return now_ms - lost_ms >= _PATIENCE or not absent(task.orchestration.explore, runs)
 
 
 def entry_is_gone(state: ClusterState, progress: Progress, now_ms: int) -> bool:

@@ -18,7 +18,7 @@ from raftchaos.core.wording.numbers import many
 from raftchaos.model.judged import Judged
 from raftchaos.model.runs import RunStatus
 from raftchaos.model.statuses import ASSERTION, UNDECIDED, TaskStatus, Verdict
-from raftchaos.model.weak_spots import Cell, Doubt, Ending, Exploration, Faults, Findings, Passing, State
+from raftchaos.model.weak_spots import Cell, Doubt, Ending, Exploration, Faults, Findings, Passing, Searched, State
 
 _NAMED: Final = 3  # proxies
 _AFTER_A_TURN: Final = 30_000  # ms in which it may still be why the others are found to suffer
@@ -59,21 +59,23 @@ def conclude_search(progress: Progress, judged: Judged) -> Conclusion:
 
 
 def _without_weak_spots(progress: Progress, exploration: Exploration, judged: Judged) -> tuple[Verdict, str]:
-    findings = progress.task.searched.findings
+    searched, findings = progress.task.searched, progress.task.searched.findings
     decided = {one.held: one.told for one in reversed(judged.assertions)}
     if False in decided:
         return Verdict.FAILED, f"{ASSERTION}: {decided[False]}"
-    if progress.task.searched.over == reasons.DEFECT:
+    if searched.over == reasons.DEFECT:
         return Verdict.INCONCLUSIVE, reasons.DEFECT
+    if not findings.requests and exploration.entry in searched.absent:
+        return Verdict.INCONCLUSIVE, _joined(*_lost(progress)) or f"the proxy {exploration.entry} did not take part"
     if not findings.requests:
         idle = f"no request came to the proxy {exploration.entry}: let customers connect to it, or add `load`"
-        return Verdict.INCONCLUSIVE, _joined(*_lost(progress)) or idle
+        return Verdict.INCONCLUSIVE, idle
     if exploration.look_only:
         looked = f"looked at {_count(findings.requests, 'request')} in {_length(findings.seconds)}, without any fault"
-        return Verdict.OBSERVED, _joined(looked, *_not_reached(exploration, findings))
+        return Verdict.OBSERVED, _joined(looked, *_not_reached(exploration, searched))
     none = f"no {'new ' if exploration.known else ''}weak spot in {_length(findings.seconds)}"
     cells = list(_to_settle(exploration, findings))
-    if missing := _joined(*_not_reached(exploration, findings), *_unsettled(progress, exploration, cells)):
+    if missing := _joined(*_not_reached(exploration, searched), *_unsettled(progress, exploration, cells)):
         return Verdict.INCONCLUSIVE, f"{none}, but {missing}"
     # A doubt for lack of answers is none here: the more requests take part, the fewer others there are.
     if judged.unknown and any(probe.whole.bad or probe.unknown for probe in judged.probes):
@@ -111,57 +113,74 @@ def _turn(progress: Progress, exploration: Exploration) -> str:
     )
 
 
-def _not_reached(exploration: Exploration, findings: Findings) -> Iterator[str]:
+def _not_reached(exploration: Exploration, searched: Searched) -> Iterator[str]:
     for passing, told in _PASSING.items():
-        if proxies := [proxy for proxy, found in _passing(exploration, findings).items() if found is passing]:
+        if proxies := [proxy for proxy, found in _passing(exploration, searched).items() if found is passing]:
             yield told.format(header=exploration.header, proxies=listing(proxies, _NAMED))
 
 
-def _passing(exploration: Exploration, findings: Findings) -> dict[str, Passing]:
-    """The proxies at which not every request can get the faults that it has drawn, and why."""
-    seen = {reach.proxy: reach.passing for reach in findings.reach}
+def _passing(exploration: Exploration, searched: Searched) -> dict[str, Passing]:
+    """The proxies at which not every request can get the faults that it has drawn, and why, as far as that is known."""
+    seen = {reach.proxy: reach.passing for reach in searched.findings.reach}
     found = {}
-    for place, one in enumerate(exploration.candidates):
+    for place, one in enumerate(exploration.candidates if seen else ()):
         passing = seen.get(one.proxy, Passing.UNUSED)
         works = passing is not Passing.UNUSED if one.everybody else passing is Passing.ARRIVES
-        if not works and (place,) not in exploration.known:
+        unseen = passing is Passing.UNUSED and one.proxy in searched.absent
+        if not (works or unseen or (place,) in exploration.known):
             found[one.proxy] = passing
     return found
 
 
 def _to_settle(exploration: Exploration, findings: Findings) -> Iterator[Cell]:
-    """What is known of each fault and pair that is not accepted, and that a request can have."""
+    """What is known of each fault, and each pair at two proxies, that is not accepted."""
     said, known = {cell.faults: cell for cell in findings.cells}, set(exploration.known)
     for size in range(1, min(exploration.at_once, 2) + 1):
         for faults in combinations(range(len(exploration.candidates)), size):
-            candidates = [exploration.candidates[place] for place in faults]
-            apart = len({one.proxy for one in candidates}) == size and sum(one.everybody for one in candidates) <= 1
-            if apart and not _contains(faults, known):
+            if len(_proxies(exploration, faults)) == size and not _contains(faults, known):
                 yield said.get(faults) or Cell(faults, State.OPEN, 0, 0)
 
 
 def _unsettled(progress: Progress, exploration: Exploration, cells: list[Cell]) -> Iterator[str]:
     """What has no answer, and what to do; without that for which `_not_reached` gives the reason."""
-    findings = progress.task.searched.findings
-    unreached = _passing(exploration, findings)
+    searched = progress.task.searched
+    findings, unreached = searched.findings, _passing(exploration, searched)
     left = [
         cell
         for cell in cells
-        if cell.state not in (State.HELD, State.NEVER_TOGETHER)
-        and not any(exploration.candidates[place].proxy in unreached for place in cell.faults)
+        if cell.state is not State.HELD
+        and (cell.state is not State.NEVER_TOGETHER or _proxies(exploration, cell.faults) & {*searched.absent})
+        and _proxies(exploration, cell.faults).isdisjoint(unreached)
     ]
-    if not left:
-        return
-    doubt = next((doubt for doubt in _DOUBTS if any(cell.doubt is doubt for cell in left)), Doubt.RARE)
-    first = next((cell for cell in left if cell.doubt is doubt), left[0])
-    if progress.task.searched.over == reasons.NO_ENTRY:
-        why = _joined(*_lost(progress)) or _ended_by_time(findings)
-    elif doubt is Doubt.ERROR_TEXT or findings.ending not in (Ending.BUDGET, Ending.NONE):
-        why = _DOUBTS[doubt]
-    else:
-        why = _ended_by_time(findings)
-    are = "are undecided, such as" if left[1:] else "is undecided,"
-    yield f"{many(len(left))} of {_sets(exploration, cells)} {are} {_name(exploration, first.faults)}: {why}"
+    if left:
+        first, why = _why(progress, exploration, left)
+        are = "are undecided, such as" if left[1:] else "is undecided,"
+        yield f"{many(len(left))} of {_sets(exploration, cells)} {are} {_name(exploration, first.faults)}: {why}"
+    elif findings.ending is Ending.BUDGET or (not findings.ending and exploration.at_once > 2):
+        yield f"it was not finished: {_joined(*_lost(progress)) or _ended_by_time(findings)}"
+    elif not unreached and cells and all(cell.state is State.NEVER_TOGETHER for cell in cells):
+        yield "no fault has reached a request: send some that need these proxies"
+
+
+def _why(progress: Progress, exploration: Exploration, left: list[Cell]) -> tuple[Cell, str]:
+    """One of the sets without an answer, and its reason: the one to do something about first."""
+    searched = progress.task.searched
+    tried = [cell for cell in left if sum(exploration.candidates[place].everybody for place in cell.faults) < 2]
+    if not tried:
+        return left[0], "two faults for everybody are never tried together: try that with `steps`, or say `atOnce: 1`"
+    if lost := _joined(*_lost(progress)):
+        return tried[0], lost
+    for cell in tried:
+        if gone := sorted(_proxies(exploration, cell.faults) & {*searched.absent}):
+            return cell, f"no node with the proxy {gone[0]} took part until the end: run it again"
+    doubt = next((doubt for doubt in _DOUBTS if any(cell.doubt is doubt for cell in tried)), Doubt.RARE)
+    first = next((cell for cell in tried if cell.doubt is doubt), tried[0])
+    cut_short = doubt is not Doubt.ERROR_TEXT and searched.findings.ending in (Ending.BUDGET, Ending.NONE)
+    return first, _ended_by_time(searched.findings) if cut_short else _DOUBTS[doubt]
+
+
+def _proxies(exploration: Exploration, faults: Faults) -> set[str]:
+    return {exploration.candidates[place].proxy for place in faults}
 
 
 def _ended_by_time(findings: Findings) -> str:

@@ -113,6 +113,7 @@ def test_weak_spots_fail_it_and_each_is_announced_once() -> None:
     assert events == [["stock slow", "mail slow"], ["stock down"]]
     view = find_task(shop.state, "t", shop.now_ms)
     assert view.findings == replace(SETTLED, weak_spots=(spot(1, 3), spot(0)), failed=143, memory=b"")
+    assert view.steps[0].status == "succeeded"
     assert view.ended_ms - view.started_ms < 40_000
 
 
@@ -132,6 +133,16 @@ def passing(found: Passing) -> tuple[Reach, ...]:
         ({"atOnce": 1}, {"cells": HELD[:4]}, "passed", "4 of 4 faults held"),
         ({"known": [["stock.down"]]}, {"cells": (*HELD[1:4], *HELD[6:])}, "passed", "no new weak spot"),
         ({"everybody": ["mail"]}, {"reach": passing(Passing.NOT_HTTP)}, "passed", "8 of 8"),
+        (
+            {"everybody": ["stock", "mail"]},
+            {"cells": with_cell((0, 2), State.UNDECIDED, Doubt.RARE)},
+            "inconclusive",
+            "two faults for everybody",
+        ),
+        ({"atOnce": 3}, {"ending": Ending.NONE}, "inconclusive", "it was not finished: the deadline"),
+        ({}, {"ending": Ending.BUDGET}, "inconclusive", "it was not finished"),
+        ({}, {"cells": tuple(Cell(one, State.NEVER_TOGETHER, 0, 0) for one in SETS)}, "inconclusive", "no fault has"),
+        ({}, {"cells": (), "reach": (), "ending": Ending.NONE}, "inconclusive", "but 8 of 8 faults and pairs are"),
         ({}, {"cells": HELD[:-1]}, "inconclusive", "1 of 8 faults and pairs is undecided, stock slow + mail slow"),
         ({}, {"cells": with_cell((2,), State.UNDECIDED, Doubt.ERROR_TEXT)}, "inconclusive", "`errorTexts`"),
         ({}, {"cells": with_cell((2,), State.UNDECIDED, Doubt.RARE)}, "inconclusive", "too few requests"),
@@ -200,6 +211,19 @@ def test_a_lost_node_does_not_end_it_and_takes_part_again() -> None:
     shop.pass_time(2)
     assert shop.active() == ["n1", "n2"]
     assert shop.find().ending()[1].startswith("passed")
+
+
+def test_a_proxy_whose_node_is_lost_is_waited_for_and_not_believed_to_be_unused() -> None:
+    shop = Shop({"n1": ["shop", "stock"], "n2": ["mail"]}).begin()
+    shop.fail("n2")
+    dealt = []
+    for _ in range(2):
+        shop.pass_time(40)
+        dealt.append(may_deal(shop.state.tasks["t"], shop.state.runs_of("t"), shop.now_ms))
+    assert dealt == [False, True]
+    line = shop.find(cells=with_cell((0, 2), State.NEVER_TOGETHER)).ending()[1]
+    assert line.startswith("inconclusive")
+    assert "no node with the proxy mail took part until the end" in line
 
 
 def test_it_ends_when_no_entry_is_left() -> None:
