@@ -34,6 +34,7 @@ from raftchaos.model.resolved import (
 from raftchaos.model.runs import RunStatus, Survival
 from raftchaos.model.schedules import Freeze, Schedule
 from raftchaos.model.statuses import FINAL, TaskStatus
+from raftchaos.model.weak_spots import Candidate, Exploration, Findings
 from raftchaos.records.record import to_plain
 from tests.unit.core.core_world import START_MS, World, orchestration, probe, step
 
@@ -371,6 +372,7 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     HookAt: st.sampled_from(["start", "end", "never"]),
     Survival: st.sampled_from(["survived", "broke", "unclear", "maybe"]),
     Judged: st.just({"broken": "it is not well"}),
+    Findings: st.fixed_dictionaries({"failed": st.integers(0, 3), "turn": st.none() | st.integers(0, 3)}),
     Schedule: st.fixed_dictionaries(
         {
             "name": st.sampled_from(["nightly", "hourly"]),
@@ -423,6 +425,7 @@ def test_apply_never_raises_and_never_breaks_a_rule(commands: list[bytes]) -> No
     world = World(2)
     world.accept("a", orchestration("parallel", step("one", 5), step("two", 5)))
     world.accept("b", orchestration("peerToPeer", step("one", 5)))
+    world.accept("c", orchestration(explore=Exploration("web", (Candidate("web", "slow", "latency", {}),))))
     world.pass_time(1)
     machine = world.machine
     for place, data in enumerate(commands):

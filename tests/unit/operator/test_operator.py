@@ -185,7 +185,7 @@ async def test_an_experiment_that_is_applied_in_a_freeze_waits_for_its_end(monke
     document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "spec": {"steps": []}}
     server = Server({**document, "metadata": {**METADATA, "annotations": {TRACE: f"slow-web-{UID}"}}, "status": {}})
     async with operated(server, Still()):
-        await until(lambda: "message" in server.resource["status"], 60.0)
+        await until(lambda: bool(server.resource["status"].get("message")), 60.0)
     assert server.resource["status"]["message"] == "no experiment may start now: a release"
     assert server.resource["status"]["phase"] == "Submitting"
 
