@@ -78,6 +78,7 @@ def command(
     scheduled = [document for document in chosen if document.data["spec"].get("schedule") is not None]
     check_reports(reports, len(chosen) - len(scheduled))
     why_not = f"{scheduled[0].name} has a schedule, which needs one that stays" if scheduled else ""
+    _say_prices(documents)
     peers = peers_or_own(peers, files, why_not=why_not)
     if dry_run:
         from raftchaos.cli.dry_run import preview_parts
@@ -127,6 +128,17 @@ def command(
     for correction in corrections:
         say(f"hint: {correction}, then run it again: {typed()}")
     return max((task_exit_code(view) for view in ended), key=SEVERITY.index)
+
+
+def _say_prices(documents: Sequence[Document]) -> None:
+    """Of the searches that hit all customers, before anything is submitted."""
+    if not any(document.data["spec"].get("explore") for document in documents):
+        return
+    from raftchaos.model.loading import resolve
+    from raftchaos.model.one_by_one import price
+
+    for told in filter(None, map(price, resolve(documents))):
+        say(f"note: {told}")
 
 
 def _read(files: Sequence[Path], settings: Sequence[str], peers: str) -> list[Document]:

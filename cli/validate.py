@@ -26,10 +26,11 @@ def command(files: tuple[Path, ...], settings: tuple[str, ...], output: str) -> 
       raftchaos validate experiment.yaml scenarios.yaml
     """
     from raftchaos.model.loading import resolve
+    from raftchaos.model.one_by_one import price
 
     documents = read_documents(files, settings, environment=False)
-    resolve(documents)
+    prices = [plain(told) for told in map(price, resolve(documents)) if told]
     found = [{"file": d.origin.file, "kind": d.kind, "name": d.name, "valid": True} for d in documents]
     lines = (plain(f"{one['file']}: {one['kind']} {one['name']}") for one in found)
     count = "1 document is valid" if len(found) == 1 else f"{len(found)} documents are valid"
-    show(output, {"documents": found}, *lines, count)
+    show(output, {"documents": found}, *lines, *prices, count)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from raftchaos import limits
 from raftchaos.model.assertions import Assertion
 from raftchaos.model.described import table
 from raftchaos.model.documents import Metadata, OrchestrationSpec, ScenarioSpec
@@ -391,7 +392,11 @@ spec:
         "| *passed* | there is none, every fault and pair has held or is never used by one request, and the header "
         "arrived at every proxy |\n"
         "| *inconclusive* | anything else; it says what is missing |\n"
-        "| *observed* | with `lookOnly` |",
+        "| *observed* | with `lookOnly` |\n\n"
+        "With `identity: none` **all requests** get one set of faults after another, as steps: single faults, then "
+        f"larger sets that contain no weak spot; at most {limits.STEPS}. A set is a weak spot if the steady state "
+        "breaks under it. That ends the set, and the next one begins when the service has recovered. `validate` and "
+        "`run` say beforehand how many sets there are, and how long they take.",
         Explore,
         """\
 apiVersion: raftchaos.io/v1

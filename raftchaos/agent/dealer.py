@@ -65,7 +65,7 @@ class Dealer:
         task, node = state.tasks.get(report.task), state.nodes.get(sender)
         if task is None or node is None or node.incarnation != report.incarnation or sender not in task.targets:
             return
-        if task.orchestration.explore is None or not self._acting():
+        if task.orchestration.explore is None or task.orchestration.one_by_one or not self._acting():
             return
         # Not the clock of the log: that may be set back, and a search only measures spans of time.
         now = self._peer.clock.boot()

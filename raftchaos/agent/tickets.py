@@ -76,6 +76,7 @@ class Tickets:
             for key, run in state.runs.items()
             if (run.node, run.incarnation, run.status) == (self._peer.name, self._peer.incarnation, RunStatus.ACTIVE)
             and state.tasks[key.task].orchestration.explore is not None
+            and not state.tasks[key.task].orchestration.one_by_one
         }
         if runs != self._runs:
             self._runs = runs

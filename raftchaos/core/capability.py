@@ -32,6 +32,8 @@ def refusals(nodes: Mapping[str, Node], names: Sequence[str], steps: Sequence[Re
 
 
 def _lacks(node: Node, fault: ResolvedFault, step: ResolvedStep) -> list[str]:
+    if step.is_elsewhere(fault, node.proxies):
+        return []
     if fault.type not in node.capabilities:
         can = listing(sorted(node.capabilities)) or "none"
         return [f"it does not support {fault.type} (it supports: {can})"]

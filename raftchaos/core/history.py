@@ -24,6 +24,7 @@ from raftchaos.core.exploring import kept
 from raftchaos.core.judging.verdict import Conclusion
 from raftchaos.core.progress import Progress
 from raftchaos.model.judged import Judged
+from raftchaos.model.proxy_faults import EXPLORE
 from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.runs import ANY_NODE, AWAY, Effect, Run, RunId, RunStatus
 from raftchaos.model.statuses import CoordinationMode, TaskStatus, Verdict
@@ -216,7 +217,7 @@ def _step(progress: Progress, index: int) -> FinishedStep:
         faults=tuple(fault.type for fault in step.faults),
         duration_seconds=step.duration_seconds,
         effects=tuple(_sum([run.effects[place] for run in runs if place < len(run.effects)]) for place in places),
-        parameters=() if progress.task.orchestration.explore else tuple(_short(one.parameters) for one in step.faults),
+        parameters=() if step.faults[0].type == EXPLORE else tuple(_short(one.parameters) for one in step.faults),
         pods=tuple(map(str, step.pods)),
     )
 

@@ -151,7 +151,8 @@ class Progress:
             before = [run for run in self.runs if (run.id.iteration, run.id.step) == (self.iteration, step)]
             cut = [run for run in before if run.reason in reasons.CUT_SHORT]
             whole = max(seconds_left(max(cut, key=lambda run: run.ended_ms)), NOTHING_LEFT) if cut else whole
-        return RunId(task.id, self.iteration, step, node, attempt), next_duration(attempts, whole)
+        anew = attempts and attempts[-1].survival is not None and step == task.searched.again
+        return RunId(task.id, self.iteration, step, node, attempt), whole if anew else next_duration(attempts, whole)
 
     def due_ms(self, step: int, slot: str) -> int:
         """When a slot may have its next attempt: after failures it waits, each time twice as long."""
@@ -207,7 +208,9 @@ class Progress:
 
 def slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
     """The state of a slot with these attempts."""
-    return (_of_step if task.orchestration.explore is None else _of_search)(task, step, attempts)
+    if task.orchestration.explore is None:
+        return _of_step(task, step, attempts)
+    return (_of_set if step.drawn else _of_search)(task, step, attempts)
 
 
 def _of_step(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
@@ -250,6 +253,18 @@ def _of_search(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotS
     if task.searched.over or lost > step.retries or (attempts and attempts[-1].status is RunStatus.SUCCEEDED):
         return SlotState.SUCCEEDED if any(run.active_ms for run in attempts) else SlotState.SKIPPED
     return SlotState.AGAIN if attempts else SlotState.EMPTY
+
+
+def _of_set(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
+    """The faults of a search's set must be active together, so a lost run is repeated only with all others."""
+    state = _of_step(task, step, attempts)
+    if state in (SlotState.EMPTY, SlotState.OPEN, SlotState.FAILED, SlotState.OMITTED):
+        return state
+    last, over = attempts[-1], task.searched.over
+    if last.survival is not None and last.id.step == task.searched.again and not over:
+        return SlotState.AGAIN
+    ends = state is SlotState.LOST or (state is SlotState.AGAIN and (over or last.survival is not None))
+    return SlotState.SKIPPED if ends else state
 
 
 def _after_cut(step: ResolvedStep, run: Run) -> SlotState:

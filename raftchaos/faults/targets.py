@@ -38,7 +38,7 @@ class Targets:
     async def look(self, step: ResolvedStep, faults: Iterable[Fault], at: Look) -> list[tuple[str, ...]]:
         """Call `at` for each fault of a step with its targets, in a thread: /proc, the kernel and a container runtime
         may be slow."""
-        wanted = list(zip(faults, (fault.parameters for fault in step.faults), strict=True))
+        wanted = list(zip(faults, step.faults, strict=True))
         blind = await sealed(self._proxy, [fault for fault, _ in wanted])
         pods = step.pods_on(self._node)
         if step.pods and not pods:
@@ -46,7 +46,10 @@ class Targets:
         node = NodeContext(self._node, tuple(sorted(self._proxies())), step.disarm, blind, pods)
 
         def look() -> list[tuple[str, ...]]:
-            return [self._look_at(fault, parameters, node, step, at) for fault, parameters in wanted]
+            return [
+                () if step.is_elsewhere(said, node.proxies) else self._look_at(fault, said.parameters, node, step, at)
+                for fault, said in wanted
+            ]
 
         return await self._threaded(look, step)
 

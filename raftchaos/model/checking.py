@@ -179,7 +179,7 @@ def _orchestration(
         resolved = searching
     _check_pulses(document, document.model, known, problems)
     check_pods(whole, document.model.spec, [step.pod_rules for step in resolved.steps])
-    if alone:
+    if alone and not resolved.one_by_one:  # for a search the deadline is a normal end
         _check_deadline(document, resolved, problems)
     _check_searches(document, resolved, problems)
     _check_rollout(document, resolved, problems)

@@ -3,23 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
 from typing import Any, Final
 
 from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.model.checking_faults import Use, scenario_faults
+from raftchaos.model.checking_probes import shortest_stage
 from raftchaos.model.documents import OrchestrationSpec
 from raftchaos.model.explore_document import DEFAULT_FAULTS, DrawnFault, Explore
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.fitting import read
+from raftchaos.model.one_by_one import SET_SECONDS, sets_of, step_of
 from raftchaos.model.probes import health, traffic
 from raftchaos.model.problems import Path, choices, shown
 from raftchaos.model.proxy_faults import EXPLORE
 from raftchaos.model.proxy_faults.explore import unfit_candidate
 from raftchaos.model.resolved import Phase, ResolvedFault, ResolvedOrchestration, ResolvedProbe, ResolvedStep
 from raftchaos.model.safety import CUSTOMERS_PERCENT, FAILED_REQUESTS
-from raftchaos.model.weak_spots import Candidate, Exploration, Faults
+from raftchaos.model.weak_spots import NO_HEADER, Candidate, Exploration, Faults
 from raftchaos.records.record import pack, to_plain
 
 STEP: Final = "search"
@@ -72,6 +75,8 @@ def with_search(use: Use, spec: OrchestrationSpec, wanted: ResolvedOrchestration
         failures_at_most=spec.safety.failed_requests_at_most or FAILED_REQUESTS,
         look_only=said.look_only,
     )
+    if exploration.one_by_one and len(candidates) <= limits.EXPLORE_FAULTS:
+        return _one_by_one(inner, spec, wanted, exploration, promised) if len(use.problems.found) == before else None
     if len(candidates) > limits.EXPLORE_FAULTS or len(pack(exploration)) * (len(said.proxies) + 1) > _ROOM:
         found = f"{len(candidates)} faults at {len(said.proxies)} proxies, which is too large a search"
         use.tell(inner.path, found, "fewer proxies or faults, or shorter parameters")
@@ -90,6 +95,39 @@ def with_search(use: Use, spec: OrchestrationSpec, wanted: ResolvedOrchestration
     if said.look_only:
         return replace(wanted, steady_state=(), assertions=(), hooks=())
     return replace(wanted, steady_state=_of_the_others(wanted.steady_state, exploration, promised))
+
+
+def _one_by_one(
+    use: Use,
+    spec: OrchestrationSpec,
+    wanted: ResolvedOrchestration,
+    exploration: Exploration,
+    promised: Mapping[str, Any],
+) -> ResolvedOrchestration | None:
+    """A step for each set, and a steady state that sees the customers during all of them."""
+    assert spec.explore is not None
+    sets = list(islice(sets_of(exploration), limits.STEPS + 1))
+    if not 0 < len(sets) <= limits.STEPS:
+        found = f"more than {limits.STEPS} sets of faults to try one after another"
+        expected = "fewer proxies or faults, a lower atOnce, or a header that services pass on as identity"
+        use.tell(use.path, *((found, expected) if sets else ("only known faults", "at least one fault to try")))
+        return None
+    probes = wanted.steady_state
+    at_entry = (
+        one for one in probes if one.type == traffic.PROBE.type and one.parameters.get("proxy") == exploration.entry
+    )
+    if all(Phase.CHAOS not in one.during for one in at_entry):
+        probes = (*probes, _at_entry("customers", probes, exploration, promised))
+    needed = max(shortest_stage(one) for one in probes if Phase.CHAOS in one.during)
+    seconds = spec.explore.duration_seconds or max(SET_SECONDS, needed)
+    if seconds < needed:
+        found = f"{seconds:g}: too short to show what the service survives"
+        use.tell((*use.path, "durationSeconds"), found, f"at least {needed:g}, or probes with fewer hiccupSeconds")
+        return None
+    candidates = tuple(replace(one, everybody=False) for one in exploration.candidates)  # these do not take turns
+    exploration = replace(exploration, candidates=candidates, customers_share=1.0)
+    steps = tuple(step_of(exploration, faults, seconds, tuple(spec.safety.disarm)) for faults in sets)
+    return replace(wanted, explore=exploration, steps=steps, steady_state=probes)
 
 
 def _beside(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
@@ -128,6 +166,18 @@ def _beside(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
         ),
     )
     yield from ((path, f"{found}, and a search", expected) for wrong, path, found, expected in rules if wrong)
+    assert spec.explore is not None
+    said = spec.explore
+    if said.identity.lower() == NO_HEADER:
+        unfit: tuple[tuple[object, Path, str], ...] = (
+            ((safety.customers_percent or 100) < 100, ("safety", "customersPercent"), "100: all get the same faults"),
+            (said.error_texts, ("explore", "errorTexts"), "a probe of the type http with expect.body"),
+            (said.look_only, ("explore", "lookOnly"), "a header to look for"),
+        )
+        yield from ((path, "this field, and identity: none", expected) for wrong, path, expected in unfit if wrong)
+        return
+    if said.duration_seconds is not None:
+        yield ("explore", "durationSeconds"), "a duration, and a header", "identity: none, or safety.deadlineSeconds"
     for index, probe in enumerate(spec.steady_state):
         if probe.during == ["chaos"] and _sees_participants(probe.type, probe.parameters, probe.expect, spec.explore):
             found = "chaos alone, and a probe that also counts the requests that take part"
@@ -157,7 +207,7 @@ def _candidates(use: Use, said: Explore) -> tuple[Candidate, ...]:
     for index, (kind, fault) in enumerate(zip(kinds, faults, strict=True)):
         if kind.name in [other.name for other in kinds[:index]]:
             use.tell((*path, index, "name"), f"{shown(kind.name)} again", "each name of a fault once")
-        everybody = set(kind.proxies or said.proxies) <= set(said.everybody)
+        everybody = said.identity.lower() == NO_HEADER or set(kind.proxies or said.proxies) <= set(said.everybody)
         if expected := unfit_candidate(fault.type, fault.parameters, everybody=everybody):
             use.tell((*path, index), f"the fault {kind.name} of the type {fault.type}", expected)
     for index, proxy in enumerate(said.proxies):
@@ -234,12 +284,19 @@ def _of_the_others(
         guarded |= probe.type == traffic.PROBE.type and not sees
         found.append(_not_meanwhile(probe) if sees else probe)
     if not guarded:
-        names = {probe.name for probe in probes}
-        name = next(one for count in range(len(names) + 1) if (one := _OTHERS + "'" * count) not in names)
-        found.append(ResolvedProbe(name, traffic.PROBE.type, {"proxy": exploration.entry}, dict(promised)))
+        found.append(_at_entry(_OTHERS, probes, exploration, promised))
     if exploration.customers_share < 1:
         return tuple(found)
     return tuple(_not_meanwhile(probe) if probe.type == traffic.PROBE.type else probe for probe in found)
+
+
+def _at_entry(
+    name: str, probes: Sequence[ResolvedProbe], exploration: Exploration, promised: Mapping[str, Any]
+) -> ResolvedProbe:
+    """A probe of the entry's traffic, with a name that none of these has."""
+    names = {probe.name for probe in probes}
+    own = next(one for count in range(len(names) + 1) if (one := name + "'" * count) not in names)
+    return ResolvedProbe(own, traffic.PROBE.type, {"proxy": exploration.entry}, dict(promised))
 
 
 def _not_meanwhile(probe: ResolvedProbe) -> ResolvedProbe:

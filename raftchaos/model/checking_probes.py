@@ -81,6 +81,12 @@ def check_load(use: Use, probe: ResolvedProbe, loads: Sequence[str]) -> None:
         use.problems.add(use.origin, (*use.path, "parameters", "load"), shown(name), expected, word=name, known=loads)
 
 
+def shortest_stage(probe: ResolvedProbe) -> float:
+    """Seconds that a stage must last, so that this probe can tell whether the service survives it."""
+    # from the first answer to the last one; requests come unevenly
+    return probe.hiccup_seconds + (_UNEVEN if probe.type == "traffic" else 2 * probe.interval_seconds)
+
+
 def check_thresholds(use: Use, probe: ResolvedProbe, steps: Sequence[ResolvedStep], recover_within: float) -> None:
     """Notes what a probe could never tell: an answer slower than its timeout, a step that ends before
     anybody knows what came of it, a recovery that takes longer than it may."""
@@ -89,8 +95,7 @@ def check_thresholds(use: Use, probe: ResolvedProbe, steps: Sequence[ResolvedSte
         found = f"{below:g}, and an answer that is waited for {1000 * timeout:g} ms"
         use.problems.add(use.origin, (*use.path, "expect", "belowMs"), found, "a timeoutSeconds of no less than that")
     traffic = probe.type == "traffic"
-    # from the first answer to the last one; requests come unevenly
-    needed = probe.hiccup_seconds + (_UNEVEN if traffic else 2 * probe.interval_seconds)
+    needed = shortest_stage(probe)
     shortest = min((step.duration_seconds for step in steps if step.stage is not None), default=needed)
     if Phase.CHAOS in probe.during and shortest < needed:
         found = f"{probe.hiccup_seconds}, and stages of {shortest:g} s: too short to show what the service survives"

@@ -20,8 +20,6 @@ _Proxies = Annotated[list[ProxyName], Meta(max_length=limits.EXPLORE_PROXIES), O
 
 
 def _no_identity(header: str) -> str:
-    if header.lower() == "none":
-        return "a header that services pass on, such as baggage; proxies that get none belong into `everybody`"
     if header.lower() in ("traceparent", *_OF_HTTP):
         return "a header that may get one more member, such as baggage"
     return ""
@@ -59,8 +57,16 @@ class Explore(Part):
         int, Meta(ge=1, le=limits.EXPLORE_AT_ONCE), "How many faults a weak spot may need, 1 to 3; default 2."
     ] = 2
     identity: Annotated[
-        Token, Checked(_no_identity), "The header that services copy into their own requests; default baggage."
+        Token,
+        Checked(_no_identity),
+        "The header that services copy into their own requests; default baggage. `none`: they pass nothing on, and all "
+        "requests get one set of faults after another.",
     ] = "baggage"
+    duration_seconds: Annotated[
+        Annotated[float, Meta(ge=1, le=3600)] | None,
+        "With `identity: none`: how long each set is active, unless the steady state breaks earlier; in seconds, 1 to "
+        "3600; absent: 20. A quarter of that passes before each.",
+    ] = None
     everybody: Annotated[
         _Proxies,
         "Those of `proxies` whose requests carry no such header, as of Redis or SQL. All requests get their faults, in "

@@ -8,7 +8,7 @@ What is out of range cannot be read (see `raftchaos.records.record`).
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from enum import StrEnum
 from functools import cached_property
 from typing import Annotated, Any, Final
@@ -21,7 +21,7 @@ from raftchaos.model.load import LoadParameters
 from raftchaos.model.mandate import Mandate
 from raftchaos.model.pod_probes import PodProbe
 from raftchaos.model.statuses import CoordinationMode
-from raftchaos.model.weak_spots import Exploration
+from raftchaos.model.weak_spots import Exploration, Faults
 from raftchaos.records.record import Count, Finite, Integer, Record, is_plain, pack
 
 SEED_MAX: Final = 2**53 - 1  # the largest integer that every JSON reader keeps exactly
@@ -131,14 +131,16 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True):
             raise ValueError("parameters that are no plain data, or are nested too deeply")
 
 
-class Stage(Record, frozen=True):
-    """A step that is one stage of a search for the breaking point."""
+class Stage(Record, frozen=True, omit_defaults=True):
+    """A step that is one stage of a search for the breaking point, or one set of a search for weak spots."""
 
     of: str
     """Name of the search."""
     parameter: str
     value: Finite
     """Of that parameter in this stage."""
+    drawn: Faults = ()
+    """The set, in a search for weak spots."""
 
 
 class Condition(Record, frozen=True, omit_defaults=True):
@@ -192,6 +194,15 @@ class ResolvedStep(Record, frozen=True):
     def nodes(self) -> tuple[str, ...]:
         """The nodes of its pods, sorted; none if it is done to nodes."""
         return tuple(sorted({pod.node for pod in self.pods}))
+
+    @property
+    def drawn(self) -> Faults:
+        """The set of a search for weak spots that it gives to all requests; empty if it is any other step."""
+        return self.stage.drawn if self.stage else ()
+
+    def is_elsewhere(self, fault: ResolvedFault, proxies: Collection[str]) -> bool:
+        """Whether a node with these proxies leaves a fault to others: of a drawn set each does what it can."""
+        return bool(self.drawn) and all(name not in proxies for name in fault.parameters["proxy"])
 
     def pods_on(self, node: str) -> tuple[Pod, ...]:
         """Those of its pods that this node can reach."""
@@ -340,7 +351,8 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     """Those that the conditions of its steps name."""
     mandate: Mandate | None = None
     explore: Exploration | None = None
-    """It is a search for weak spots. Its only step has the fault `explore`, which tells the proxies the same."""
+    """It is a search for weak spots. Its only step has the fault `explore`, which tells the proxies the same; or, if
+    it goes one by one, each set has a step."""
 
     def __post_init__(self) -> None:
         if not is_plain(self.variables, limits.DOCUMENT_DEPTH):
@@ -350,6 +362,11 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     def for_nodes(self) -> tuple[ResolvedStep, ...]:
         """Its steps with all that a node needs, which sees nothing else of it."""
         return tuple(replace(step, mandate=self.mandate) for step in self.steps) if self.mandate else self.steps
+
+    @property
+    def one_by_one(self) -> bool:
+        """Whether it is a search for weak spots in which all requests get one set after another."""
+        return self.explore is not None and self.explore.one_by_one
 
     @property
     def in_pods(self) -> bool:

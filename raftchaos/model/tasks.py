@@ -74,7 +74,7 @@ class Task(Record, frozen=True):
     def seed(self) -> int:
         """Of its faults. The tickets of one search must mean nothing to the next one of the same document."""
         wanted = self.orchestration
-        return wanted.seed if wanted.explore is None else seed_of_name(f"{wanted.seed}/{self.id}")
+        return wanted.seed if wanted.explore is None or wanted.one_by_one else seed_of_name(f"{wanted.seed}/{self.id}")
 
     @property
     def iterations(self) -> int:

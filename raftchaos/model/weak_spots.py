@@ -13,6 +13,7 @@ from typing import Annotated, Any, Final
 from msgspec import Meta
 
 from raftchaos import limits
+from raftchaos.model.judged import Under
 from raftchaos.records.record import Count, Finite, Record, Text
 
 RISK: Final = 0.05
@@ -21,6 +22,8 @@ HELD: Final = 0.1
 """A set holds if less than this share of the requests that it touches fail."""
 PROBE_HEADER: Final = "Raftchaos-Probe"
 """The requests of probes have it, so that they never take part in a search."""
+NO_HEADER: Final = "none"
+"""The identity of a search whose services pass nothing on."""
 
 Place = Annotated[int, Meta(ge=0, lt=limits.EXPLORE_FAULTS)]
 Faults = Annotated[tuple[Place, ...], Meta(max_length=limits.EXPLORE_DRAWN)]
@@ -68,6 +71,11 @@ class Exploration(Record, frozen=True, omit_defaults=True):
     """How many requests may fail with faults, all together."""
     look_only: bool = False
     """No fault is injected: it only reports what a search would meet."""
+
+    @property
+    def one_by_one(self) -> bool:
+        """Whether all requests get one set after another, each in a step of its own, as no header tells them apart."""
+        return self.header == NO_HEADER
 
 
 class Arm(Record, frozen=True):
@@ -209,3 +217,7 @@ class Searched(Record, frozen=True, omit_defaults=True):
     """The last fault that everybody had: the others are judged some seconds after they have suffered."""
     turn_ended_ms: Count = 0
     """When that was over; 0: not before the search was."""
+    counts: tuple[tuple[Count, Under], ...] = ()
+    """If sets are tried one by one: each step that is judged, with what the probe saw that suffered most."""
+    again: Count | None = None
+    """The step that is run a second time, since the loss of a node or a lease has spoiled the first."""

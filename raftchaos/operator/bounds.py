@@ -77,7 +77,9 @@ def risks(found: ResolvedOrchestration) -> Iterator[str]:
         and found.mode is CoordinationMode.PARALLEL
     ):
         yield "all nodes may have faults at the same time: spec.safety.maxNodes limits them"
-    if found.explore is not None and not found.explore.look_only:
+    if found.one_by_one:
+        yield f"all customers get up to {len(found.steps)} sets of faults in turn: spec.explore.identity is none"
+    elif found.explore is not None and not found.explore.look_only:
         if found.explore.customers_share == 1:
             yield "all requests at the entry may get faults: spec.safety.customersPercent limits them"
         if any(one.everybody for one in found.explore.candidates):

@@ -78,7 +78,8 @@ def regression(report: TaskReport, number: int) -> Regression:
 
 
 def _cautions(exploration: Exploration, spot: WeakSpot) -> Iterator[str]:
-    yield "Unlike the search, this injects the faults into all requests, until the steady state breaks."
+    unlike = "Like" if exploration.one_by_one else "Unlike"
+    yield f"{unlike} the search, this injects the faults into all requests, until the steady state breaks."
     if spot.endpoints:
         yield f"If few of them are {spot.endpoints[0]}, send more of those with `load`."
     if exploration.error_texts:

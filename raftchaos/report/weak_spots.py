@@ -91,7 +91,7 @@ def _summary(exploration: Exploration, findings: Findings) -> SearchSummary:
         weak_spots=weak_spots(exploration, findings),
         warnings=(*_strains(exploration, findings), *_not_searched(exploration, findings.reach)),
         others=tuple(_others(exploration, cells)),
-        risk=risk if proved else "",
+        risk=risk if proved and not exploration.one_by_one else "",
     )
 
 
@@ -112,7 +112,7 @@ def progress(exploration: Exploration, findings: Findings) -> tuple[float, str]:
     """How much of a running search is behind it, 0 to 1, and the same in a line."""
     if exploration.look_only:
         return 0.0, f"looking, without any fault: {_count(findings.requests, 'request')} so far"
-    if not findings.requests:
+    if not (findings.requests or exploration.one_by_one):
         return 0.0, f"waiting for requests at the proxy {exploration.entry}"
     cells = _cells(exploration, findings)
     settled = sum(cell.state not in _UNSETTLED for cell in cells)
@@ -277,6 +277,7 @@ def _others(exploration: Exploration, cells: Sequence[Cell]) -> Iterator[SearchN
 
     if held := [cell for cell in cells if cell.state is State.HELD]:
         text = f"{_sets(held)}: less than {_percent(HELD)} of the requests that meet one of them fail"
+        text = f"{_sets(held)}: the steady state held while all requests had it" if exploration.one_by_one else text
         yield SearchNote(NoteKind.HELD, "held", text)
     for doubt, (why, advice) in _DOUBTS.items():
         if unsure := [cell for cell in cells if cell.state is State.UNDECIDED and cell.doubt is doubt]:

@@ -666,9 +666,16 @@ spec:
                     minimum: 1
                     maximum: 3
                   identity:
-                    description: The header that services copy into their own requests; default baggage.
+                    description: 'The header that services copy into their own requests; default baggage. `none`: they pass
+                      nothing on, and all requests get one set of faults after another.'
                     type: string
                     default: baggage
+                  durationSeconds:
+                    description: 'With `identity: none`: how long each set is active, unless the steady state breaks earlier;
+                      in seconds, 1 to 3600; absent: 20. A quarter of that passes before each.'
+                    type: number
+                    minimum: 1
+                    maximum: 3600
                   everybody:
                     description: Those of `proxies` whose requests carry no such header, as of Redis or SQL. All requests
                       get their faults, in turns, and reset_peer stands for http_error there.

@@ -8,6 +8,7 @@ from raftchaos import limits
 from raftchaos.core import admission, answers, commands, history, reasons
 from raftchaos.core.answers import Answer
 from raftchaos.core.applying.draft import Draft
+from raftchaos.core.exploring.one_by_one import findings_of, judged_set
 from raftchaos.core.exploring.verdict import conclude_search
 from raftchaos.core.judging.verdict import conclude, first_failure
 from raftchaos.core.progress import Progress
@@ -205,7 +206,12 @@ def judge_step(draft: Draft, command: commands.JudgeStep) -> Answer:
     if task.status is not TaskStatus.RUNNING or command.step >= len(steps):
         return answers.refuse(answers.REFUSED, f"the task {task.id} is {task.status}, or has no such step")
     broke = command.survival is Survival.BROKE and steps[command.step].stage is not None
-    for run in draft.runs_of(task.id):
+    runs = draft.runs_of(task.id)
+    if steps[command.step].drawn:
+        runs = [run for run in runs if run.id.step == command.step and run.survival is None]
+        task, command = judged_set(task, runs, command)
+        broke = broke or (command.rest and any(run.live for run in runs))  # customers suffer, whatever is to blame
+    for run in runs:
         if (run.id.iteration, run.id.step) == (command.iteration, command.step) and command.node in ("", run.id.node):
             over = run.status in (RunStatus.SUCCEEDED, RunStatus.DONE) or run.reason == reasons.REPLACED
             reason = reasons.BROKE if broke and over else run.reason
@@ -309,6 +315,9 @@ def stop_runs(draft: Draft, task: str, cause: str, reason: str) -> None:
 def finish(draft: Draft, task: Task, cause: str, judged: Judged = _UNJUDGED) -> TaskStatus:
     """Move a task whose runs have all ended to the history."""
     progress = Progress(task, draft.runs_of(task.id))
+    if task.orchestration.one_by_one:  # a cancel or a halt may come before the leader has recorded the last of them
+        task = replace(task, searched=replace(task.searched, findings=findings_of(progress)))
+        progress = Progress(task, progress.runs)
     end = conclude(progress, judged) if task.orchestration.explore is None else conclude_search(progress, judged)
     for failed in (one for one in task.called if one.told and one.at is HookAt.END):
         name = answers.quoted(task.orchestration.hooks[failed.hook].asks.name)

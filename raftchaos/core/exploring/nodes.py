@@ -24,8 +24,8 @@ def _proxies(exploration: Exploration) -> set[str]:
 
 
 def taking_part(nodes: Mapping[str, Node], names: Sequence[str], exploration: Exploration) -> tuple[str, ...]:
-    """Those of these nodes that have any of its proxies."""
-    wanted = _proxies(exploration)
+    """Those of these nodes that have any of its proxies. An entry has nothing to do without tickets."""
+    wanted = _proxies(exploration) - ({exploration.entry} if exploration.one_by_one else set())
     return tuple(name for name in names if not wanted.isdisjoint(nodes[name].proxies))
 
 

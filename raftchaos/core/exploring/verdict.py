@@ -12,6 +12,7 @@ from typing import Final
 
 from raftchaos.core import reasons
 from raftchaos.core.answers import listing
+from raftchaos.core.exploring import one_by_one
 from raftchaos.core.judging.verdict import Conclusion, conclude
 from raftchaos.core.progress import Progress
 from raftchaos.core.wording.numbers import many
@@ -22,6 +23,7 @@ from raftchaos.model.weak_spots import Cell, Doubt, Ending, Exploration, Faults,
 
 _NAMED: Final = 3  # proxies
 _AFTER_A_TURN: Final = 30_000  # ms in which it may still be why the others are found to suffer
+_SILENT: Final = ("", reasons.BROKE, reasons.NOT_WANTED)  # these do not say why a set is undecided
 _PASSING: Final = {
     Passing.DROPPED: "the header {header} does not arrive at {proxies}: let services pass it on, or use `everybody`",
     Passing.REWRITTEN: "the header {header} is rewritten on the way to {proxies}: let services pass it on unchanged",
@@ -49,6 +51,7 @@ def conclude_search(progress: Progress, judged: Judged) -> Conclusion:
     if broke or judged.broken:
         told = (usual.reason if broke else judged.broken).removeprefix(f"{reasons.STEADY_STATE}: ")
         suffered = f"those who had drawn no fault suffered{_turn(progress, exploration)}: {told}"
+        suffered = told if exploration.one_by_one else suffered
         return Conclusion(status, Verdict.FAILED, _joined(f"{reasons.STEADY_STATE}: {suffered}", found))
     if found:
         early = task.reason if task.reason != reasons.CANCELLED else ""  # its status says that
@@ -65,6 +68,8 @@ def _without_weak_spots(progress: Progress, exploration: Exploration, judged: Ju
         return Verdict.FAILED, f"{ASSERTION}: {decided[False]}"
     if searched.over == reasons.DEFECT:
         return Verdict.INCONCLUSIVE, reasons.DEFECT
+    if exploration.one_by_one:
+        return _of_all_sets(progress, exploration, judged)
     if not findings.requests and exploration.entry in searched.absent:
         return Verdict.INCONCLUSIVE, _joined(*_lost(progress)) or f"the proxy {exploration.entry} did not take part"
     if not findings.requests:
@@ -85,6 +90,37 @@ def _without_weak_spots(progress: Progress, exploration: Exploration, judged: Ju
     held = sum(cell.state is State.HELD for cell in cells)
     apart = f", {many(len(cells) - held)} never used by one request" if held < len(cells) else ""
     return Verdict.PASSED, f"{none}: {many(held)} of {_sets(exploration, cells)} held{apart}; {_cost(findings)}"
+
+
+def _of_all_sets(progress: Progress, exploration: Exploration, judged: Judged) -> tuple[Verdict, str]:
+    """That of a search without a header in which no set broke the service."""
+    findings, sets = progress.task.searched.findings, list(one_by_one.states(progress))
+    none = f"no {'new ' if exploration.known else ''}weak spot in {_length(findings.seconds)}"
+    held = [faults for _, faults, state in sets if state is State.HELD]
+    left = [(index, faults) for index, faults, state in sets if state in (State.OPEN, State.UNDECIDED)]
+    if left:
+        told = f"{many(len(left))} of {_count(len(sets), 'set')} undecided, such as {_name(exploration, left[0][1])}"
+        return Verdict.INCONCLUSIVE, f"{none}, but {told}: {_why_undecided(progress, left[0][0], judged)}"
+    idle = [faults for _, faults, _ in sets if len(faults) == 1 and not any(faults[0] in one for one in held)]
+    if idle:
+        names = listing([_name(exploration, faults) for faults in idle], _NAMED)
+        advice = "send requests that use each proxy, and name those that do not speak HTTP/1.1 in `everybody`"
+        return Verdict.INCONCLUSIVE, f"{none}, but {names} touched nothing: {advice}"
+    if judged.unknown:
+        return Verdict.INCONCLUSIVE, f"{reasons.UNKNOWN}: {judged.unknown}; {none}"
+    if doubt := next((one.told for one in judged.assertions if one.held is None), ""):
+        return Verdict.INCONCLUSIVE, f"{UNDECIDED}: {doubt}; {none}"
+    apart = f", {many(len(sets) - len(held))} never used by one request" if len(held) < len(sets) else ""
+    return Verdict.PASSED, f"{none}: {many(len(held))} of {_count(len(sets), 'set')} held{apart}; {_cost(findings)}"
+
+
+def _why_undecided(progress: Progress, step: int, judged: Judged) -> str:
+    if progress.task.searched.over == reasons.SPENT:
+        return "no more requests may fail: raise `failedRequestsAtMost`"
+    if progress.task.searched.over:
+        return "the deadline came first: raise `deadlineSeconds`"
+    told = next((run.reason for run in progress.runs if run.id.step == step and run.reason not in _SILENT), "")
+    return judged.unknown or told or "the service broke, and one of these faults had touched nothing"
 
 
 def _found(exploration: Exploration, findings: Findings) -> str:

@@ -98,6 +98,10 @@ class Judge:
         """Whether nodes have reported what their clients saw until then, or will not any more."""
         return True
 
+    def failed(self, task: Task) -> int:
+        """How many requests have failed since it was submitted, by the probe that has seen most."""
+        return 0
+
     def judged(self, task: Task) -> Judged:
         """What is kept of it when the task ends."""
         return Judged()
@@ -260,6 +264,9 @@ class SteadyStates(Judge):
             return False  # a new leader is told everything again
         there = self._there()
         return self._listened(until_ms) or all(clients.heard(there, until_ms) for clients in self._clients.values())
+
+    def failed(self, task: Task) -> int:
+        return max((one.bad for one in self._watch(task).probes), default=0)
 
     def judged(self, task: Task) -> Judged:
         """What is kept of it when its faults are off, and when the task ends. What was seen of the faults is in the log

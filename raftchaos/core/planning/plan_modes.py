@@ -17,6 +17,7 @@ from raftchaos.core.commands import (
     WatchRecovery,
     WindDownTask,
 )
+from raftchaos.core.exploring import one_by_one
 from raftchaos.core.exploring.nodes import entry_is_gone
 from raftchaos.core.judging import search
 from raftchaos.core.judging.steady_state import Judge
@@ -25,7 +26,7 @@ from raftchaos.core.planning.conditions import takes_place
 from raftchaos.core.progress import FAILING, UNSETTLED, Progress, SlotState, slots
 from raftchaos.core.state import ClusterState
 from raftchaos.model.nodes import Node, NodeStatus
-from raftchaos.model.resolved import Claim, Phase
+from raftchaos.model.resolved import Claim, Phase, ResolvedStep
 from raftchaos.model.runs import ANY_NODE
 from raftchaos.model.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.variables import WrongExpression
@@ -48,7 +49,7 @@ def next_commands(round_: Round, progress: Progress) -> list[Command]:
     a stage of a rollout of which it is unknown whether the service survived it."""
     task = progress.task
     if task.orchestration.explore is not None:
-        return _searching(round_, progress)
+        return (_one_by_one if task.orchestration.one_by_one else _searching)(round_, progress)
     found = _MODES[task.orchestration.mode](round_, progress)
     if found is not None:
         return found
@@ -75,6 +76,20 @@ def _searching(round_: Round, progress: Progress) -> list[Command]:
         if state in (SlotState.EMPTY, SlotState.AGAIN) and name in nodes and nodes[name].schedulable
     ]
     return _plan(round_, progress, due) if due else []
+
+
+def _one_by_one(round_: Round, progress: Progress) -> list[Command]:
+    """All requests get one set of a search after another, while time and the failures that are allowed last."""
+    task, exploration = progress.task, progress.task.orchestration.explore
+    assert exploration is not None
+    if task.searched.over or next(one_by_one.order(progress), None) is None:
+        return finish(round_, progress)
+    if task.touched and round_.now_ms >= task.deadline_ms:
+        return [EndSearch(round_.state.term, task.id, reasons.SEARCHED)]
+    failed = max(round_.judge.failed(task), task.searched.findings.failed) if task.touched else 0
+    if failed >= exploration.failures_at_most:
+        return [EndSearch(round_.state.term, task.id, reasons.SPENT)]
+    return _parallel(round_, progress) or []
 
 
 def _held(round_: Round, progress: Progress) -> bool:
@@ -136,7 +151,7 @@ def _steps(
     before_ms = _began_ms(progress, only) if together else progress.off_ms
     found: list[Command] = []
     waits = False
-    for index in search.order(progress):
+    for index in (one_by_one if progress.task.orchestration.one_by_one else search).order(progress):
         mine = [slot for slot in slots(progress.task, index, progress.iteration) if only in ("", slot)]
         states = {slot: progress.state(index, slot) for slot in mine}
         ended = _stop(round_, progress, index, states, stopping)
@@ -233,17 +248,29 @@ def _plan(round_: Round, progress: Progress, due: list[tuple[int, str, str]]) ->
     if wanted is None or (not wanted and _may_still_hold(round_, progress, due[0][0])):
         return []
     planned: list[tuple[str, float]] = []
+    idle: list[tuple[str, float]] = []
     skipped: list[Command] = []
     assigned = task.orchestration.mode is CoordinationMode.LEADER_ASSIGNED
     for step, slot, node in due:
         run, seconds = progress.next_run(step, slot, node)
+        if _has_no_part(task.orchestration.steps[step], round_.state.nodes.get(node)):
+            idle.append((str(run), seconds))
+            continue
         planned.append((str(run), seconds))
         if node != ANY_NODE:
             round_.load[node] = round_.load.get(node, 0) + 1
         why = "" if assigned or node == ANY_NODE else unable(round_.state.nodes, node)
         if why:
             skipped.append(SkipRun(term, str(run), why))
-    return [PlanRuns(term, task.id, planned), *skipped] if wanted else [OmitRuns(term, task.id, planned)]
+    if not wanted:
+        return [OmitRuns(term, task.id, planned)]
+    runs: list[Command] = [PlanRuns(term, task.id, planned)] if planned else []
+    return [*runs, *skipped, *([OmitRuns(term, task.id, idle)] if idle else [])]
+
+
+def _has_no_part(step: ResolvedStep, node: Node | None) -> bool:
+    """Whether all proxies of a search's set are on other nodes."""
+    return node is not None and all(step.is_elsewhere(fault, node.proxies) for fault in step.faults)
 
 
 def _may_still_hold(round_: Round, progress: Progress, step: int) -> bool:

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 from raftchaos import limits
 from raftchaos.core import reasons
-from raftchaos.core.commands import Command, FinishTask, JudgeStep, SkipRun, WindDownTask
+from raftchaos.core.commands import Command, FinishTask, JudgeStep, RecordFindings, SkipRun, WindDownTask
 from raftchaos.core.counting import counted
+from raftchaos.core.exploring.one_by_one import findings_of
 from raftchaos.core.judging.parts import parts_of
 from raftchaos.core.judging.steady_state import Judge
 from raftchaos.core.judging.verdict import not_reverted
@@ -39,8 +40,18 @@ def plan(state: ClusterState, now_ms: int, judge: Judge = _UNJUDGED) -> list[Com
     round_ = Round(state, now_ms, load_of(state), judge)
     found: list[Command] = []
     for key in sorted(state.tasks):
-        found += _plan_task(round_, Progress(state.tasks[key], runs_of.get(key, [])))
+        progress = Progress(state.tasks[key], runs_of.get(key, []))
+        found += _news(round_, progress) + _plan_task(round_, progress)
     return found
+
+
+def _news(round_: Round, progress: Progress) -> list[Command]:
+    """What a search has found whose sets are steps, if the task does not have that yet."""
+    task = progress.task
+    if not (task.orchestration.one_by_one and task.started_ms):
+        return []
+    findings = findings_of(progress)
+    return [] if findings == task.searched.findings else [RecordFindings(round_.state.term, task.id, findings)]
 
 
 def _plan_task(round_: Round, progress: Progress) -> list[Command]:

@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from msgspec import convert
 from msgspec.structs import replace
 
-from raftchaos.core import admission, snapshot, targeting
+from raftchaos.core import admission, reasons, snapshot, targeting
 from raftchaos.core.access import Access
 from raftchaos.core.asking import askers
-from raftchaos.core.commands import PlanRuns
+from raftchaos.core.commands import OmitRuns, PlanRuns
 from raftchaos.core.planning.plan_modes import Round, next_commands
 from raftchaos.core.planning.planner import load_of
 from raftchaos.core.progress import Progress, slots, width
@@ -102,7 +102,7 @@ def _steps(
             pods=tuple(map(str, step.pods)),
             runs=tuple(found),
             when="" if step.when is None else str(step.when),
-            stage=convert(step.stage, SearchStage | None, from_attributes=True),
+            stage=convert(None if step.drawn else step.stage, SearchStage | None, from_attributes=True),
         )
 
 
@@ -122,5 +122,9 @@ def _planned(state: ClusterState, task: Task, now_ms: int) -> list[tuple[RunId, 
         for text, seconds in planned[0].runs:
             run = RunId.parse(text)
             found.append((run, seconds))
-            done.append(Run(run, RunStatus.SUCCEEDED, run.node, ended_ms=now_ms, survival=Survival.SURVIVED))
+            did = ({"touched": 1},) * len(steps[run.step].faults)
+            ended = Run(run, RunStatus.SUCCEEDED, run.node, ended_ms=now_ms, effects=did, survival=Survival.SURVIVED)
+            done.append(ended)
+        idle = (RunId.parse(text) for one in commands if isinstance(one, OmitRuns) for text, _ in one.runs)
+        done += [Run(run, RunStatus.SKIPPED, run.node, reason=reasons.NOT_WANTED) for run in idle]
     return found

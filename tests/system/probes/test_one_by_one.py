@@ -1,0 +1,43 @@
+"""A search for weak spots with real peers, in a shop that passes no header on."""
+
+from __future__ import annotations
+
+from raftchaos.subprocesses.launch import free_port
+from tests.system.harness import Cluster
+from tests.system.probes.test_explore import ask, serving
+
+
+def test_it_finds_two_proxies_on_two_nodes_that_are_each_others_fallback(cluster: Cluster) -> None:
+    ports = {name: free_port() for name in ("shop", "prices", "catalogue")}
+
+    def checkout(_: str) -> int:
+        return 200 if any(ask(ports[name], "") == 200 for name in ("prices", "catalogue")) else 503
+
+    with serving(lambda _: 200) as behind, serving(checkout) as shop:
+        proxies = [
+            {"name": name, "listen": f"127.0.0.1:{port}", "upstream": f"127.0.0.1:{shop if name == 'shop' else behind}"}
+            for name, port in ports.items()
+        ]
+        cluster.start(2, lambda name: proxies[:2] if name == "node-1" else proxies[2:])
+        url = f"http://127.0.0.1:{ports['shop']}/"
+        served = {"name": "served", "type": "traffic", "parameters": {"proxy": "shop"}, "hiccupSeconds": 1}
+        spec = {
+            "load": [{"name": "shoppers", "url": url, "requestsPerSecond": 30, "timeoutSeconds": 30}],
+            "steadyState": [{**served, "expect": {"errorShareBelow": 0.2}}],
+            "explore": {
+                "entry": "shop",
+                "proxies": ["prices", "catalogue"],
+                "faults": [{"name": "down", "type": "http_error"}],
+                "identity": "none",
+                "durationSeconds": 6,
+            },
+        }
+        head = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "weak-spots"}}
+        ended = cluster.wait_task(cluster.submit({**head, "spec": spec}), 300)
+    assert (ended["status"], ended["verdict"]) == ("completed", "failed"), ended
+    assert ": prices down + catalogue down; " in ended["reason"]
+    assert [cell[:2] for cell in ended["findings"]["cells"]] == [
+        [[0], "held"],
+        [[1], "neverTogether"],
+        [[0, 1], "broken"],
+    ]

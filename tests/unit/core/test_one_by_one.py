@@ -1,0 +1,159 @@
+"""A search for weak spots without a header: all requests get one set after another, and the steady state decides."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterable
+from itertools import combinations
+from typing import Any
+
+import pytest
+
+from raftchaos.api.tasks_view import find_task
+from raftchaos.core import commands as c
+from raftchaos.core.judging.steady_state import SteadyStates
+from raftchaos.core.planning.preview import preview
+from raftchaos.model.loading import parse_submission
+from raftchaos.model.one_by_one import price
+from raftchaos.model.resolved import ResolvedOrchestration
+from raftchaos.model.runs import RunStatus
+from raftchaos.report.weak_spots import in_lines, summary_of
+from tests.unit.core.core_world import SimNode, World
+
+NODES = {"n1": ["shop"], "n2": ["a", "b"], "n3": ["b", "c"]}
+DOWN = [{"name": "down", "type": "http_error"}]
+
+
+def search(explore: dict[str, Any] | None = None, **safety: Any) -> ResolvedOrchestration:
+    said = {"entry": "shop", "proxies": ["a", "b", "c"], "identity": "none", "faults": DOWN, "durationSeconds": 10}
+    spec = {"explore": {**said, **(explore or {})}, "safety": {"failedRequestsAtMost": 100_000, **safety}}
+    document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "x"}, "spec": spec}
+    return parse_submission(document, "x.yaml")
+
+
+class Shop(World):
+    """All of its 100 requests a second fail while the proxies of one of `weak` have faults, and two seconds longer."""
+
+    def __init__(self, *weak: str, wanted: ResolvedOrchestration | None = None) -> None:
+        super().__init__(0, check_all=True)
+        self.weak, self.ill_ms, self.failed = weak, 0, 0
+        self.tried: dict[str, None] = {}
+        self.sent: list[Any] = []
+        for name, proxies in NODES.items():
+            self.nodes[name] = SimNode()
+            self.must(self.registration(name, proxies=proxies))
+        self.accept("t", wanted or search())
+
+    def under(self) -> str:
+        """The proxies that have a fault now."""
+        steps = self.state.tasks["t"].orchestration.steps
+        active = (run for run in self.state.runs_of("t") if run.status is RunStatus.ACTIVE)
+        said = {(one.parameters["proxy"][0], run.node) for run in active for one in steps[run.id.step].faults}
+        return "".join(sorted({proxy for proxy, node in said if proxy in NODES[node]}))
+
+    def observe(self) -> None:
+        if "t" not in self.state.tasks or self.now_ms % 1000:
+            return
+        under = self.under()
+        if under and under not in self.tried:
+            assert self.now_ms > self.ill_ms, "the next set waits for the recovery"
+            self.tried[under] = None
+        if any(set(spot) <= set(under) for spot in self.weak):
+            self.ill_ms = self.now_ms + 2000
+        failed = 100 * (self.now_ms <= self.ill_ms)
+        self.failed += failed
+        self.sent.append(self.tell("t", 0, 100, failed))
+
+    def elect(self) -> None:
+        """Another leader, who is told all readings again. The election has ended the lease of n2."""
+        self.term += 1
+        self.services = SteadyStates()
+        self.do(c.LeaderStarted(self.term, "n3"))
+        self.nodes["n2"].incarnation += 1
+        self.must(self.registration("n2", proxies=NODES["n2"]))
+        self.services.hear(self.now_ms, self.state, "n1", self.sent)
+
+    def ending(self) -> str:
+        ended = self.finish("t")
+        return f"{ended.verdict}: {ended.reason}"
+
+    def found(self) -> list[str]:
+        view = find_task(self.state, "t", self.now_ms)
+        assert view.exploration
+        assert view.findings
+        proxies = [one.proxy for one in view.exploration.candidates]
+        return ["".join(proxies[place] for place in spot.faults) for spot in view.findings.weak_spots]
+
+
+def sets(sizes: Iterable[int]) -> list[str]:
+    return ["".join(proxies) for size in sizes for proxies in combinations("abc", size)]
+
+
+@pytest.mark.parametrize("seed", [2, 4])
+def test_it_finds_the_least_that_breaks_a_service_whenever_the_leader_is_lost(seed: int) -> None:
+    chance, every = random.Random(seed), sets([1, 2, 3])
+    weak = chance.sample(every, 2)
+    shop = Shop(*weak, wanted=search({"atOnce": 3}))
+    shop.pass_time(chance.randrange(10, 35))
+    shop.elect()
+    assert shop.ending().startswith("failed: ")
+    needed = [one for one in every if not any(set(spot) < set(one) for spot in weak)]
+    assert list(shop.tried) == needed
+    assert shop.found() == [one for one in needed if one in weak]
+
+
+def test_its_report_has_the_counts_of_each_arm() -> None:
+    shop = Shop("bc", wanted=search({"known": [["a.down"]]}))
+    assert ": b down + c down; of " in shop.ending()
+    assert list(shop.tried) == ["b", "c", "bc"]
+    summary = summary_of(find_task(shop.state, "t", shop.now_ms))
+    assert summary
+    assert "only b down: 0 of " in summary.weak_spots[0].evidence
+    assert "held: 2 single faults: the steady state held while all requests had it" in in_lines(summary)
+    assert not summary.risk
+
+
+def test_it_passes_if_each_set_has_held() -> None:
+    assert "6 of 6 sets held" in (line := Shop().ending())
+    assert line.startswith("passed")
+
+
+def test_a_fault_that_touches_nothing_has_not_held() -> None:
+    shop = Shop(wanted=search({"proxies": ["a", "c"]}))
+    for node in shop.nodes.values():
+        node.touched = 0
+    assert "but a down, c down touched nothing" in (line := shop.ending())
+    assert line.startswith("inconclusive")
+    assert list(shop.tried) == ["a", "c"]
+
+
+def test_a_service_that_breaks_under_a_fault_that_touched_nothing_has_no_weak_spot_there() -> None:
+    shop = Shop("a", wanted=search({"proxies": ["a"]}))
+    shop.nodes["n2"].touched = 0
+    assert shop.ending().startswith("inconclusive")
+    assert not shop.found()
+
+
+def test_it_ends_amid_a_set_when_too_many_requests_have_failed() -> None:
+    shop = Shop("a", "b", wanted=search(failedRequestsAtMost=250))
+    assert "raise `failedRequestsAtMost`" in shop.ending()
+    assert list(shop.tried) == ["a"]
+    assert shop.failed <= 250 + 100 + 200, "one second more, and what the shop needs to recover"
+
+
+def test_the_deadline_is_a_normal_end() -> None:
+    wanted = search(deadlineSeconds=11)
+    assert "up to 6 sets of faults, one after another, for 10 s each" in price(wanted)
+    assert "about 75 s if nothing breaks, but its deadline ends it after 11 s" in price(wanted)
+    shop = Shop(wanted=wanted)
+    shop.pass_time(11)
+    assert not shop.under()
+    assert "4 of 4 sets undecided, such as a down: the deadline came first" in shop.ending(), "a has not had its time"
+    assert shop.result("t").status == "completed"
+
+
+def test_a_preview_has_each_set_on_the_nodes_that_have_its_proxies() -> None:
+    shop = Shop()
+    steps = preview(shop.state, search({"proxies": ["a", "c"]}), shop.now_ms).steps
+    found = {step.name: [run.node for run in step.runs] for step in steps}
+    assert found == {"a down": ["n2"], "c down": ["n3"], "a down + c down": ["n2", "n3"]}
