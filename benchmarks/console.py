@@ -4,19 +4,23 @@
 
 The API of one peer, whose state was made by the real commands, and Chromium on the same machine. The time runs from the
 request for the page until all nodes and the newest tasks are on it; with an empty cache, and with the page in the
-cache, where the browser asks only whether that is still good.
+cache, where the browser asks only whether that is still good. `peer` is the CPU time for all answers to one such
+view. As root, both get the cores before other work.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import os
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
+from benchmarks.load import weigh
 from benchmarks.report import machine, quantiles, show, table
 from raftchaos.api import ApiServer
 from raftchaos.api.callers import Door
@@ -75,6 +79,8 @@ async def measure(nodes: int, tasks: int, running: int, rounds: int) -> dict[str
     server = ApiServer(peer, SystemClock())
     url = f"http://{await server.start('127.0.0.1', 0, Door(insecure=True))}/"
     found: dict[str, list[float]] = {"empty cache": [], "full cache": []}
+    used = []
+    weigh(os.getpid(), -10)  # the browser inherits it
     with tempfile.TemporaryDirectory() as folder:
         async with chromium(Path(folder)) as browser:
             await browser.open("about:blank")
@@ -83,10 +89,12 @@ async def measure(nodes: int, tasks: int, running: int, rounds: int) -> dict[str
             for _ in range(rounds):
                 await browser.call("Network.clearBrowserCache")
                 for cache in found.values():
+                    before = time.process_time()
                     cache.append(await _open(browser, url))
+                    used.append(time.process_time() - before)
     peer.feed.close()
     await server.stop()
-    return found
+    return {**found, "peer": used}
 
 
 def main() -> None:
