@@ -108,10 +108,10 @@ class IdentityKeeper:
         if not self._tidied:  # keys of a CA that was never completed before the last start
             self._identity.folder.keep_keys(self._identity.folder.authorities())
             self._tidied = True
-        self._fetch_keys(list(trusted))
+        lacking = self._fetch_keys(list(trusted))
         if self._identity.renewal_due() or self._identity.fingerprint != access.signer:
             await self._renew(access.signer)
-        await self._report()
+        await self._report(lacking)
         if self._peer.log.status().leader_ready and len(trusted) > 1:
             await self._rotate()
 
@@ -131,13 +131,15 @@ class IdentityKeeper:
 
     # ---- keys of CAs: for voters only, over Raft connections only
 
-    def _fetch_keys(self, trusted: list[str]) -> None:
+    def _fetch_keys(self, trusted: list[str]) -> list[str]:
+        """Ask for the keys that this peer should have and lacks; returns their fingerprints."""
         if self._identity.name not in self._peer.log.status().quorum.voters:
             self._identity.folder.keep_keys()
-            return
-        for fingerprint in trusted:
-            if self._identity.signer(fingerprint) is None:
-                self._ask_others(AskKey(fingerprint))
+            return []
+        lacking = [fingerprint for fingerprint in trusted if self._identity.signer(fingerprint) is None]
+        for fingerprint in lacking:
+            self._ask_others(AskKey(fingerprint))
+        return lacking
 
     def _ask_others(self, message: Message) -> None:
         for name in self._peer.log.status().quorum.reachable:
@@ -206,12 +208,11 @@ class IdentityKeeper:
         self._asks, self._answered = False, told.chain
         self._wake.set()
 
-    async def _report(self) -> None:
+    async def _report(self, lacking: list[str]) -> None:
         state, name = self._peer.state, self._identity.name
         known = state.access.identities.get(name)
         # A CA may sign once every voter has its key too: it must not be lost with the peer that made it.
-        votes = name in self._peer.log.status().quorum.voters
-        trusts = sorted(one for one in state.access.authorities if not votes or self._identity.signer(one) is not None)
+        trusts = sorted(one for one in state.access.authorities if one not in lacking)
         issuer = self._identity.fingerprint
         same = known is not None and (list(known.trusts), known.issuer) == (trusts, issuer)
         if self._peer.node is not None and not same:
