@@ -10,7 +10,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Tests that run beside each other need no more threads for linear algebra.
 export OPENBLAS_NUM_THREADS := 1
 
-.PHONY: demo docs test test-system verdicts test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
+.PHONY: demo docs test test-system verdicts weak-spots test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
 
 help:
 	@echo "make demo         a shop that fails an experiment; repaired, it passes, though the leader is killed; a minute"
@@ -19,6 +19,7 @@ help:
 	@echo "make truths       experiments on services whose truth is known, and which verdicts are wrong: N=1000 FIRST=1"
 	@echo "make test-system  real processes, kills, pauses, and two minutes of torture (under half an hour)"
 	@echo "make verdicts     services of every kind with known truths, and whether the verdicts are right (as root)"
+	@echo "make weak-spots   a real shop is searched twenty times, and what is found is compared with what is true"
 	@echo "make test-pods    experiments and faults in the pods of a Kubernetes with nodes (seven minutes; nothing else beside it)"
 	@echo "make test-vm      the part of it that needs netem, cgroup v2 and systemd, in a virtual machine (under 10 minutes)"
 	@echo "make docs         the documentation as a site with a search, in build/docs; a dead link is an error"
@@ -61,6 +62,11 @@ test-system: $(READY)
 JOBS ?= 10
 verdicts: $(READY)
 	$(BIN)/python -m tests.system.verdicts --times 2 --jobs $(JOBS) $(WORDS)
+
+# A real shop is searched twenty times, and one without weak spots and a careless one once; each leader is killed.
+weak-spots: $(READY)
+	$(BIN)/python -m tests.system.weak_spots sound careless
+	$(BIN)/python -m tests.system.weak_spots weak --times 20
 
 # Experiments and faults in pods; tests/system/kubernetes/pods/cluster.py says which Kubernetes it takes.
 test-pods: $(READY)

@@ -1,0 +1,13 @@
+"""One search of a real shop, whose leader is killed. `make weak-spots` searches the whole shop twenty times."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from tests.system.weak_spots.shops import mistakes, search
+
+
+def test_all_weak_spots_are_found_and_nothing_else(tmp_path: Path) -> None:
+    pages = "product/7", "checkout"
+    found = search(tmp_path, "weak", pages, seconds=180)
+    assert not mistakes(found, "weak", pages), found
