@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Protocol
 
 from raftchaos.cli.output import obeying, plain, redraws, word
-from raftchaos.cli.task_view import runs_of, under_way
+from raftchaos.cli.task_view import runs_of, searched_quietly, under_way
 from raftchaos.model.explained import explained
 from raftchaos.model.statuses import FINAL
 
@@ -85,7 +85,7 @@ class Lines:
         if not ended:
             told = under_way(view)
             self._tell("task", view.status, f"task {view.id}: {view.status}{told and f' ({told})'}")
-        for step, run in runs_of(view):
+        for step, run in () if searched_quietly(view) else runs_of(view):
             reason = f" ({explained(run.reason)})" if run.reason else ""
             place = f"step {step.index + 1}/{count} {step.name}"
             self._tell(run.id, run.status, f"{place}: {run.node} {run.status}{reason}")

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from raftchaos.cli.output import ago, plain, table, word
 from raftchaos.model.explained import explained, verdict_words
-from raftchaos.model.statuses import FINAL, InterruptReason, TaskStatus, Verdict, exit_code
+from raftchaos.model.statuses import FINAL, SEARCHED, InterruptReason, TaskStatus, Verdict, exit_code
 from raftchaos.model.weaknesses import look_for
 
 if TYPE_CHECKING:
@@ -114,12 +114,17 @@ def task_parts(view: TaskView, *, verbose: bool = False) -> list[RenderableType]
         head,
         *_approval_part(view),
         *disarmed_part(view),
-        *([rows] if rows.row_count else []),
+        *([rows] if rows.row_count and (verbose or not searched_quietly(view)) else []),
     ]
     parts += pods_part(view.steps) + conditions_part(view.steps)
     if view.shed:
         parts.append(f"[dim]{', '.join(view.shed)}: see `raftchaos report {plain(view.id)}`[/]")
     return [*parts, *_service_parts(view), *search_parts(view), *_verdict_part(view)]
+
+
+def searched_quietly(view: TaskView) -> bool:
+    """Whether it is a search for weak spots whose runs say nothing: none has ended before the search did."""
+    return view.exploration is not None and all(run.reason in ("", SEARCHED) for _, run in runs_of(view))
 
 
 def mode_of(view: TaskView | PreviewAnswer) -> str:

@@ -137,11 +137,9 @@ def _nodes(rule: Askers | TargetRule) -> Any:
 
 
 def _fault(candidate: Candidate) -> Json:
-    """Numbers that say how strong it is stay, also if they are the default."""
+    """Its times and its status stay, also if they are the default."""
     said = _said(FAULTS[candidate.type].parameters, candidate.parameters)
-    strong = {
-        name: value for name, value in candidate.parameters.items() if isinstance(value, int | float) and value > 1
-    }
+    strong = {name: value for name, value in candidate.parameters.items() if value and name.endswith(("Ms", "Code"))}
     return {"type": candidate.type, "parameters": {"proxy": candidate.proxy, **strong, **said}}
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import combinations
 from typing import Final
 
@@ -29,25 +29,44 @@ from raftchaos.model.weak_spots import (
 from raftchaos.report.words import few, length, many
 
 _CELLS: Final = "cells"  # in `shed`
-_NOTABLE: Final = 1.5  # times as many requests: less is noise
+_NOTABLE: Final = {NoteKind.RETRIES: 1.5, NoteKind.WAITS: 3.0}  # times as many requests: less is noise
+_WORST: Final = 3  # strains of a kind that get a line of their own
 _UNSETTLED: Final = (State.OPEN, State.SUSPECTED)
 _MARKED: Final = (Passing.ARRIVES, Passing.SOMETIMES)
 _WHOLE: Final = {2: "both", 3: "all three"}
-_PASS_ON: Final = "let each service on the way to it copy the header `{header}` into its own requests"
+_PASS_ON: Final = "let each service on the way copy the header `{header}` into its own requests"
 _PASSING: Final = {
     Passing.SOMETIMES: (
         "the header arrives only with some requests, so weak spots may be missed",
         "look for retries, thread pools and queues that lose the header `{header}`",
     ),
-    Passing.DROPPED: ("the header is dropped on the way, so it is not searched", _PASS_ON),
-    Passing.REWRITTEN: ("the header is rewritten on the way, so it is not searched", f"{_PASS_ON}, unchanged"),
+    Passing.DROPPED: ("not searched, as the header is dropped on the way", _PASS_ON),
+    Passing.REWRITTEN: ("not searched, as the header is rewritten on the way", f"{_PASS_ON}, unchanged"),
     Passing.NOT_HTTP: (
-        "it does not speak HTTP, so it is not searched",
-        "name it in `explore.everybody`: then all requests get its faults, in turns",
+        "not searched, as no HTTP is spoken there",
+        "name such proxies in `explore.everybody`: then all requests get their faults, in turns",
     ),
     Passing.UNUSED: (
-        "no request used it, so it is not searched",
-        "let your service connect to this proxy, and send requests that need it",
+        "not searched, as no request came",
+        "let your service connect to each proxy, and send requests that need it",
+    ),
+}
+_WHILE_LOOKING: Final = _PASSING | {
+    Passing.UNUSED: (
+        "no request came while nothing failed",
+        "the search will reach a fallback; for anything else, let your service connect to the proxy",
+    )
+}
+_STRAINS: Final = {
+    NoteKind.RETRIES: (
+        "retries multiply",
+        "1 failed request to {proxy} becomes {times}",
+        "retry at one level of the call chain only, with growing pauses",
+    ),
+    NoteKind.WAITS: (
+        "waits pile up",
+        "{times} times as many requests would be open if all had it",
+        "shorten the time-out, or try it for all requests: pools and queues may fill",
     ),
 }
 _DOUBTS: Final = {
@@ -167,18 +186,14 @@ def _outlook(exploration: Exploration, findings: Findings) -> Iterator[tuple[str
     if not (marked or turns):
         yield "the search", "would find nothing, as no fault can reach a request"
         return
-    apart = {
-        frozenset(exploration.candidates[place].proxy for place in cell.faults)
-        for cell in findings.cells
-        if cell.state is State.NEVER_TOGETHER
+    used: dict[frozenset[str], int] = {
+        frozenset(exploration.candidates[place].proxy for place in cell.faults): cell.touched for cell in findings.cells
     }
     for place, proxy in enumerate(marked):
-        beside = (other for other in marked[place + 1 :] if frozenset((proxy, other)) not in apart)
+        beside = (other for other in marked[place + 1 :] if used.get(frozenset((proxy, other))))
         yield f"one request uses {proxy} together with", ", ".join(beside)
-    yield (
-        "never used by one request",
-        few([" + ".join(two) for two in combinations(marked, 2) if frozenset(two) in apart]),
-    )
+    apart = [" + ".join(two) for two in combinations(marked, 2) if used.get(frozenset(two)) == 0]
+    yield "not used together while nothing fails", few(apart)
     left = findings.remaining_seconds
     yield "the search will take", "unknown, as there were too few requests" if left is None else _about(left)
 
@@ -188,7 +203,7 @@ def _total(findings: Findings) -> str:
     return (
         f"{_count(len(findings.weak_spots), 'weak spot')} in {length(findings.seconds)}; "
         f"{many(findings.participants)} of {_count(findings.requests, 'request')} took part, "
-        f"and {many(findings.failed) if findings.failed else 'none'} of them failed with a fault{spent}"
+        f"and {many(findings.failed) if findings.failed else 'none'} failed with a fault{spent}"
     )
 
 
@@ -218,23 +233,20 @@ def _arm(exploration: Exploration, spot: WeakSpot, arm: Arm) -> str:
 
 
 def _strains(exploration: Exploration, findings: Findings) -> Iterator[SearchNote]:
-    for strain in findings.strains:
-        fault = exploration.candidates[strain.fault]
-        if strain.calls_with >= _NOTABLE * strain.calls_without > 0:
-            yield SearchNote(
-                NoteKind.RETRIES,
-                str(fault),
-                f"retries multiply: 1 failed request to {fault.proxy} becomes "
-                f"{_times(strain.calls_with / strain.calls_without)}",
-                "retry at one level of the call chain only, with growing pauses",
-            )
-        if strain.open_factor >= _NOTABLE:
-            yield SearchNote(
-                NoteKind.WAITS,
-                str(fault),
-                f"waits pile up: {_times(strain.open_factor)} times as many requests would be open if all had it",
-                "shorten the time-out, or try it for all requests: pools and queues may fill",
-            )
+    """The worst of each kind: nearly every slow dependency makes requests wait."""
+    retries = {one.fault: one.calls_with / one.calls_without for one in findings.strains if one.calls_without}
+    waits = {one.fault: one.open_factor for one in findings.strains}
+    for kind, factors in ((NoteKind.RETRIES, retries), (NoteKind.WAITS, waits)):
+        what, how, advice = _STRAINS[kind]
+        notable = [place for place in factors if factors[place] >= _NOTABLE[kind]]
+        notable.sort(key=lambda place: -factors[place])
+        for place in notable[:_WORST]:
+            fault = exploration.candidates[place]
+            told = how.format(proxy=fault.proxy, times=_times(factors[place]))
+            yield SearchNote(kind, str(fault), f"{what}: {told}", advice if place == notable[0] else "")
+        if rest := notable[_WORST:]:
+            names = few([str(exploration.candidates[place]) for place in rest])
+            yield SearchNote(kind, names, f"{what}, too, up to {_times(factors[rest[0]])} times")
 
 
 def _in_turns(exploration: Exploration, reach: Reach) -> bool:
@@ -242,19 +254,20 @@ def _in_turns(exploration: Exploration, reach: Reach) -> bool:
     return named and reach.passing is not Passing.UNUSED
 
 
-def _not_searched(exploration: Exploration, reaches: Iterable[Reach]) -> Iterator[SearchNote]:
-    for reach in reaches:
-        if reach.passing in _PASSING and not _in_turns(exploration, reach):
-            text, advice = _PASSING[reach.passing]
-            yield SearchNote(NoteKind.NOT_SEARCHED, reach.proxy, text, advice.format(header=exploration.header))
+def _not_searched(exploration: Exploration, reaches: Sequence[Reach]) -> Iterator[SearchNote]:
+    for passing, (text, advice) in (_WHILE_LOOKING if exploration.look_only else _PASSING).items():
+        if proxies := [one.proxy for one in reaches if one.passing is passing and not _in_turns(exploration, one)]:
+            yield SearchNote(NoteKind.NOT_SEARCHED, ", ".join(proxies), text, advice.format(header=exploration.header))
 
 
 def _cells(exploration: Exploration, findings: Findings) -> list[Cell]:
-    """One for each fault and pair that the search has to settle, also for those of which it says nothing yet."""
+    """One for each fault and pair that the search has to settle, also for those of which it says nothing yet. None
+    for proxies that are not searched: their warning says why."""
     candidates, known = exploration.candidates, set(exploration.known)
     broken = {spot.faults for spot in findings.weak_spots}
     said = {cell.faults: cell for cell in findings.cells}
-    places = range(len(candidates))
+    blind = {one.proxy for one in findings.reach if one.passing not in _MARKED and not _in_turns(exploration, one)}
+    places = [place for place, one in enumerate(candidates) if one.proxy not in blind]
     sets: list[Faults] = [(place,) for place in places]
     if exploration.at_once > 1:
         sound = [place for place in places if (place,) not in known and (place,) not in broken]
@@ -289,7 +302,7 @@ def _others(exploration: Exploration, cells: Sequence[Cell]) -> Iterator[SearchN
         yield SearchNote(NoteKind.OPEN, "not settled", f"{_sets(left)}: {named(left)}")
     apart = [cell for cell in cells if cell.state is State.NEVER_TOGETHER]
     if alone := [cell for cell in apart if len(cell.faults) == 1]:
-        yield SearchNote(NoteKind.NEVER_TOGETHER, "never reached", f"{_sets(alone)}: {named(alone)}")
+        yield SearchNote(NoteKind.NEVER_TOGETHER, "not reached without another fault", named(alone))
     if pairs := [cell for cell in apart if len(cell.faults) > 1]:
         yield SearchNote(NoteKind.NEVER_TOGETHER, "never used by one request", f"{_sets(pairs)}: {named(pairs)}")
     if exploration.known:

@@ -54,7 +54,8 @@ FINDINGS = Findings(
         Cell((PRICES_SLOW, STOCK_SLOW), State.UNDECIDED, 31, 0, Doubt.RARE),
         Cell((CATALOGUE_DOWN, STOCK_SLOW), State.UNDECIDED, 500, 0, Doubt.ERROR_TEXT),
         Cell((CATALOGUE_SLOW, STOCK_SLOW), State.SUSPECTED, 12, 4),
-        Cell((PRICES_DOWN, MAIL_DOWN), State.NEVER_TOGETHER, 0, 0),
+        Cell((PRICES_DOWN, CATALOGUE_SLOW), State.NEVER_TOGETHER, 0, 0),
+        Cell((MAIL_DOWN,), State.UNDECIDED, 0, 0, Doubt.RARE),
     ),
     reach=(
         *(Reach(proxy, Passing.ARRIVES, 900, 45) for proxy in ("prices", "catalogue", "stock")),

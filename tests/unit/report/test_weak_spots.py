@@ -16,7 +16,7 @@ from raftchaos.model.api.report import TaskReport
 from raftchaos.model.loading import load_documents, resolve
 from raftchaos.model.resolved import Phase, ResolvedOrchestration
 from raftchaos.model.statuses import TaskStatus
-from raftchaos.model.weak_spots import Cell, Doubt, Findings, Passing, Reach, State
+from raftchaos.model.weak_spots import Cell, Doubt, Findings, Passing, Reach, State, Strain
 from raftchaos.report import rendered
 from raftchaos.report.regression import regression
 from raftchaos.report.weak_spots import in_lines
@@ -33,20 +33,20 @@ def said(report: TaskReport) -> str:
 @pytest.mark.parametrize(
     "expected",
     [
-        "4 weak spots in 11 min; 16 500 of 330 000 requests took part, and 143 of them failed with a fault",
+        "4 weak spots in 11 min; 16 500 of 330 000 requests took part, and 143 failed with a fault",
         "1: stock down breaks GET /checkout (with it: 18 of 19 failed | without it: 0 of 19)",
         "(both: 18 of 19 failed | only prices down: 0 of 19 | only catalogue down: 0 of 19)",
         "too slow (both: 18 of 19 late or failed, median 1.4 s | only prices slow: 0 of 19, 700 ms",
         "(all three: 18 of 19 failed | without redis down: 0 of 19 | without stock slow: 0 of 19",
         "1 failed request to stock becomes 9;",
         "stock slow: waits pile up: 14 times as many",
-        "mail: the header is dropped",
+        "mail: not searched, as the header is dropped",
         "held: 1 single fault and 1 pair: less than 10 %",
         "too few requests used them: prices slow + stock slow (31 requests); send more",
         "looks like an error: catalogue down + stock slow (500 requests)",
-        # of 9 faults 2 are settled; of the 28 pairs of the 8 that are not broken 3 share a proxy, and 7 are settled
-        "not settled: 7 single faults and 19 pairs: catalogue slow + stock slow, ",
-        "never used by one request: 1 pair: prices down + mail down",
+        # without mail: of 8 faults 2 are settled; of the 21 pairs of the 7 unbroken 3 share a proxy, and 6 are settled
+        "not settled: 6 single faults and 12 pairs: catalogue slow + stock slow, ",
+        "never used by one request: 1 pair: prices down + catalogue slow",
         "known, and not tried: mail slow",
         "at most 5 %",
     ],
@@ -58,8 +58,8 @@ def test_a_search_says(expected: str) -> None:
 @pytest.mark.parametrize("passing", Passing)
 def test_a_proxy_is_named_unless_its_faults_reach_requests(passing: Passing) -> None:
     text = said(searched(Findings(reach=(Reach("mail", passing, 9, 0), Reach("redis", passing, 9, 0)))))
-    assert ("\nmail: " in text) == (passing is not Passing.ARRIVES)
-    assert ("\nredis: " in text) == (passing is Passing.UNUSED), "its faults are for everybody"
+    assert ("\nmail" in text) == (passing is not Passing.ARRIVES)
+    assert ("redis: " in text) == (passing is Passing.UNUSED), "its faults are for everybody"
     assert "at most 5 %" not in text, "nothing was proved"
 
 
@@ -71,14 +71,22 @@ def test_what_is_undecided_comes_with_advice(doubt: Doubt) -> None:
     assert search.others[0].advice
 
 
+def test_of_many_strains_the_worst_are_named() -> None:
+    text = said(searched(Findings(strains=tuple(Strain(place, 1.0, 1.0, 3.0 + place) for place in range(6)))))
+    assert text.count("waits pile up") == 4
+    assert text.splitlines()[1].startswith("stock slow: waits pile up: 8 times")
+    assert "catalogue down, prices slow, prices down: waits pile up, too, up to 5 times" in text
+
+
 def test_a_look_says_what_a_search_would_meet() -> None:
     apart = (Cell((CATALOGUE_DOWN, STOCK_DOWN), State.NEVER_TOGETHER, 0, 0),)
+    together = (Cell((PRICES_DOWN, other), State.OPEN, 40, 0) for other in (CATALOGUE_DOWN, STOCK_DOWN))
     look = SEARCH + "    lookOnly: true\n"
-    assert said(searched(replace(FINDINGS, weak_spots=(), cells=apart), look)).splitlines()[2:] == [
+    assert said(searched(replace(FINDINGS, weak_spots=(), cells=(*apart, *together)), look)).splitlines()[2:] == [
         "the header `baggage` arrives at: prices, catalogue, stock",
         "faults for all requests, in turns, at: redis",
         "one request uses prices together with: catalogue, stock",
-        "never used by one request: catalogue + stock",
+        "not used together while nothing fails: catalogue + stock",
         "the search will take: about 3 min",
     ]
     assert "no request came to the entry" in said(searched(Findings(seconds=60.0), look))
