@@ -41,7 +41,8 @@ SEVERITY = (0, 4, 1, 6)  # of exit codes: with several tasks the worst counts
     "several times.",
 )
 @click.option("--together", is_flag=True, help="Start several experiments at once instead of one after another.")
-@click.option("--dry-run", is_flag=True, help="Only show which nodes and runs would be touched.")
+@click.option("--dry-run", is_flag=True, help="Only show which nodes and runs would be touched. A search for weak "
+              "spots also looks for up to a minute, with its load and without any fault.")  # fmt: skip
 @client_options
 def command(
     files: tuple[Path, ...],
@@ -81,11 +82,14 @@ def command(
     _say_prices(documents)
     peers = peers_or_own(peers, files, why_not=why_not)
     if dry_run:
-        from raftchaos.cli.dry_run import preview_parts
+        from raftchaos.cli.dry_run import look_at_searches, preview_parts
 
+        searching = any(one.data["spec"].get("explore") for one in chosen)
         previews, idle = ask(peers, lambda client: _preview(client, chosen, documents))
-        parts = [part for one in previews for part in preview_parts(one)]
-        show(output, {"previews": previews}, *parts, *(f"[yellow]{plain(line)}[/]" for line in idle))
+        looks = ask(peers, lambda client: look_at_searches(client, chosen, previews)) if searching else {}
+        parts = [part for one in previews for part in preview_parts(one, looks.get(one.name))]
+        data = {"previews": previews, **({"looks": list(looks.values())} if looks else {})}
+        show(output, data, *parts, *(f"[yellow]{plain(line)}[/]" for line in idle))
         return 0 if all(one.accepted for one in previews) else 5
     if scheduled:
         from raftchaos.cli.schedule import schedule_parts
