@@ -35,6 +35,9 @@ _EXPERIMENT: Final = """\
 _HARD: Final = """\
 # If it cannot continue, check only whether it recovers by itself: add `during: [before, after]` to the probe.
 """
+_SEARCH: Final = """\
+# Your service must pass the header `baggage` on to its dependencies. --dry-run in place of --wait says whether it does.
+"""
 
 
 @click.command("init")
@@ -48,6 +51,8 @@ _HARD: Final = """\
 @click.option("--status", metavar="STATUS", help="Expected HTTP status, such as 200; default: 2xx.")
 @click.option("--force", is_flag=True, help="Replace the files of an earlier `init`. Other settings and the "
               "addresses of proxies are kept.")  # fmt: skip
+@click.option("--weak-spots", is_flag=True, help="Also write a search for weak spots, and a proxy in front of "
+              "your service for it.")  # fmt: skip
 @output_option
 def command(
     folder: Path,
@@ -56,6 +61,7 @@ def command(
     below_ms: float | None,
     status: str | None,
     force: bool,
+    weak_spots: bool,
     output: str,
 ) -> None:
     """Write the first experiments for your service, and the settings of their peer, to DIR (default: chaos).
@@ -69,6 +75,7 @@ def command(
       raftchaos init --service http://127.0.0.1:8080/cart --depends-on 127.0.0.1:6379 --below-ms 500
     """
     from raftchaos.cli import init_questions as questions
+    from raftchaos.first_steps import searches
     from raftchaos.first_steps.clusters import clusters_among
     from raftchaos.first_steps.experiments import Healthy, experiments, read_dependency, read_status
     from raftchaos.first_steps.peer import place_peer
@@ -92,8 +99,13 @@ def command(
     healthy = healthy or questions.ask_healthy(found, seen, status)
 
     clusters = asyncio.run(clusters_among(address for _, address in named))
-    peer = place_peer(found, named, config, set(clusters))
+    unsearchable = searches.why_not(found, [address for _, address in named])
+    if weak_spots and unsearchable:
+        raise UsageError(f"a search for weak spots {unsearchable}", hint="leave out --weak-spots")
+    peer = place_peer(found, named, config, set(clusters), entry=weak_spots)
     documents = experiments(found, healthy, peer.name, peer.proxies)
+    if peer.entry:
+        documents[searches.NAME] = searches.first_search(found, healthy, peer.name, peer.entry, peer.proxies)
     files = {folder / "experiments" / f"{name}.yaml": document for name, document in documents.items()}
     texts = {file: _text(file, document) for file, document in files.items()}
     problems = _checked(texts, peer.proxies)
@@ -112,14 +124,19 @@ def command(
     peer_settings({}, read_config(config))
     for problem in problems:
         click.echo(f"note: {problem}", err=True)
-    _tell(output, config, list(texts), peer)
+    again = ["raftchaos", "init", str(folder), "--service", str(found), "--below-ms", str(healthy.below_ms)]
+    again += [word for name, address in named for word in ("--depends-on", f"{name}={address}")]
+    again += ["--status", str(healthy.status)] * (healthy.status != "2xx")
+    offer = "" if weak_spots or unsearchable else shlex.join([*again, "--force", "--weak-spots"])
+    _tell(output, config, list(texts), peer, offer)
 
 
 def _text(file: Path, document: Mapping[str, Any]) -> str:
     """An experiment with what a person should know about it."""
     spec = document["spec"]
     head = _EXPERIMENT.format(question=spec["description"], file=shlex.quote(str(file)))
-    return head + (_HARD if spec["steps"][0]["scenario"] != "latency" else "") + as_yaml([document])
+    more = _SEARCH if "explore" in spec else _HARD if spec["steps"][0]["scenario"] != "latency" else ""
+    return head + more + as_yaml([document])
 
 
 def _checked(texts: Mapping[Path, str], proxies: Iterable[Proxy]) -> list[str]:
@@ -148,8 +165,8 @@ def _write(texts: Mapping[Path, str]) -> None:
         file.write_text(text, encoding="utf-8")
 
 
-def _tell(output: str, config: Path, files: Sequence[Path], peer: FirstPeer) -> None:
-    """What was written, and what to do now."""
+def _tell(output: str, config: Path, files: Sequence[Path], peer: FirstPeer, offer: str) -> None:
+    """What was written, and what to do now; `offer` is the command that adds a search, if one makes sense."""
     run = f"raftchaos run {shlex.quote(str(files[0]))}"
     settings = peer_settings({}, peer.settings)
     by_hand = why_by_hand(settings, peer.settings)
@@ -169,6 +186,16 @@ def _tell(output: str, config: Path, files: Sequence[Path], peer: FirstPeer) -> 
         f"     {commands[1]}",
         f"   `raftchaos run {shlex.quote(str(config.parent))}` runs all {len(files)} experiments, one after another.",
     ]
+    if peer.entry:
+        search = f"raftchaos run {shlex.quote(str(files[-1]))}"
+        lines += ["4. See what a search for weak spots would meet, then start it:"]
+        lines += [f"     {search} --dry-run", f"     {search} --wait"]
+    elif offer:
+        lines += [
+            "",
+            "raftchaos can also search for the fewest faults that break it. To add such a search:",
+            f"     {offer}",
+        ]
     data = {
         "files": [str(config), *map(str, files)],
         "proxies": [proxy.written() for proxy in peer.proxies],

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from raftchaos.address import DEFAULT_API, parse_address
+from raftchaos.address import DEFAULT_API, format_address, parse_address
 from raftchaos.config import DEFAULT_RAFT_LISTEN, default_data_dir, default_name, name_from, read_config
 from raftchaos.errors import MachineUnusable
 from raftchaos.files import absolute
@@ -25,6 +25,9 @@ class FirstPeer:
     settings: dict[str, Any]
     """Its config file."""
     proxies: list[Proxy]
+    """Those of the dependencies."""
+    entry: Proxy | None = None
+    """The one in front of the service itself."""
 
     @property
     def name(self) -> str:
@@ -38,11 +41,16 @@ class FirstPeer:
 
 
 def place_peer(
-    service: Service, dependencies: Iterable[tuple[str, str]], config: Path, clusters: Set[str] = frozenset()
+    service: Service,
+    dependencies: Iterable[tuple[str, str]],
+    config: Path,
+    clusters: Set[str] = frozenset(),
+    *,
+    entry: bool = False,
 ) -> FirstPeer:
     """A peer with a proxy for each dependency (name, address), where the service can reach it. If its config file
     exists, what it says stays: the service may use its proxies already. `clusters` are those of the addresses at which
-    servers announce others.
+    servers announce others. With `entry` the service gets a proxy, too.
 
     Raises UsageError and InvalidDocument if that file is wrong.
     """
@@ -52,9 +60,12 @@ def place_peer(
     container = container_behind(service.port, commands()) if service.here else ""
     taken = {one.local[1] for one in sockets() if one.remote is None}
     made = proxies(dependencies, reached_from(container or service.host, service.port), taken, kept, clusters)
-    written = [*there, *(proxy.written() for proxy in made if proxy not in kept)]
+    # only the peer's own load uses it, so nobody else needs to reach it
+    itself = [("service", format_address(service.host, service.port))] * entry
+    front = proxies(itself, "127.0.0.1", taken, [*kept, *made])
+    written = [*there, *(proxy.written() for proxy in (*made, *front) if proxy not in kept)]
     own = before or {**_free_name(config.parent), **_free_ports(taken)}
-    return FirstPeer({**own, "proxies": written}, made)
+    return FirstPeer({**own, "proxies": written}, made, *front)
 
 
 def _free_ports(taken: Set[int]) -> dict[str, str]:

@@ -8,6 +8,7 @@ import json
 import os
 import pwd
 import re
+import shlex
 from collections.abc import Callable
 from pathlib import Path
 
@@ -183,3 +184,22 @@ def test_doctor(raftchaos: Callable[..., Done], tmp_path: Path) -> None:
     told = json.loads(done.out)
     assert not told["usable"]
     assert [one["name"] for one in told["checks"] if one["state"] == "failed"] == ["peer 127.0.0.1:1"]
+
+
+def test_a_search_is_offered_where_it_makes_sense_and_written_when_asked_for(raftchaos: Callable[..., Done]) -> None:
+    few = ("--service", "http://127.0.0.1:1/cart?a=b", *GIVEN[2:], "--depends-on", "127.0.0.1:6379")
+    assert "--weak-spots" not in raftchaos("init", *few).out
+    refused = raftchaos("init", *few, "--force", "--weak-spots")
+    assert (refused.code, "two dependencies that speak HTTP" in refused.err) == (2, True)
+    offer = raftchaos("init", *few, "--depends-on", "mail=127.0.0.1:3", "--force").out.splitlines()[-1]
+    search = Path("chaos/experiments/weak-spots.yaml")
+    assert not search.exists()
+    for _ in range(2):
+        done = raftchaos(*shlex.split(offer)[1:])
+        assert f"raftchaos run {search} --dry-run" in done.out, done.err
+        spec = yaml.safe_load(search.read_text())["spec"]
+        assert spec["explore"]["proxies"] == ["port-2", "mail"]
+        assert spec["load"][0]["url"] == "http://127.0.0.1:10001/cart?a=b"
+        entry = {"name": spec["explore"]["entry"], "listen": "127.0.0.1:10001", "upstream": "127.0.0.1:1"}
+        assert read_config(Path("chaos/peer.yaml"))["proxies"][3:] == [entry]
+    assert not list(search.parent.glob("service-*")), "the service is no dependency of itself"

@@ -1,0 +1,59 @@
+"""The first search for weak spots, which `raftchaos init` offers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+from urllib.parse import urlsplit
+
+from raftchaos.address import INSECURE, parse_service
+from raftchaos.first_steps.dependencies import service_at
+from raftchaos.first_steps.experiments import Healthy, Json, Proxy
+from raftchaos.first_steps.service import Service
+
+NAME: Final = "weak-spots"
+_SPEAK_HTTP: Final = ("", "Elasticsearch", "ClickHouse")  # of what is unknown, a dry run tells
+_RATE: Final = 20  # requests a second: a service on a laptop keeps up
+_DEADLINE: Final = 300
+
+
+def why_not(service: Service, dependencies: Iterable[str]) -> str:
+    """What a first search lacks, with dependencies at these addresses; empty if it makes sense."""
+    if not service.url.startswith(INSECURE):
+        return f"needs a service at an http:// URL, found {service}"
+    if len({address for address in dependencies if _speaks_http(address)}) < 2:
+        return "needs at least two dependencies that speak HTTP or gRPC"
+    return ""
+
+
+def first_search(service: Service, healthy: Healthy, node: str, entry: Proxy, proxies: Iterable[Proxy]) -> Json:
+    """A search with requests of its own, in which each dependency that may speak HTTP is down or too slow."""
+    url = urlsplit(service.url)._replace(netloc=entry.listen).geturl()
+    expect = {"errorShareBelow": 0.02, "latency": {"belowMs": healthy.below_ms}}
+    return {
+        "apiVersion": "raftchaos.io/v1",
+        "kind": "ChaosOrchestration",
+        "metadata": {"name": NAME},
+        "spec": {
+            "description": "What is the least that breaks the service?",
+            "targetNodes": {"names": [node]},
+            "load": [{"name": "customers", "url": url, "requestsPerSecond": _RATE}],
+            "steadyState": [
+                {"name": "service", "type": "traffic", "parameters": {"proxy": entry.name}, "expect": expect}
+            ],
+            "explore": {
+                "entry": entry.name,
+                "proxies": [proxy.name for proxy in proxies if _speaks_http(proxy.upstream)],
+                "faults": [
+                    {"name": "down", "type": "http_error", "parameters": {"statusCode": 503}},
+                    {"name": "slow", "type": "latency", "parameters": {"latencyMs": min(2 * healthy.below_ms, 60_000)}},
+                ],
+            },
+            "safety": {"deadlineSeconds": _DEADLINE},
+        },
+    }
+
+
+def _speaks_http(address: str) -> bool:
+    host, port, https = parse_service(address)
+    return https or service_at(host, port) in _SPEAK_HTTP
