@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import time
 from typing import TYPE_CHECKING
 
 import click
 
+from raftchaos.address import DEFAULT_API, is_loopback, parse_address
+from raftchaos.cli.connection import PEER_VARIABLE
 from raftchaos.cli.display import task_display
 from raftchaos.cli.options import output_option
 from raftchaos.cli.output import plain, say, show, word
 from raftchaos.cli.task_view import times_part
+from raftchaos.errors import UsageError
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -21,8 +25,13 @@ if TYPE_CHECKING:
 
 
 @click.command("demo")
+@click.option("--shop", "port", type=click.IntRange(1, 65_535), metavar="PORT", help="Only open the shop at this "
+              "port, with a peer and its proxies, until Ctrl-C: to search for its weak spot.")  # fmt: skip
+@click.option("--fixed", is_flag=True, help="With --shop: the release without the weak spot.")
+@click.option("--peer", "listen", metavar="HOST:PORT", envvar=PEER_VARIABLE, default=DEFAULT_API, show_default=True,
+              show_envvar=True, help="With --shop: the API address of its peer, on loopback.")  # fmt: skip
 @output_option
-def command(output: str) -> int:
+def command(port: int | None, fixed: bool, listen: str, output: str) -> int:
     """Run three peers and a small shop that fails an experiment; repaired, it passes, though the leader is killed.
 
     Everything runs on loopback in a temporary folder, and is stopped at the end. Exit code 0 means that both verdicts
@@ -32,10 +41,56 @@ def command(output: str) -> int:
     Example:
       raftchaos demo
       raftchaos demo -o json
+      raftchaos demo --shop 9000
     """
+    if port is not None:
+        _keep_shop(port, listen, fixed)
+        return 0
+    if fixed:
+        raise UsageError("found --fixed without --shop", hint="for example `raftchaos demo --shop 9000 --fixed`")
     outcome = played()
     show(output, outcome, *outcome_parts(outcome))
     return outcome.exit_code
+
+
+def _keep_shop(port: int, listen: str, fixed: bool) -> None:
+    """Keeps the shop open until a signal ends it."""
+    import asyncio
+    import contextlib
+
+    from raftchaos.demo.open_shop import DEPENDENCIES, ENTRY, open_shop, stay
+
+    _check_free(listen)
+
+    async def keep() -> None:
+        loop, task = asyncio.get_running_loop(), asyncio.current_task()
+        assert task is not None
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            loop.add_signal_handler(number, lambda: task.cancelling() or task.cancel())  # a second one spares the end
+        async with open_shop(port, listen, fixed=fixed) as peer:
+            say(f"the shop is open: http://127.0.0.1:{port}/checkout")
+            say(f"its peer at {listen} has the proxies {ENTRY} (the entry), {', '.join(DEPENDENCIES)}")
+            say("continue in another terminal; Ctrl-C ends all of it")
+            await stay(peer)
+
+    with contextlib.suppress(asyncio.CancelledError):
+        asyncio.run(keep())
+
+
+def _check_free(listen: str) -> None:
+    """Raises UsageError unless the shop's peer can listen there: its proxies must never be added to another one."""
+    import socket
+
+    hint = f"end what listens there, or set {PEER_VARIABLE}=127.0.0.1:7490 in both terminals"
+    host, port = parse_address(listen)
+    if not is_loopback(host):
+        raise UsageError(f"found {listen} for the peer of the shop, expected an address on loopback", hint=hint)
+    try:
+        socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
+    except OSError as error:
+        raise UsageError(
+            f"the peer of the shop cannot listen at {listen}: {os.strerror(error.errno or 0)}", hint=hint
+        ) from None
 
 
 def played() -> Outcome:

@@ -18,7 +18,7 @@ import itertools
 import socket
 import sqlite3
 import ssl
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from aiohttp import ClientError, ClientSession, ClientTimeout, TCPConnector, web
@@ -30,7 +30,9 @@ from raftchaos.identity.certificates import self_signed
 
 ITEMS = 500
 ATTEMPTS = 2  # the first and one retry
+STOCK_ATTEMPTS = 3
 PAYMENTS_TIMEOUT = 1.0
+BAGGAGE = "baggage"  # passed on, as OpenTelemetry does: a search for weak spots needs it
 SESSION = web.AppKey("session", ClientSession)
 DATABASE = web.AppKey("database", sqlite3.Connection)
 
@@ -46,7 +48,8 @@ def create_database(path: Path) -> None:
 
 
 def payments_app(database_path: Path) -> web.Application:
-    """`GET /charge?item=N` answers with the price of the item, 404 if there is no such item."""
+    """`GET /charge?item=N` answers with the price of the item, 404 if there is no such item. So do `/price` and
+    `/stock`: it can stand in for any dependency of the front."""
     app = web.Application()
 
     async def lifetime(app: web.Application):  # type: ignore[no-untyped-def]  # aiohttp wants an async generator
@@ -66,46 +69,75 @@ def payments_app(database_path: Path) -> web.Application:
         return web.json_response({"item": item, "cents": row[0]})
 
     app.cleanup_ctx.append(lifetime)
-    app.add_routes([web.get("/charge", charge), web.get("/healthz", _healthy)])
+    app.add_routes(
+        [*(web.get(path, charge) for path in ("/charge", "/price", "/stock")), web.get("/healthz", _healthy)]
+    )
     return app
 
 
-def front_app(payments: Sequence[str], *, charge_later: bool = False) -> web.Application:
+def front_app(
+    payments: Sequence[str],
+    *,
+    charge_later: bool = False,
+    prices: Sequence[str] = (),
+    price_later: bool = False,
+    stock: str = "",
+    keep_alive: bool = False,
+) -> web.Application:
     """`GET /checkout?item=N`: 200 with the price, 502 if payments fails twice, 504 if it takes too long twice; with
-    `charge_later` 200 in both cases."""
+    `charge_later` 200 in both cases.
+
+    Before that it asks the addresses of `prices` until one answers, and fails if none does, unless it may
+    `price_later`; and it asks `stock` up to three times, whose answer it can do without.
+    """
     app = web.Application()
     turns = itertools.cycle(payments)
 
     async def lifetime(app: web.Application):  # type: ignore[no-untyped-def]  # aiohttp wants an async generator
-        # a connection for each request, as simple shops do; so a fault of connections meets every request
-        connector = TCPConnector(force_close=True, limit=0)
+        # by default a connection for each request, as simple shops do; so a fault of connections meets every request
+        connector = TCPConnector(force_close=not keep_alive, limit=0)
         async with http_session(timeout=ClientTimeout(total=PAYMENTS_TIMEOUT), connector=connector) as session:
             app[SESSION] = session
             yield
 
     async def checkout(request: web.Request) -> web.Response:
-        item = request.query.get("item", "0")
-        status = 502
-        for _ in range(ATTEMPTS):
-            # taken when the attempt starts, so that load stays even whatever the others do
-            address = next(turns)
-            try:
-                url = f"{address if HTTPS in address else INSECURE + address}/charge"
-                async with request.app[SESSION].get(url, params={"item": item}) as answer:
-                    if answer.status == 200:
-                        return web.json_response({"paid": await answer.json()})
-                    status = 404 if answer.status == 404 else 502
-            except TimeoutError:
-                status = 504
-            except ClientError:
-                status = 502
+        if prices:
+            status, _ = await _ask(request, prices, "price")
+            if status != 200 and not price_later:
+                return web.json_response({"error": "found no price"}, status=status)
+        if stock:
+            await _ask(request, [stock] * STOCK_ATTEMPTS, "stock")
+        # each is taken when its attempt starts, so that load stays even whatever the others do
+        status, paid = await _ask(request, itertools.islice(turns, ATTEMPTS), "charge")
+        if status == 200:
+            return web.json_response({"paid": paid})
         if charge_later and status != 404:
-            return web.json_response({"item": item, "paid": None})
+            return web.json_response({"item": request.query.get("item", "0"), "paid": None})
         return web.json_response({"error": "payments did not work"}, status=status)
 
     app.cleanup_ctx.append(lifetime)
     app.add_routes([web.get("/checkout", checkout), web.get("/healthz", _healthy)])
     return app
+
+
+async def _ask(request: web.Request, addresses: Iterable[str], path: str) -> tuple[int, object]:
+    """Asks one after another about the item of a request. Returns 200 and the first good answer, or the status that
+    the last failure is for a customer."""
+    item = request.query.get("item", "0")
+    passed_on = [(BAGGAGE, value) for value in request.headers.getall(BAGGAGE, ())]
+    status = 502
+    for address in addresses:
+        try:
+            url = f"{address if HTTPS in address else INSECURE + address}/{path}"
+            async with request.app[SESSION].get(url, params={"item": item}, headers=passed_on) as answer:
+                if answer.status == 200:
+                    return 200, await answer.json()
+                status = 404 if answer.status == 404 else 502
+        except TimeoutError:
+            status = 504
+        except ClientError:
+            status = 502
+    return status, None
 
 
 async def _healthy(request: web.Request) -> web.Response:

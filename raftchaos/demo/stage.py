@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from pathlib import Path
 
 from raftchaos.client import Client
@@ -63,7 +64,7 @@ class Stage:
         for name, peer in self.peers.items():
             added = await client.add_proxy(PROXY, "127.0.0.1:0", payments, peer=peer.listen)
             self.proxies[name] = added.listen
-        await self._registered(client)
+        await registered(client, PEERS, PROXY)
         await self.open_shop()
         customers = self._child("customers", "-m", "raftchaos.cli.main", "load", self.shop, "--rate", str(rate),
                                 "--duration", "1h")  # fmt: skip
@@ -78,21 +79,6 @@ class Stage:
         await self._front.start()
         await self._front.wait_answers(front, "/healthz")
 
-    async def _registered(self, client: Client) -> None:
-        """Waits until the cluster knows every node as active, with its proxy."""
-        try:
-            async with asyncio.timeout(REGISTERED_TIMEOUT):
-                while True:
-                    nodes = {node.name: node for node in await client.nodes()}
-                    if all(
-                        name in nodes and nodes[name].status == "active" and PROXY in nodes[name].proxies
-                        for name in PEERS
-                    ):
-                        return
-                    await asyncio.sleep(0.1)
-        except TimeoutError:
-            raise MachineUnusable(f"not every peer was registered within {REGISTERED_TIMEOUT:.0f} s") from None
-
     async def end(self) -> list[str]:
         """Ends every process, those first that use others. Returns what was left over and had to be ended."""
         left: list[str] = []
@@ -100,6 +86,19 @@ class Stage:
             left += [f"{child.name}: process {pid}" for pid in await child.stop()]
         left.extend(f"process {pid}" for pid in await launch.end_marked(self.family))
         return left
+
+
+async def registered(client: Client, names: Sequence[str], proxy: str) -> None:
+    """Waits until the cluster knows each of these nodes as active, with this proxy. Raises MachineUnusable."""
+    try:
+        async with asyncio.timeout(REGISTERED_TIMEOUT):
+            while True:
+                ready = {one.name for one in await client.nodes() if one.status == "active" and proxy in one.proxies}
+                if ready.issuperset(names):
+                    return
+                await asyncio.sleep(0.1)
+    except TimeoutError:
+        raise MachineUnusable(f"not every peer was registered within {REGISTERED_TIMEOUT:.0f} s") from None
 
 
 def _port(address: str) -> str:

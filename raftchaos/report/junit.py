@@ -54,7 +54,6 @@ def _suite(report: TaskReport) -> XML.Element:
         *(
             _case(step.name, "steps", max(map(words.seconds_on, step.runs), default=0.0), _step(step))
             for step in task.steps
-            if not report.search or step.status in _FAILED  # the one step of a search is interrupted when it is done
         ),
     ]
     counts = {

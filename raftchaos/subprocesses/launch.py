@@ -223,8 +223,10 @@ class Child:
 class PeerProcess(Child):
     """`raftchaos peer` on loopback ports of its own, with its data in a folder that the caller owns."""
 
-    def __init__(self, name: str, directory: Path, *, join: str | None = None, family: str = "") -> None:
-        self.listen = f"127.0.0.1:{free_port()}"
+    def __init__(
+        self, name: str, directory: Path, *, join: str | None = None, family: str = "", listen: str = ""
+    ) -> None:
+        self.listen = listen or f"127.0.0.1:{free_port()}"
         self.data_dir = directory.absolute() / name
         words = [
             *("-m", "raftchaos.cli.main", "peer"),

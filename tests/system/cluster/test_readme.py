@@ -27,7 +27,13 @@ from tests.system.traffic import Sampler
 ROOT = Path(__file__).parents[3]
 PORTS = ("7480", "7481", "7482", "7483", "7484", "7485", "8080", "9000", "9001", "9101")
 PORTS += ("5432", "15432", "6379", "16379", "7000", "17000", "9092", "19092")
-ENDLESS = ("raftchaos peer ", "python3 -m http.server ", "python3 -m raftchaos.demo.", "raftchaos exec ")
+ENDLESS = (
+    "raftchaos demo --shop ",
+    "raftchaos peer ",
+    "python3 -m http.server ",
+    "python3 -m raftchaos.demo.",
+    "raftchaos exec ",
+)
 """What stays in a terminal of its own."""
 MARK = "RAFTCHAOS_TEST_README"
 
@@ -134,7 +140,10 @@ def begin(terminal: Terminal, line: str) -> None:
         line += " --listen 127.0.0.1:7480 --raft-listen 127.0.0.1:7481"
     terminal.start(line)
     listen = re.search(r" --listen (\S+)", line)
-    if listen:
+    if "--shop" in line:
+        log = terminal.folder / f"{len(terminal.endless) - 1}.log"
+        wait_until(lambda: "the shop is open" in log.read_text(), 90, f"{line} has opened it")
+    elif listen:
         address = terminal.here(listen[1])
         wait_until(lambda: answers(address, "/readyz"), 30, f"{line} is ready")
     else:

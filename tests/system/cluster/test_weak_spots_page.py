@@ -1,0 +1,58 @@
+"""A newcomer finds the weak spot of the demo's shop with one page of the documentation, typed as it stands."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+
+import pytest
+
+from tests.system.cluster.test_readme import Terminal, begin, commands, fenced, page, terminal
+from tests.system.harness import wait_until
+
+__all__ = ["terminal"]  # a fixture
+
+pytestmark = pytest.mark.timeout(600)  # the deadline of the search is four minutes
+
+
+def _commands(terminal: Terminal) -> list[str]:
+    """Those about the demo's shop, once the search is saved."""
+    text = page("how-to/weak-spots").partition("\n## In your own service")[0]
+    (terminal.folder / "weak-spots.yaml").write_text(terminal.here(fenced(text, "yaml")))
+    return commands(text)
+
+
+def _close_shop(terminal: Terminal) -> None:
+    shop = terminal.endless[-1][1]
+    shop.terminate()
+    assert shop.wait(60) == 0
+    wait_until(lambda: not terminal.processes(), 15, "every process of the shop has ended")
+
+
+def test_the_weak_spot_of_the_shop_is_found_and_shown_again(terminal: Terminal) -> None:
+    shop, search, export, again = _commands(terminal)
+    begin(terminal, shop)
+    found = terminal.type(search, seconds=300, code=1)
+    assert re.findall(r"^ (\d)  (.*)", found, re.MULTILINE) == [
+        ("1", "prices down + catalogue down breaks GET /checkout")
+    ]
+    assert "retries multiply: 1 failed request to stock becomes 3" in found
+    assert "\nheld: " in found
+    terminal.type(export)
+    assert "verdict failed" in terminal.type(again, code=1)
+    _close_shop(terminal)
+    if os.environ.get("RAFTCHAOS_SOAK"):  # another minute
+        begin(terminal, f"{shop} --fixed")
+        assert "verdict passed" in terminal.type(again)
+        _close_shop(terminal)
+
+
+def test_a_dry_run_looks_without_any_fault(terminal: Terminal) -> None:
+    shop, search, *_ = _commands(terminal)
+    begin(terminal, shop)
+    looked = terminal.type(search.replace("--wait", "--dry-run"), seconds=200)
+    assert "one request uses prices together with: stock, payments" in looked
+    assert "the search will take: about " in looked
+    look = json.loads(terminal.type("raftchaos task show look-weak-spots -o json"))
+    assert (look["verdict"], look["findings"].get("failed", 0)) == ("observed", 0)
