@@ -7,7 +7,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from raftchaos.address import INSECURE, parse_service
-from raftchaos.first_steps.dependencies import service_at
+from raftchaos.first_steps.dependencies import KNOWN
 from raftchaos.first_steps.experiments import Healthy, Json, Proxy
 from raftchaos.first_steps.service import Service
 
@@ -55,5 +55,5 @@ def first_search(service: Service, healthy: Healthy, node: str, entry: Proxy, pr
 
 
 def _speaks_http(address: str) -> bool:
-    host, port, https = parse_service(address)
-    return https or service_at(host, port) in _SPEAK_HTTP
+    _, port, https = parse_service(address)
+    return https or KNOWN.get(port, "") in _SPEAK_HTTP

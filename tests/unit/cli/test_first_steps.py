@@ -187,7 +187,8 @@ def test_doctor(raftchaos: Callable[..., Done], tmp_path: Path) -> None:
 
 
 def test_a_search_is_offered_where_it_makes_sense_and_written_when_asked_for(raftchaos: Callable[..., Done]) -> None:
-    few = ("--service", "http://127.0.0.1:1/cart?a=b", *GIVEN[2:], "--depends-on", "127.0.0.1:6379")
+    few = ["--service", "http://127.0.0.1:1/cart?a=b", *GIVEN[4:], "--depends-on", "prices=127.0.0.1:2"]
+    few += ["--depends-on", "127.0.0.1:6379"]
     assert "--weak-spots" not in raftchaos("init", *few).out
     refused = raftchaos("init", *few, "--force", "--weak-spots")
     assert (refused.code, "two dependencies that speak HTTP" in refused.err) == (2, True)
@@ -198,7 +199,7 @@ def test_a_search_is_offered_where_it_makes_sense_and_written_when_asked_for(raf
         done = raftchaos(*shlex.split(offer)[1:])
         assert f"raftchaos run {search} --dry-run" in done.out, done.err
         spec = yaml.safe_load(search.read_text())["spec"]
-        assert spec["explore"]["proxies"] == ["port-2", "mail"]
+        assert spec["explore"]["proxies"] == ["prices", "mail"]
         assert spec["load"][0]["url"] == "http://127.0.0.1:10001/cart?a=b"
         entry = {"name": spec["explore"]["entry"], "listen": "127.0.0.1:10001", "upstream": "127.0.0.1:1"}
         assert read_config(Path("chaos/peer.yaml"))["proxies"][3:] == [entry]
