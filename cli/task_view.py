@@ -124,7 +124,8 @@ def task_parts(view: TaskView, *, verbose: bool = False) -> list[RenderableType]
 
 def searched_quietly(view: TaskView) -> bool:
     """Whether it is a search for weak spots whose runs say nothing: none has ended before the search did."""
-    return view.exploration is not None and all(run.reason in ("", SEARCHED) for _, run in runs_of(view))
+    one_step = view.exploration is not None and not view.exploration.one_by_one
+    return one_step and all(run.reason in ("", SEARCHED) for _, run in runs_of(view))
 
 
 def mode_of(view: TaskView | PreviewAnswer) -> str:
