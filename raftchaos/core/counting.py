@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Sequence
 
+import msgspec
 from msgspec.structs import replace
 
 from raftchaos.core.answers import listing
@@ -36,7 +36,7 @@ def types_of(state: ClusterState, run: Run) -> frozenset[str]:
 
 def _matched(fault: ResolvedFault) -> str:
     match = fault.parameters.get("match")
-    return f"{fault.type} {json.dumps(match, sort_keys=True)}" if match else fault.type
+    return f"{fault.type} {msgspec.json.encode(match, order='sorted').decode()}" if match else fault.type
 
 
 def pods_of(state: ClusterState, runs: Iterable[Run]) -> set[str]:
