@@ -44,6 +44,7 @@ class Endpoint:
         self.ill_until_ms = 0.0
         self.noisy = baseline.noisy
         self._stale = True
+        self._learned = 0
         self._drawn: deque[tuple[Dealt, list[tuple[Faults, Proof]]]] = deque()
         self._proofs_of: dict[Dealt, list[tuple[Faults, Proof]]] = {}
         self._failures: deque[Faults] = deque(maxlen=64)
@@ -126,6 +127,10 @@ class Endpoint:
         dealt.bad = failed or (odd and baseline.odd < 0.03)
         self.history.add(touched, dealt.calls, failed or odd)
         self._stale |= self.routes.learn(dealt, self.history)
+        self._learned += 1
+        if self._learned % 50 == 0:
+            seldom = [proxy for proxy, users in baseline.users.items() if users < 0.2 * baseline.looked]
+            self._stale |= self.routes.review([proxy for proxy in seldom if proxy in self.routes.to], self.history)
         self._measure(dealt, ended)
         if self.field.broken.hit(touched):
             sets.clear()

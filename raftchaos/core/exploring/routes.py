@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Final
 
 from raftchaos.core.exploring.history import History
@@ -24,6 +24,7 @@ class Routes:
         """Sets that may lead somewhere."""
         self._asked: Counter[tuple[str, Faults]] = Counter()
         self._asking: set[Faults] = set()
+        self._fallbacks: set[str] = set()
 
     def lead(self, faults: Faults, fault: int) -> bool:
         """Whether a request with these faults can be touched by that one."""
@@ -39,12 +40,39 @@ class Routes:
                 continue
             # by what it had drawn: the note of another proxy may have been lost
             route = tuple(fault for fault in dealt.faults if self._field.proxy[fault] != proxy)
+            if not route and proxy in self._fallbacks:
+                continue
             if len(route) <= longest and within(route, dealt.touched):
                 self.to[proxy] = [*(one for one in routes if not within(route, one)), route]
                 new = True
             else:
                 self._ask(proxy, tuple(fault for fault in route if fault in dealt.touched), history)
         return new
+
+    def review(self, seldom: Collection[str], history: History) -> bool:
+        """A fallback is reached now and then without any fault, when what it stands in for fails by itself. Takes such
+        a proxy of `seldom` for a fallback again, or its sets would stay undecided; returns whether there was one."""
+        found = False
+        for proxy in seldom:
+            rest, leading = history.having(()), []
+            if () not in self.to[proxy] or self._field.exploration.at_once == 1:
+                continue
+            while (fault := self._likeliest(proxy, rest, history)) is not None:
+                leading.append((fault,))
+                rest &= ~history.having((fault,))
+            if leading and rest.bit_count() >= 40 and history.reaching(rest, [proxy]) < 0.05 * rest.bit_count():
+                self.to[proxy], found = [*leading], True
+                self._fallbacks.add(proxy)
+        return found
+
+    def _likeliest(self, proxy: str, among: int, history: History) -> int | None:
+        """The fault with which most of these requests reach a proxy, if many do."""
+        best, most = None, 0.4
+        for fault in (fault for other in self.to if other != proxy for fault in self._field.at[other]):
+            requests = history.having((fault,)) & among
+            if (share := history.reaching(requests, [proxy]) / (requests.bit_count() + 3)) > most:
+                best, most = fault, share
+        return best
 
     def _ask(self, proxy: str, touched: Faults, history: History) -> None:
         best, most = None, 0.2

@@ -151,6 +151,24 @@ def test_responses_that_look_like_errors_are_neither_held_nor_weak_spots() -> No
         assert cell == ((State.UNDECIDED, Doubt.ERROR_TEXT) if "ads" in name else (State.HELD, Doubt.NONE))
 
 
+def test_a_fallback_that_is_used_once_without_any_fault_leaves_nothing_undecided() -> None:
+    class Cold(Shop):
+        requests = 0
+
+        def answer(self, endpoint: str, faults: Faults, *, caches: bool = True) -> Answer:
+            self.requests += 1
+            return super().answer(endpoint, self.set("one slow") if self.requests == 5 else faults)
+
+    shop = Cold(CALLS, {"GET /": (40, ["one", "mail"])})
+    stage = Stage(shop.exploration(), shop)
+    stage.run(1)
+    assert {one.proxy for one in stage.findings().reach if one.marked} == {"one", "two", "mail"}
+    found = stage.finish(60, every=5)
+    assert found.ending is Ending.SETTLED
+    assert {cell.state for cell in found.cells} == {State.HELD, State.NEVER_TOGETHER}
+    assert cells(shop, found)["mail down + two down"][0] is State.NEVER_TOGETHER
+
+
 def test_a_header_that_gets_lost_is_reported_and_nothing_behind_it_holds() -> None:
     shop = Shop(CALLS, ENDPOINTS)
     found = searched(shop, stage={"passes": {"stock": 0.0, "mail": 0.5}})
