@@ -112,6 +112,7 @@ bench: $(READY)
 	$(BIN)/python benchmarks/consensus.py
 	$(BIN)/python benchmarks/console.py
 	$(BIN)/python benchmarks/draws.py
+	$(BIN)/python benchmarks/explore.py --only search
 	$(BIN)/python benchmarks/failover.py
 	$(BIN)/python benchmarks/followers.py
 	$(BIN)/python benchmarks/proxy.py
