@@ -113,6 +113,7 @@ def test_the_next_leader_continues(moment: str) -> None:
         Verdict.FAILED,
         Ending.SETTLED,
     )
+    assert ended.findings.failed < 40, "one fault that always fails needs one short duel"
     assert [spot.faults for spot in ended.findings.weak_spots] == [DOWN]
     assert {cell.faults: cell.state for cell in ended.findings.cells}[0,] is State.HELD
     assert max(run.id.attempt for run in ended.runs if run.node == first.name) > 1, "it takes part again"

@@ -40,6 +40,7 @@ class Suspects:
         self._failures: dict[Faults, _Failure] = {}
         self._asking: set[Faults] = set()
         self._certain: set[Faults] = set()  # they wait for their duels
+        self._unread: set[Faults] = set()  # answered since `think`, which passes over what is being asked
         self.cleared: dict[Faults, int] = {}
         """How many duels each set has lost."""
         self.room = 6.0
@@ -64,6 +65,7 @@ class Suspects:
 
     def think(self, contested: Bans, usual: float) -> list[tuple[Faults, bool]]:
         """The sets to challenge, each with whether its responses only look like errors."""
+        self._unread.clear()
         if not self._failures:
             return []
         field, challenges = self._field, []
@@ -108,7 +110,7 @@ class Suspects:
         """The sets to try alone in this turn. Each that is taken counts as asked."""
         for failure in self._failures.values():
             best = failure.best
-            if not best or best in self._asking or best in self._certain:
+            if not best or best in self._asking or best in self._certain or best in self._unread:
                 continue
             if self._field.turn_of(best) == turn and not contested.hit(best):
                 self._asking.add(best)
@@ -117,6 +119,8 @@ class Suspects:
     def answered(self, dealt: Dealt) -> None:
         """The ticket of a question is closed."""
         self._asking.discard(dealt.faults)
+        if dealt.ended is not None:
+            self._unread.add(dealt.faults)
         for failure in self._failures.values():
             if dealt.ended is not None and failure.best == dealt.faults:
                 failure.questions += 1
