@@ -22,6 +22,7 @@ from raftchaos.model.pod_probes import SPARED
 from raftchaos.model.proxy_faults import DONE_BY_PROXIES, PROXY_FAULTS
 from raftchaos.model.runs import NOT_READY, RESTARTS, Run, RunStatus
 from raftchaos.model.tasks import Task
+from raftchaos.model.weak_spots import Exploration
 from raftchaos.records.record import Count, unpack
 
 _NOTICED_LATE: Final = dict.fromkeys((reasons.RESTARTED, reasons.NODE_FAILED), int(limits.FAILURE_AFTER * 1000))
@@ -121,6 +122,7 @@ class _Finished(Struct, rename="camel"):
     ended_ms: Count
     recovering_ms: Count = 0
     services: tuple[str, ...] = ()
+    exploration: Exploration | None = None
 
 
 def _others(state: ClusterState, task: Task, since_ms: int, until_ms: int) -> Iterator[str]:
@@ -132,6 +134,8 @@ def _others(state: ClusterState, task: Task, since_ms: int, until_ms: int) -> It
         ended = unpack(data, _Finished)
         if ended.ended_ms < since_ms:
             break
+        if ended.exploration and ended.exploration.look_only:  # the dry run that most searches follow: it had no fault
+            continue
         if ended.services and ended.started_ms <= until_ms and (ended.recovering_ms or ended.ended_ms) >= since_ms:
             found.add(ended.id)
     if found := found - {task.id}:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from msgspec.structs import replace
 
 from raftchaos import limits
@@ -12,6 +13,7 @@ from raftchaos.model.pod_probes import SPARED, PodProbe
 from raftchaos.model.resolved import Pod, ResolvedFault
 from tests.unit.core.core_checks import active_run
 from tests.unit.core.core_world import START_MS, World, orchestration, step
+from tests.unit.core.test_searching import Shop, search
 
 LOAD = ResolvedFault("cpu_load", {})
 
@@ -109,6 +111,14 @@ def test_faults_of_others_at_the_same_time_also_of_those_that_have_ended() -> No
     ended = (world.result("other").ended_ms - START_MS) / 1000
     assert said(world, "long", until=2) == "faults of 'other' were active at the same time"
     assert said(world, "long", since=ended + 11) == ""
+
+
+@pytest.mark.parametrize("look_only", [True, False])
+def test_a_search_that_only_looked_is_not_to_blame(look_only: bool) -> None:
+    shop = Shop().begin(search({"lookOnly": look_only}))
+    shop.find().finish("t")
+    shop.accept("next", search())
+    assert ("faults of 't'" in said(shop, "next")) != look_only
 
 
 def test_pods_that_were_away() -> None:
