@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from msgspec import convert
 from msgspec.structs import asdict, replace
 
+from raftchaos.core import reasons
 from raftchaos.core.history import NOT_REACHED, FinishedTask, load, whole, worst
 from raftchaos.core.judging.verdict import Conclusion
 from raftchaos.core.planning.estimate import current_step, share_behind
@@ -123,6 +124,9 @@ def _task_view(task: Task, runs: Sequence[Run], now_ms: int) -> TaskView:
 def _with_search(view: TaskView, exploration: Exploration | None, findings: Findings) -> TaskView:
     if exploration is None:
         return view
+    if exploration.one_by_one:  # a node without a proxy of a set has no part in it, and no condition has failed
+        own = (tuple(run for run in step.runs if run.reason != reasons.NOT_WANTED) for step in view.steps)
+        view = replace(view, steps=tuple(replace(step, runs=runs) for step, runs in zip(view.steps, own, strict=True)))
     return replace(view, exploration=exploration_for_people(exploration), findings=findings_for_people(findings))
 
 

@@ -106,7 +106,9 @@ def test_its_report_has_the_counts_of_each_arm() -> None:
     shop = Shop("bc", wanted=search({"known": [["a.down"]]}))
     assert ": b down + c down; of " in shop.ending()
     assert list(shop.tried) == ["b", "c", "bc"]
-    summary = summary_of(find_task(shop.state, "t", shop.now_ms))
+    view = find_task(shop.state, "t", shop.now_ms)
+    assert [run.node for run in view.steps[1].runs] == ["n3"], "only that node has the proxy c"
+    summary = summary_of(view)
     assert summary
     assert "only b down: 0 of " in summary.weak_spots[0].evidence
     assert "held: 2 single faults: the steady state held while all requests had it" in in_lines(summary)
