@@ -32,12 +32,16 @@ A verdict covers the time that was observed. An experiment has three parts, and 
 - **A step** breaks the service if it had no good answer for longer than `hiccupSeconds`, or was bad for a larger share
   of the time than `expect.errorShareBelow` allows; one burst of up to `hiccupSeconds` is not counted. The task then
   ends, and all faults are reverted. `failureThreshold` only says after how many bad answers in a row a step may end
-  early. The service survived the step if it was seen to be healthy for at least a third of it, so a step must not be
+  early. The service survived the step if it was seen to be healthy for more than a third of it, so a step must not be
   shorter than `intervalSeconds`. In the mode `sequential` the step of each node is judged by itself.
 - A request counts for the step in which it was sent, also if it fails up to 35 seconds later. A step with a `pulse`
   also breaks a service that breaks between the pulses. After a one-shot fault, such as a kill, every outage longer
   than `hiccupSeconds` breaks the service, until it has been healthy for ten seconds.
-- **Afterwards** the service has `recoverWithinSeconds` (default 60) to recover.
+- **Afterwards** the service has `recoverWithinSeconds` (default 60) to recover. It has recovered when the first good
+  answer arrives after the last sign of trouble.
+- **A near miss is inconclusive:** one more wrong answer would have been too many, answers are missing beside wrong
+  ones, or an outage after a one-shot fault may have been too long. A shorter `intervalSeconds` or a longer step
+  decides it.
 
 The task has *failed* if one part broke the service, and *passed* if the service survived all of them. Otherwise it is
 *inconclusive*, and the verdict says what was missing, for example a step that did not run or a fault that touched

@@ -102,3 +102,5 @@ class Judged(Record, frozen=True, omit_defaults=True):
     probes: tuple[ProbeSeen, ...] = ()
     assertions: tuple[Asserted, ...] = ()
     """In the order of the document."""
+    anyway: _Sentence = ""
+    """Why the step that it broke in may not be the cause; empty if it is."""

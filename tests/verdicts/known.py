@@ -5,12 +5,28 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from tests.verdicts.oracle import FAILED, INCONCLUSIVE, OBSERVED, PASSED
 from tests.verdicts.services import AWAY, CRASHED, ERRORS, HANGS, SLOW, Clients, Service
-from tests.verdicts.situations import AFTER, LOAD, MONITORING, MOVES, PROXY, UNUSED, Mishap, Probe, Situation, Step
+from tests.verdicts.situations import (
+    AFTER,
+    ASKER,
+    LOAD,
+    MONITORING,
+    MOVES,
+    PAUSED,
+    PROXY,
+    SPARE,
+    UNUSED,
+    Mishap,
+    Probe,
+    Situation,
+    Step,
+)
 
 LOST, HALF = Service(under=AWAY), Service(under=ERRORS, share=0.5)
-HARMLESS = Step(("latency",), 40, ms=5)
+HARMLESS, KILL = Step(("latency",), 40, ms=5), Step(("process_kill",))
 KNOWN: dict[str, tuple[Situation, *tuple[str, ...]]] = {
     # What was bad, and passed
     "every second answer is wrong": (Situation(HALF, steps=(Step(seconds=60),)), FAILED),
@@ -52,7 +68,71 @@ KNOWN: dict[str, tuple[Situation, *tuple[str, ...]]] = {
         ),
         FAILED,
     ),
+    "one wrong answer among few after a kill": (
+        Situation(Service(after=SLOW, after_lasts=8), probes=(Probe(MONITORING, interval=5),), steps=(KILL,)),
+        PASSED,
+        INCONCLUSIVE,
+    ),
+    "nobody asks until a killed service is almost back": (
+        Situation(Service(under=AWAY, lasts=8), probes=(Probe(interval=10),), steps=(replace(KILL, returns=12),)),
+        INCONCLUSIVE,
+    ),
+    "a kill is paused": (
+        Situation(steps=(replace(KILL, returns=12),), mishap=Mishap(PAUSED, "", seconds=1, back=4)),
+        INCONCLUSIVE,
+    ),
+    "the first good answer comes late": (
+        Situation(Service(after=HANGS, after_lasts=20), probes=(Probe(interval=5, timeout=10, errors=0.3),), within=15),
+        FAILED,
+        INCONCLUSIVE,
+    ),
+    "requests pile up in each pulse": (
+        Situation(Service(under=HANGS), Clients(rate=12), (Probe(LOAD),), (Step(pulse=(2, 11)),)),
+        INCONCLUSIVE,
+    ),
+    "slow requests are lost with their node": (
+        Situation(
+            Service(under=SLOW),
+            Clients(rate=12),
+            (Probe(PROXY),),
+            (Step(seconds=15),),
+            leader=SPARE,
+            mishap=Mishap(node=ASKER, seconds=4, back=12),
+        ),
+        INCONCLUSIVE,
+    ),
+    "wrong answers are lost with the leader": (
+        Situation(Service(under=AWAY, lasts=3), probes=(Probe(hiccup=1),), mishap=Mishap(node=ASKER, seconds=4)),
+        FAILED,
+        INCONCLUSIVE,
+    ),
+    "nobody can ask after a kill": (
+        Situation(Service(after=AWAY, after_lasts=20), probes=(Probe(MONITORING),), steps=(KILL,), blind=20),
+        INCONCLUSIVE,
+    ),
+    "one more wrong answer would be too many": (
+        Situation(
+            Service(under=HANGS, gone=10, back=10),
+            Clients(workers=1, patience=1),
+            (Probe(PROXY, errors=0.3, hiccup=15),),
+            (Step(seconds=60),),
+        ),
+        FAILED,
+        INCONCLUSIVE,
+    ),
+    "an outage while a step waits that does not take place": (
+        Situation(LOST, steps=(replace(HARMLESS, seconds=10), Step(delay=20, when=False)), within=15, other=20),
+        INCONCLUSIVE,
+    ),
     # What was fine, and failed
+    "it is away for 4 of every 20 s anyway": (
+        Situation(Service(before=AWAY, gone=4, back=16), steps=(replace(HARMLESS, seconds=60),)),
+        INCONCLUSIVE,
+    ),
+    "it is away for 4 of every 20 s under the fault": (
+        Situation(Service(under=AWAY, gone=4, back=16), steps=(Step(seconds=90),)),
+        FAILED,
+    ),
     "each node in its turn fails over": (
         Situation(Service(under=AWAY, lasts=3), steps=(Step(seconds=15),), mode="sequential", nodes=3),
         PASSED,

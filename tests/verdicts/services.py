@@ -37,7 +37,7 @@ class Service:
     after_begins: float = 0
     after_lasts: float = EVER
     before: str = FINE
-    """How it is all the time, whatever happens, unless it is fine."""
+    """How it is all the time, whatever happens, unless it is fine; with `gone`, at the end of each period."""
     share: float = 1.0
     """Of the requests that get an error."""
     noise: float = 0
@@ -59,6 +59,7 @@ class Life:
         self.hurt_for = 0
         """Milliseconds for which a fault has hurt it."""
         self._off_for = -1  # milliseconds since the last one that did; -1: none has
+        self._age = 0.0  # seconds
         self.calls = 0
         """How often it has called its dependency in this moment."""
 
@@ -75,7 +76,8 @@ class Life:
     def _now(self, hurts: bool) -> str:
         one = self.service
         if one.before != FINE:
-            return one.before
+            self._age += MOMENT / 1000
+            return FINE if one.gone and self._age % (one.gone + one.back) < one.back else one.before
         if hurts:
             since = self.hurt_for / 1000 - one.begins
             away = not one.gone or since % (one.gone + one.back) < one.gone

@@ -277,7 +277,8 @@ def watch_recovery(draft: Draft, command: commands.WatchRecovery) -> Answer:
         return answers.refuse(answers.REFUSED, f"the task {task.id} is {task.status} and has not ended")
     if draft.halts:
         return answers.refuse(answers.HALTED, f"the cluster is halted: the task {task.id} ends without being watched")
-    off_ms = progress.off_ms or draft.context.wall_ms
+    ends = (run.ended_ms for run in progress.runs if run.active_ms)  # a step that was skipped gives no more time
+    off_ms = max(ends, default=progress.off_ms) or draft.context.wall_ms
     draft.move_task(task, command.kind, TaskStatus.RECOVERING, recovering_ms=off_ms, judged=command.judged)
     return answers.ok(task=task.id)
 

@@ -17,10 +17,11 @@ from raftchaos import limits
 from raftchaos.core import reasons
 from raftchaos.core.answers import listing, quoted
 from raftchaos.core.state import ClusterState
+from raftchaos.core.wording.mishaps import ABSENCES, happened, pods_away
 from raftchaos.model.nodes import Trouble
 from raftchaos.model.pod_probes import SPARED
 from raftchaos.model.proxy_faults import DONE_BY_PROXIES, PROXY_FAULTS
-from raftchaos.model.runs import NOT_READY, RESTARTS, Run, RunStatus
+from raftchaos.model.runs import Run, RunStatus
 from raftchaos.model.tasks import Task
 from raftchaos.model.weak_spots import Exploration
 from raftchaos.records.record import Count, unpack
@@ -28,14 +29,6 @@ from raftchaos.records.record import Count, unpack
 _NOTICED_LATE: Final = dict.fromkeys((reasons.RESTARTED, reasons.NODE_FAILED), int(limits.FAILURE_AFTER * 1000))
 """For how many milliseconds a node may be gone before the cluster knows."""
 _EFFECTS: Final = 10_000  # ms for which a service may feel a fault that is over
-_SAID: Final = {
-    reasons.RESTARTED: "the peer on {} was restarted",
-    reasons.NODE_FAILED: "the cluster lost {}",
-    reasons.LEASE: "{} lost its contact to the cluster",
-    reasons.NODE_DRAINED: "{} was drained",
-    reasons.NODE_REMOVED: "{} was removed",
-    reasons.NOBODY_ASKED: "{} did not begin its part in time",
-}
 
 
 def own_doing(state: ClusterState, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int) -> str:
@@ -57,22 +50,10 @@ def probes_hit(task: Task, runs: Iterable[Run]) -> str:
     for run in runs:
         step = task.orchestration.steps[run.id.step]
         blind = any(probe.tls for pod in step.pods_on(run.node) for probe in pod.probes)
-        if blind and SPARED not in step.disarm and any(fault.type in PROXY_FAULTS for fault in step.faults):
-            away = pods_away([run])
-            if away:
-                return f"{away}: the fault hit the kubelet's probes as well, which cannot be distinguished over TLS"
+        hit = blind and SPARED not in step.disarm and any(fault.type in PROXY_FAULTS for fault in step.faults)
+        if hit and (away := pods_away([run])):
+            return f"{away}: the fault hit the kubelet's probes as well, which cannot be distinguished over TLS"
     return ""
-
-
-def pods_away(runs: Iterable[Run]) -> str:
-    """How long pods were not ready while they had these faults, and how often their containers started again, as a
-    sentence: their callers met missing pods then. Empty if they were there all the time."""
-    seen = [run.effects[0] for run in runs if run.effects]
-    away, again = (sum(effect.get(name, 0) for effect in seen) for name in (NOT_READY, RESTARTS))
-    restarted = f"containers started again {again} time{'s' * (again > 1)}" if again else ""
-    if away < 1000:
-        return restarted
-    return f"pods were not ready for {away / 1000:.0f} s" + (restarted and f", and {restarted}")
 
 
 def _ended(runs: Iterable[Run], since_ms: int, until_ms: int) -> Iterator[str]:
@@ -80,8 +61,8 @@ def _ended(runs: Iterable[Run], since_ms: int, until_ms: int) -> Iterator[str]:
     for run in sorted(runs, key=lambda run: run.ended_ms):
         if not since_ms <= run.ended_ms <= until_ms + _NOTICED_LATE.get(run.reason, 0):
             continue
-        if run.status in (RunStatus.INTERRUPTED, RunStatus.SKIPPED) and run.reason in _SAID:
-            yield _SAID[run.reason].format(run.node) + _when(run.ended_ms, [run])
+        if run.status in (RunStatus.INTERRUPTED, RunStatus.SKIPPED) and run.reason in ABSENCES:
+            yield happened(run.reason, run.node, run.ended_ms, [run])
 
 
 def _troubled(state: ClusterState, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int) -> Iterator[str]:
@@ -93,10 +74,9 @@ def _troubled(state: ClusterState, task: Task, runs: Sequence[Run], since_ms: in
             late = one.since_ms > until_ms + _NOTICED_LATE.get(one.what, 0) or 0 < one.until_ms < since_ms
             if late or one.since_ms < began_ms:  # the service was healthy in spite of it
                 continue
-            if one.what in _SAID and (one.called or name in task.targets):
-                yield _SAID[one.what].format(name) + _when(one.since_ms, runs)
-            elif one.what not in _SAID and name in task.targets and not _loads(task, runs, name, one):
-                yield f"{name} was not healthy ({one.what}){_when(one.since_ms, runs)}"
+            absent = one.what in ABSENCES
+            if (absent and one.called) or (name in task.targets and (absent or not _loads(task, runs, name, one))):
+                yield happened(one.what, name, one.since_ms, runs)
 
 
 def _loads(task: Task, runs: Iterable[Run], node: str, trouble: Trouble) -> bool:
@@ -140,9 +120,3 @@ def _others(state: ClusterState, task: Task, since_ms: int, until_ms: int) -> It
             found.add(ended.id)
     if found := found - {task.id}:
         yield f"faults of {listing([quoted(name) for name in sorted(found)], 2)} were active at the same time"
-
-
-def _when(at_ms: int, runs: Iterable[Run]) -> str:
-    """How long after the first of these runs became active."""
-    began_ms = min((run.active_ms for run in runs if run.active_ms), default=0)
-    return f" {max(at_ms - began_ms, 0) / 1000:.0f} s after the fault began" if began_ms else ""

@@ -8,18 +8,19 @@ a node or process that is lost with its book makes the outcome unknown, also for
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from typing import Final, NamedTuple
 
 from raftchaos.core.answers import quoted
-from raftchaos.core.measures.ledger import Tally, Writes
+from raftchaos.core.measures.ledger import Tally
+from raftchaos.core.wording.ledger import Affected, compared
 from raftchaos.model.ledger import Defect
 from raftchaos.model.resolved import ResolvedOrchestration
 
 _READING: Final = 60.0  # seconds that the reading of a store may take at least
 _TOLD: Final = 5.0  # seconds until the leader knows what a node has found
 _FIRST_WRITE: Final = 10_000  # ms of failures, after which a load that was never confirmed is given up
-_WORDS: Final[dict[Defect, str]] = {"lost": "lost", "doubled": "doubled", "outOfOrder": "out of order"}
+_FIELDS: Final[dict[Defect, str]] = {"lost": "lost", "doubled": "doubled", "outOfOrder": "out_of_order"}
 
 
 def patience(wanted: ResolvedOrchestration) -> float:
@@ -39,7 +40,7 @@ class LedgerWatch:
     def __init__(self, wanted: ResolvedOrchestration, load: str) -> None:
         sends = next(one.sends for one in wanted.load if one.name == load)
         assert sends.ledger is not None  # else nobody asserts it
-        self._name, self._allowed = quoted(load), sends.ledger.allow or ()
+        self._load, self._name, self._allowed = load, quoted(load), sends.ledger.allow or ()
         settling = sends.ledger.settle_seconds * (2 if sends.ledger.read else 1)  # the last write gets its time, too
         self._longest_ms = 1000 * (settling + sends.timeout_seconds + patience(wanted) + _TOLD)
         self._books: dict[str, _Heard] = {}
@@ -70,19 +71,16 @@ class LedgerWatch:
         `on_ms`."""
         read = [one for one in self._books.values() if one.tally.findings is not None]
         doubt = self._doubt(on_ms)
-        defects = {defect: _of(read, defect) for defect in _WORDS}
+        defects = {
+            defect: [
+                Affected(its, one.opened_ms - on_ms) for one in read if (its := getattr(one.tally.findings, name)).count
+            ]
+            for defect, name in _FIELDS.items()
+        }
         broken = any(some for defect, some in defects.items() if defect not in self._allowed)
         if doubt and not broken:
             return f"nobody can tell whether the confirmed writes of {self._name} are there: {doubt}", None
-        confirmed = sum(one.tally.confirmed for one in read)
-        found = [f"{_count(some)} {_WORDS[defect]} ({_where(some, on_ms)})" for defect, some in defects.items() if some]
-        told = f"all {confirmed} confirmed writes of {self._name} are there"
-        if found:
-            told = f"of {confirmed} confirmed writes of {self._name}, {'at least ' if doubt else ''}{', '.join(found)}"
-        if failed := sum(one.tally.failed for one in read):
-            there = _of(read, "unconfirmed")
-            told += f"; of {failed} that failed, {_count(there) or 'none'} written all the same"
-        return told, not broken
+        return compared(self._load, [one.tally for one in read], defects, whole=not doubt), not broken
 
     def _doubt(self, on_ms: int) -> str:
         """Why the books do not tell everything; "" if they do."""
@@ -96,26 +94,3 @@ class LedgerWatch:
         if whole < max((one.tally.senders for one in books), default=1):
             return "a node that sent them was lost with its book"
         return ""
-
-
-_Some = Sequence[tuple[_Heard, Writes]]
-
-
-def _of(read: Sequence[_Heard], kind: str) -> _Some:
-    """The books that have writes of this kind, with them."""
-    name = "out_of_order" if kind == "outOfOrder" else kind
-    return [(one, writes) for one in read if (writes := getattr(one.tally.findings, name)).count]
-
-
-def _count(some: _Some) -> int:
-    return sum(writes.count for _, writes in some)
-
-
-def _where(some: _Some, on_ms: int) -> str:
-    """Their first numbers, and when they were sent, counted from the first fault: `#7-9, #12, at +0.3 to +1.2 s`."""
-    ranges = some[0][1].numbers
-    numbers = [f"#{first}" if first == last else f"#{first}-{last}" for first, last in ranges]
-    more = ["…"] if sum(last + 1 - first for first, last in ranges) < _count(some) else []
-    times = [(one.opened_ms + ms - on_ms) / 1000 for one, writes in some for ms in (writes.first_ms, writes.last_ms)]
-    moments = dict.fromkeys(f"{at:+.1f}" for at in (min(times), max(times)))
-    return f"{', '.join(numbers + more)} at {' to '.join(moments)} s"

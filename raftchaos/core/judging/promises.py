@@ -1,7 +1,7 @@
 """Whether a promise is kept in a stretch of time: before the faults, under one of them, or afterwards.
 
 A promise is a share of answers that may be wrong, and how long an outage may last. It *broke*, it *held*, or nobody can
-tell. `broken` says what is certain, `doubt` what is missing for a promise that is not broken to have held.
+tell. `broken` takes what was seen in the service's favour, `doubt` against it.
 """
 
 from __future__ import annotations
@@ -10,27 +10,26 @@ from collections.abc import Sequence
 from math import ceil
 from typing import Final, NamedTuple
 
-from raftchaos.core.answers import quoted
 from raftchaos.core.judging.evidence import FULL, RISK, Breach, chance
 from raftchaos.core.judging.requests import TrafficProbe
-from raftchaos.core.judging.stretch import ALWAYS, Answer, Outage, Stretch
-from raftchaos.core.wording.numbers import many, number, percent, seconds
+from raftchaos.core.judging.stretch import ALWAYS, HEALTHY, Answer, Outage, Stretch
+from raftchaos.core.wording.promises import Counted
 from raftchaos.model.resolved import ResolvedProbe
 from raftchaos.records.record import INTEGER
 
 _ENDED: Final = 2  # good answers in a row after a burst of bad ones, which has ended then
 _LAG: Final = 3_000  # ms until an answer has arrived
+_HANDOVER: Final = 5_000  # ms of answers that may be missing, beyond a hiccup, when another node takes over
 _CHANCE: Final = 0.001  # that a service whose last answers were good has not recovered
 _LUCKY: Final = 0.1  # a service whose good answers are less likely than that by chance may have recovered
 _HALF: Final = 0.05  # chance that a service looks healthy though half of it is dead
-_HEALTHY: Final = 5  # good answers in a row: half of the service may be dead
 _BESIDE: Final = 3  # beside the worst burst so few answers are bad by chance that the risk may be this much higher
 _ALIKE: Final = 0.05  # chance that a service that always failed so often failed as seldom as before the faults
 _TELLING: Final = 100  # answers tell whether a service that failed now and then does not any more
 _STEADY: Final = 7_000  # ms without a bad answer until a service counts as healthy: half of it may be dead
 _ROOM: Final = 0.1  # how far above its bound a throughput still counts, and so makes up for a slow second
 _TOGETHER: Final = 5  # seconds of which the throughput is summed up: few requests come unevenly
-_SPEAKS: Final = 10_000  # ms for which a second with requests speaks, if none come after it
+_SPEAKS: Final = 10_000  # ms for which a second with requests speaks at most, if none come after it
 _SOME: Final = 1 / 3  # part of the time in which somebody must have seen a service answer well
 
 
@@ -56,21 +55,23 @@ class Standing(NamedTuple):
 class Promise:
     """Takes in one answer after another. Made anew for each stretch of time."""
 
-    what = "answers"
     _in_a_row = 2  # answers that end a step early
     _clearly_ms = 1  # by which an outage is longer than tolerated, for certain
     _lately_ms = INTEGER  # after which the last answer says nothing about now
 
-    def __init__(self, probe: ResolvedProbe, share: float, speaks_ms: int, risk: float = RISK) -> None:
+    def __init__(
+        self, probe: ResolvedProbe, share: float, speaks_ms: int, risk: float = RISK, timeout_ms: int = 0
+    ) -> None:
         """`share` is the part of the answers that may be wrong, `risk` the chance that it is called broken though it is
         kept."""
-        self.name, self.share, self._risk = quoted(probe.name), share, risk
-        self.hiccup_ms, self._healthy = 1000 * probe.hiccup_seconds, max(_HEALTHY, probe.success_threshold)
-        self.seen = Stretch(share, speaks_ms, self.hiccup_ms)
-        self._past = 0.0, 0.0
+        self._name, self.share, self._risk = probe.name, share, risk
+        self.hiccup_ms, self._healthy = 1000 * probe.hiccup_seconds, max(HEALTHY, probe.success_threshold)
+        self.seen = Stretch(share, speaks_ms + timeout_ms, self.hiccup_ms, timeout_ms)
+        self._past, self._faults = (0.0, 0.0), False
 
     def compare(self, before: Sequence[Answer]) -> None:
-        """So the service was before the faults."""
+        """The faults have begun, and so the service was before them."""
+        self._faults = True
         self._past = sum(one.asked for one in before if not one.open), sum(one.bad for one in before if not one.open)
 
     def take(self, one: Answer, window: tuple[int, int] = ALWAYS) -> None:
@@ -83,17 +84,20 @@ class Promise:
         self.seen.count(one)
         self.seen.last_ms *= not one.bad
 
+    @property
+    def counted(self) -> Counted:
+        """What was seen."""
+        return Counted(self._name, self.share, self.hiccup_ms, self.seen.asked, self.seen.bad, self.seen.told)
+
     def broken(self, until_ms: int, *, over: bool) -> str:
         """What is certainly wrong, as a sentence; "" if nothing is. `over`: the stretch has ended, so that it may be
         judged as a whole."""
-        return self.away(until_ms, over=over) or (self.counts() if self._too_many(over=over) else "")
+        return self.away(until_ms, over=over) or (self.counted.too_many() if self._too_many(over=over) else "")
 
     def away(self, until_ms: int, *, over: bool = True) -> str:
         """The same of outages alone."""
         outage = self.seen.outage(until_ms)
-        if not self._too_long(outage, over=over):
-            return ""
-        return f"{self.name} had no good answer for {seconds(outage.about_ms)}: {self._wrong()}{self._told}"
+        return self.counted.outage(outage.about_ms) if self._too_long(outage, over=over) else ""
 
     def broke(self, until_ms: int) -> tuple[int, int]:
         """When it broke, from and to: until the outage was longer than tolerated; if there is none, all the time."""
@@ -103,41 +107,48 @@ class Promise:
         return 0 if self.seen.first_ms is None else outage.since_ms, outage.first_ms + self.hiccup_ms
 
     def doubt(self, until_ms: int, whole_ms: int, *, once: bool) -> str:
-        """Why nobody can say that it held, as a sentence; "" if it did. The stretch is `whole_ms` long."""
-        outage, seen_ms = self.seen.outage(until_ms), self.seen.seen_ms(until_ms)
-        if not self.seen.answers:
-            return f"{self.name} had no answer in time"
+        """Why nobody can say that it held, as a sentence; "" if it did. The stretch is `whole_ms` long. `once`: it
+        follows a one-shot fault, after which a service may be unseen for as long as it may be away."""
+        seen_ms = self.seen.seen_ms(until_ms)
         if self.seen.first_ms is None:
-            return f"{self._wrong(f' of {self.name}')}{self._told}; a longer step would show whether that lasts"
-        if seen_ms < _SOME * whole_ms and not once:
-            return f"{self.name} was seen to be healthy for only {seconds(seen_ms)} of {seconds(whole_ms)}"
-        if outage.about_ms > self.hiccup_ms:
-            told = f"{seconds(outage.least_ms)} to {seconds(outage.most_ms)}"
-            return f"{self.name} had no good answer for {told}, the limit is {self.hiccup_ms / 1000:g} s"
+            return self.counted.never_good() if self.seen.answers else self.counted.unanswered()
+        if seen_ms <= _SOME * whole_ms and whole_ms and whole_ms - seen_ms >= self.hiccup_ms * once:
+            return self.counted.hardly_seen(seen_ms, whole_ms)
+        lost = not self._past[0] and self.seen.gap_ms > self.hiccup_ms + _HANDOVER  # with the node that had asked
+        if lost or (self.seen.gap_ms and self.seen.bad):
+            return self.counted.incomplete(self.seen.gap_ms)
         ended = whole_ms > self.hiccup_ms or self.seen.good >= _ENDED  # else nobody saw how long this burst is
         asked, bad = self._beside if ended else (self.seen.asked, self.seen.bad)
-        return "" if bad <= self.share * asked else self.counts()
+        return self.maybe_away(until_ms, once=once) or ("" if self._kept(asked, bad) else self.counted.too_many())
+
+    def maybe_away(self, until_ms: int, *, once: bool = True) -> str:
+        """The same of outages alone. After a one-shot fault nothing else tells, so all the time between two good
+        answers counts."""
+        outage = self.seen.outage(until_ms)
+        most_ms = max(self.seen.most_ms(until_ms), self.seen.failing_ms)
+        if (most_ms if once else max(outage.about_ms, self.seen.failing_ms)) <= self.hiccup_ms:
+            return ""
+        return self.counted.uncertain_outage(outage.least_ms, most_ms)
 
     def standing(self, now_ms: int) -> Standing:
         """Whether the service is healthy now."""
-        good, good_ms = self.seen.good, self.seen.good_ms
-        lately = now_ms - self.seen.last_ms <= self._lately_ms and not self.seen.present(now_ms).answers
-        kept = self.seen.luck < _CHANCE or self.seen.bad <= self.share * self.seen.asked
-        whole = good >= self._healthy and now_ms - good_ms >= _STEADY and self.seen.by_chance(0.5) < _HALF
-        few = self.seen.answers < _TELLING
-        if lately and kept and whole:
-            asked, bad = self.seen.others
-            if chance(self.share, asked, bad) < self._risk or self.seen.outage(now_ms).least_ms > self.hiccup_ms:
-                return Standing(True, since_ms=good_ms, ill_ms=self.seen.ill_ms)
-            return Standing(True, since_ms=good_ms if bad > self.share * asked + 1 else self.seen.first_ms or 0)
-        if self.seen.luck > _LUCKY and (told := self.broken(now_ms, over=True)):
-            return Standing(False, told, ill_ms=self.seen.ill_ms, broke=self.broke(now_ms), few=few)
-        row = f"{self.name} has had {f'only {good}' if good else 'no'} good answer{'s' * (good > 1)} in a row so far"
-        return Standing(None, self.counts() if self.seen.bad > 1 or (self.seen.bad and whole) else row, few=few)
+        seen = self.seen
+        lately = now_ms - seen.last_ms <= self._lately_ms and not seen.present(now_ms).answers
+        kept = self._kept(seen.asked, seen.bad) if self._faults else seen.bad <= self.share * seen.asked
+        whole = seen.good >= self._healthy and now_ms - seen.good_ms >= _STEADY and seen.by_chance(0.5) < _HALF
+        few = seen.answers < _TELLING
+        if lately and whole and (kept or seen.luck < _CHANCE):
+            if chance(self.share, *seen.others) < self._risk or seen.outage(now_ms).least_ms > self.hiccup_ms:
+                return Standing(True, since_ms=max(seen.good_ms, seen.back_ms), ill_ms=seen.ill_ms)
+            return Standing(True, since_ms=seen.back_ms)
+        if seen.luck > _LUCKY and (told := self.broken(now_ms, over=True)):
+            return Standing(False, told, ill_ms=seen.ill_ms, broke=self.broke(now_ms), few=few)
+        told = self.counted.too_many() if seen.bad > 1 or (seen.bad and whole) else self.counted.too_few(seen.good)
+        return Standing(None, told, few=few)
 
-    def counts(self) -> str:
-        """How many answers were wrong, and how many may be."""
-        return f"{self._wrong(f' of {self.name}')}{self._told}, the limit is {percent(self.share)}"
+    def _kept(self, asked: float, bad: float) -> bool:
+        """Whether none of these answers was bad, or so few that one more would be allowed, too."""
+        return bad <= 0 or bad + 1 <= self.share * asked
 
     def _too_long(self, outage: Outage, *, over: bool) -> bool:
         """Whether the service was certainly away for longer than it may be, and not by chance. An outage may begin with
@@ -155,13 +166,6 @@ class Promise:
             return False
         return not ill or chance(1 - bad / asked, past, past - ill) < _ALIKE
 
-    def _wrong(self, of: str = "") -> str:
-        return f"{self.seen.bad:.0f} of {many(self.seen.asked)} {self.what}{of} were wrong"
-
-    @property
-    def _told(self) -> str:
-        return f" ({self.seen.told})" if self.seen.told else ""
-
     @property
     def _beside(self) -> tuple[float, float]:
         """How many answers there were beside the worst burst, which is tolerated, and how many of them were bad."""
@@ -174,7 +178,7 @@ class OfAnswers(Promise):
 
     def __init__(self, probe: ResolvedProbe, share: float) -> None:
         # The next question follows within its interval, or once the last one has had its time.
-        super().__init__(probe, share, int(1000 * (2 * probe.interval_seconds + probe.timeout_seconds)))
+        super().__init__(probe, share, int(2000 * probe.interval_seconds), timeout_ms=int(1000 * probe.timeout_seconds))
         self._in_a_row = probe.failure_threshold
         self._lately_ms = int(2000 * probe.interval_seconds) + _LAG
 
@@ -188,13 +192,12 @@ class OfRequests(Promise):
     """That of a probe of traffic: all requests of a second count together, and errors come by chance, too. So
     `evidence` says what is certain."""
 
-    what = "requests"
     _clearly_ms = 2_000
 
-    def __init__(self, probe: ResolvedProbe, share: float, risk: float, slow: str = "") -> None:
-        """`slow` says what requests did that were too slow; "" if only failed ones are bad."""
-        super().__init__(probe, share, _SPEAKS, risk)
-        self._slow = slow
+    def __init__(self, probe: ResolvedProbe, share: float, risk: float, below_ms: float = 0) -> None:
+        """Requests that take `below_ms` or longer are bad, too; 0: only failed ones are."""
+        super().__init__(probe, share, _SPEAKS // 2, risk)
+        self._below_ms = below_ms
         self._breach = Breach(share, risk, max(1, probe.hiccup_seconds))
 
     def compare(self, before: Sequence[Answer]) -> None:
@@ -202,6 +205,7 @@ class OfRequests(Promise):
         busy = [one.begin_ms for one in before if one.asked]
         if len(busy) > 1:
             self.seen.speaks_ms = min(_SPEAKS, 2 * (busy[-1] - busy[0]) // (len(busy) - 1))
+            self.seen.rate = 1000 * self._past[0] / (busy[-1] + 1000 - busy[0])
 
     def take(self, one: Answer, window: tuple[int, int] = ALWAYS) -> None:
         self._breach.see(one.asked, one.bad)
@@ -211,10 +215,9 @@ class OfRequests(Promise):
     def _too_many(self, *, over: bool) -> bool:
         return super()._too_many(over=over or self._breach.refuted)
 
-    def _wrong(self, of: str = "") -> str:
-        did = self._slow if self.seen.failed * 2 < self.seen.bad else "failed"
-        counted = f"{many(self.seen.bad)} of {many(self.seen.asked)} requests{of} {did or 'failed'}"
-        return counted if self.seen.bad else f"the requests{of} were not answered"
+    @property
+    def counted(self) -> Counted:
+        return super().counted._replace(traffic=True, slower_ms=self._below_ms * (self.seen.failed * 2 < self.seen.bad))
 
 
 class OfThroughput(OfRequests):
@@ -244,11 +247,12 @@ class OfThroughput(OfRequests):
     def take_late(self, one: Answer) -> None:
         """They were missing already."""
 
-    def _wrong(self, of: str = "") -> str:
-        return f"{number(self._succeeded / max(self._seconds, 1))} requests{of} succeeded a second"
+    @property
+    def counted(self) -> Counted:
+        return super().counted._replace(throughput=(self._succeeded / max(self._seconds, 1), self._bound))
 
-    def counts(self) -> str:
-        return f"{self._wrong(f' of {self.name}')}, promised: more than {number(self._bound)}"
+    def _kept(self, asked: float, bad: float) -> bool:
+        return bad <= self.share * asked  # these are shares of a bound that has its room already
 
 
 def promises(probe: ResolvedProbe, share: float | None, risk: float) -> list[Promise]:
@@ -263,7 +267,7 @@ def promises(probe: ResolvedProbe, share: float | None, risk: float) -> list[Pro
     if errors is not None:
         found.append(OfRequests(probe, errors, risk))
     if latency is not None:
-        found.append(OfRequests(probe, 1 - latency.for_share, risk, f"took longer than {number(latency.below_ms)} ms"))
+        found.append(OfRequests(probe, 1 - latency.for_share, risk, latency.below_ms))
     if bound is not None:
         found.append(OfThroughput(probe, bound, risk))
     return found

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from raftchaos.core.judging.promises import Standing
+from raftchaos.core.answers import quoted
+from raftchaos.core.judging.promises import Promise, Standing
 from raftchaos.model.tasks import Task
 
 WATCHED: Final = 10.0
@@ -24,6 +25,8 @@ class Recovery(NamedTuple):
     recovered_ms: int | None = None
     broke: tuple[int, int] = (0, 0)
     """When it was decided that it is broken."""
+    anyway: str = ""
+    """Why the faults may not be what broke it."""
 
 
 def recovery(now_ms: int, task: Task, off_ms: int, found: list[Standing]) -> Recovery:
@@ -51,6 +54,15 @@ def recovery(now_ms: int, task: Task, off_ms: int, found: list[Standing]) -> Rec
     if recovered_ms > within * 1000:
         return Recovery(True, unknown=f"first seen healthy only {told}")
     return Recovery(True, recovered_ms=max([off_ms, *(one.since_ms for one in found if one.ill_ms)]) - off_ms)
+
+
+def after_one_shot(now_ms: int, step: str, promises: list[Promise], recovered: Recovery) -> Recovery:
+    """An outage after a one-shot fault is its doing, however soon the service has recovered."""
+    after = f"after the step {quoted(step)}, "
+    if away := next(filter(None, (one.away(now_ms) for one in promises)), ""):
+        return Recovery(True, after + away)
+    doubt = next(filter(None, (one.maybe_away(now_ms) for one in promises)), "")
+    return Recovery(True, unknown=after + doubt) if doubt else recovered
 
 
 def patience(task: Task, found: Iterable[Standing]) -> float:

@@ -27,12 +27,12 @@ from raftchaos.core.judging.evidence import RISK
 from raftchaos.core.judging.parts import Part, parts_of, since
 from raftchaos.core.judging.promises import Standing, promises
 from raftchaos.core.judging.readings import CLIENTS, Sent
-from raftchaos.core.judging.recovery import Recovery, patience, recovery, slowest
+from raftchaos.core.judging.recovery import Recovery, after_one_shot, patience, recovery, slowest
 from raftchaos.core.judging.watching import ProbeWatch, watch_of
 from raftchaos.core.measures.response_times import response_times
 from raftchaos.core.progress import Progress
 from raftchaos.core.state import ClusterState
-from raftchaos.core.wording.causes import causes, survived
+from raftchaos.core.wording.causes import causes, fails_anyway, survived
 from raftchaos.core.wording.clients import clients_saw
 from raftchaos.model.judged import SENTENCE, Asserted, BrokeIn, Judged, ProbeSeen, Under
 from raftchaos.model.nodes import NodeStatus
@@ -46,6 +46,7 @@ POOLS: Final = 30.0
 """Seconds after the last fault for which it is watched until clients keep as many connections as before, at most."""
 
 _BETWEEN: Final = "and between the pulses, "
+_CUT: Final = (reasons.PAUSED, reasons.NODE_DRAINED)  # nobody waited until the target of a one-shot fault was back
 _FEW: Final = 5  # answers are waited for after a one-shot fault, unless they take too long
 _BEFORE: Final = 15_000  # ms before the last fault was off, in which what made the service ill may have happened
 
@@ -248,8 +249,9 @@ class SteadyStates(Judge):
         doubts = [one.doubt(now_ms, whole_ms, once=part.once) for one in found]
         doubts += [_BETWEEN + told for one in between if (told := one.doubt(now_ms, whole_ms, once=False))]
         if part.once:  # what it ended was away for so long
-            away = [one for probe in probes for one in probe.again(part.away) if whole_ms > one.hiccup_ms]
-            doubts += [one.doubt(part.off_ms, whole_ms, once=not one.seen.bad) for one in away]
+            away = [one for probe in probes for one in probe.again(part.away) if whole_ms >= one.hiccup_ms]
+            doubts += [one.doubt(part.off_ms, whole_ms, once=True) for one in away]
+            doubts += [f"the step was cut short: {run.reason}" for run in part.runs if run.reason in _CUT]
         doubt = probes_hit(task, part.runs) or next(filter(None, doubts), "")
         few = part.once and any(one.seen.answers < _FEW for one in found)
         wait = LATEST + slowest(task) if doubt or few else 0.0  # who has asked under the fault may still wait
@@ -297,6 +299,7 @@ class SteadyStates(Judge):
             task.judged,
             broken=clip(after.broken, SENTENCE),
             unknown=task.judged.unknown or clip(after.unknown, SENTENCE),
+            anyway=clip(after.anyway, SENTENCE),
             recovered_ms=after.recovered_ms,
             probes=seen,
             assertions=_known(task.judged.assertions, asserted),
@@ -322,13 +325,17 @@ class SteadyStates(Judge):
 
     def _recovered(self, task: Task, off_ms: int, found: list[Standing]) -> Recovery:
         after = recovery(self._now_ms, task, off_ms, found)
+        probes = [one for one in self._watch(task).probes if Phase.CHAOS in one.probe.during]
         last = max(self._state.runs_of(task.id), key=lambda run: run.ended_ms, default=None)
         step = task.orchestration.steps[last.id.step] if last and last.survival is not Survival.BROKE else None
         if after.over and step and not (after.broken or task.final or step.lasts):
-            # an outage after a one-shot fault is its doing, however soon the service recovers
-            aways = (one.away(self._now_ms) for one in self._watch(task).probes if Phase.CHAOS in one.probe.during)
-            away = next(filter(None, aways), "")
-            after = Recovery(True, f"after the step {quoted(step.name)}, {away}") if away else after
+            after = after_one_shot(self._now_ms, step.name, [one for probe in probes for one in probe.health], after)
+        for probe in probes if after.over and (after.broken or task.judged.broke_in) else ():
+            if (beat := probe.rhythm(off_ms)) and beat.anyway:
+                told = fails_anyway(probe.probe.name, beat.every_ms)
+                return Recovery(True, unknown=told, anyway=told)
+            if beat and self._now_ms < beat.due_ms + LATEST * 1000:
+                return Recovery(False)
         since_ms = after.broke[0] or self._watch(task).well_ms or off_ms - _BEFORE
         blame = after.broken and self._own_doing(task, (), since_ms, after.broke[1])
         return Recovery(True, unknown=after.broken + blame) if blame else after

@@ -15,6 +15,8 @@ from raftchaos.records.record import INTEGER
 _RARE: Final = 0.1  # chance of so many bad answers, if no more are than may be, that ends a row of good ones
 _LITTLE: Final = 1_000  # ms by which an outage may look longer than it is
 _UNEVEN: Final = 2  # seconds' worth of requests by which a burst may have more than is usual
+HEALTHY: Final = 5
+"""Good answers in a row until a service looks healthy: half of it may be dead."""
 ALWAYS: Final = (0, INTEGER)
 """A window without an end."""
 
@@ -70,13 +72,14 @@ class Outage(NamedTuple):
 class Stretch:
     """Takes in one answer after another, in the order of their questions."""
 
-    def __init__(self, share: float, speaks_ms: int, burst_ms: int) -> None:
-        """This `share` of the answers may be bad. One speaks for `speaks_ms` at most, and a burst of bad ones lasts for
-        `burst_ms` at most."""
-        self._share, self.speaks_ms, self._burst_ms = share, speaks_ms, burst_ms
+    def __init__(self, share: float, speaks_ms: int, burst_ms: int, timeout_ms: int = 0) -> None:
+        """This `share` of the answers may be bad. One speaks for `speaks_ms` at most, which include its `timeout_ms`. A
+        burst of bad ones lasts for `burst_ms` at most."""
+        self._share, self.speaks_ms, self._burst_ms, self._timeout_ms = share, speaks_ms, burst_ms, timeout_ms
         self._recent: deque[Answer] = deque()
         self._window = ALWAYS
-        self.last_ms = self._seen_ms = self._served_ms = 0
+        self.last_ms = self._ended_ms = self._served_ms = self._most_ms = 0
+        self._seen_ms, self._open = [0, 0], False  # by answers, and by seconds in which their requests waited
         self._longest = self._outage = Outage()
         self.asked = self.bad = self.failed = 0.0
         self.answers = self._ill = self._good_ill = 0  # those of which more were bad than may be, and in the last row
@@ -89,25 +92,47 @@ class Stretch:
         """The last answers in a row of which no more were bad than may be, and no more one after the other."""
         self.good_ms = self.ill_ms = 0
         """When the first of them was asked, and when the last one that was not as it may be."""
+        self.back_ms = 0
+        """When the first good answer came after the last sign that the service was not healthy yet."""
         self._good_asked = self._good_bad = 0.0
+        self.rate = self.failing_ms = self._failing_ms = 0.0
+        """Requests a second before the faults; and the longest time in which most of those that were sent waited, and
+        went wrong in the end. They may end among good ones, so that no second looks like an outage."""
+        self.gap_ms = 0
+        """The longest time of which answers are missing."""
         self.told = ""
         """What was found last that was not as expected."""
 
     def take(self, one: Answer, window: tuple[int, int] = ALWAYS) -> None:
         """The next answer, asked in this window (begin and end, ms). Nothing is known of the time between windows."""
         if window != self._window:
-            self._seen_ms, self.last_ms = self.seen_ms(INTEGER), 0
+            self._seen_ms, self.last_ms = self._spoken(INTEGER), 0
             self._close(self._window[1])
             self._window, self._served_ms = window, window[0]
+        self.gap_ms *= one.begin_ms >= self.last_ms  # else a new leader hears an earlier asker, who fills the gap
+        gap_ms = one.begin_ms - (max(self._ended_ms, window[0]) or one.begin_ms)
+        if gap_ms > 2 * _LITTLE + (self.speaks_ms - self._timeout_ms) * bool(one.asked):
+            self.gap_ms = max(self.gap_ms, gap_ms)
+            self._most_ms = max(self._most_ms, one.begin_ms - (self._served_ms or one.begin_ms))
         if one.served:
-            self._seen_ms = self.seen_ms(one.begin_ms)
-        self.last_ms = one.begin_ms if one.asked else 0
+            self._seen_ms = self._spoken(one.begin_ms)
+        self.last_ms, self._open = one.begin_ms if one.asked else 0, one.open
         counted = one._replace(asked=0, bad=0) if one.open else one
         self.told = one.told or self.told
         if one.asked:
+            self._ended_ms = max(self._ended_ms, one.end_ms)
             self.count(counted)
             self._see_outage(one)
         self._see_good(one, counted)
+        self._see_back(one)
+
+    def _see_back(self, one: Answer) -> None:
+        """Only a single bad answer among many good ones is taken for chance."""
+        row = self.good < HEALTHY or self._good_bad > max(1, self._share * self._good_asked)
+        if (one.bad and row and self.bad > self._share * self.asked) or self._outage.about_ms > _LITTLE:
+            self.back_ms = 0
+        if one.asked and one.served and not self.back_ms:  # a first answer that is slow is no sign of illness
+            self.back_ms = max(one.begin_ms, one.end_ms - _LITTLE) if self._ill else one.begin_ms
 
     def _see_outage(self, one: Answer) -> None:
         if one.served:
@@ -140,9 +165,19 @@ class Stretch:
         return chance(1 - share, self.good, self.good - self._good_ill)
 
     def seen_ms(self, until_ms: int) -> int:
-        """For how long somebody saw the service answer well until then."""
+        """For how long somebody saw the service answer well until then. A slow request tells of one moment, so either
+        the seconds in which it waited count, or that in which it was answered."""
+        return max(self._spoken(until_ms))
+
+    def _spoken(self, until_ms: int) -> list[int]:
         spoken = min(until_ms, self._window[1]) - self.last_ms if self.last_ms and not self._outage.answers else 0
-        return self._seen_ms + max(0, min(spoken, self.speaks_ms))
+        found = self._seen_ms.copy()
+        found[self._open] += max(0, min(spoken, self.speaks_ms))
+        return found
+
+    def most_ms(self, until_ms: int) -> int:
+        """How long an outage lasted at most until then, also one of which answers are missing."""
+        return max(self._most_ms, self.present(until_ms).most_ms)
 
     def outage(self, until_ms: int) -> Outage:
         """The longest one until then."""
@@ -173,9 +208,12 @@ class Stretch:
         """Count an answer, whatever time it tells of. Requests that hung may all end in the same second: no more of
         them are part of a burst than usually come in its time."""
         self.asked, self.bad, self.failed = self.asked + one.asked, self.bad + one.bad, self.failed + one.failed
-        beyond = max(
-            0.0, min(one.bad, one.waited) - (self._burst_ms / 1000 + _UNEVEN) * self.asked / (self.answers + 1)
-        )
+        late = min(one.bad, one.waited)
+        if not one.open:
+            most = 0 < self.rate <= 2 * late
+            self._failing_ms = self._failing_ms + 1000 * min(late, max(1, self.rate)) / self.rate if most else 0
+            self.failing_ms = max(self.failing_ms, self._failing_ms)
+        beyond = max(0.0, late - (self._burst_ms / 1000 + _UNEVEN) * self.asked / (self.answers + 1))
         if self._burst_ms:
             self._recent.append(one._replace(asked=one.asked - beyond, bad=one.bad - beyond))
         while self._recent and self._recent[0].begin_ms <= one.begin_ms - self._burst_ms:
@@ -185,4 +223,4 @@ class Stretch:
             self.burst = max(self.burst, (bad, asked))
 
     def _close(self, at_ms: int) -> None:
-        self._longest, self._outage = self.outage(at_ms), Outage()
+        self._most_ms, self._longest, self._outage = self.most_ms(at_ms), self.outage(at_ms), Outage()

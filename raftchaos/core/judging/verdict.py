@@ -41,6 +41,8 @@ def conclude(progress: Progress, judged: Judged) -> Conclusion:
         broke = task.final is TaskStatus.ABORTED and reasons.of_text(task.reason) == reasons.STEADY_STATE
         if judged.broken and not broke:
             return Conclusion(task.final, Verdict.FAILED, f"{reasons.STEADY_STATE}: {judged.broken}{progress.where}")
+        if broke and judged.anyway:
+            return Conclusion(task.final, Verdict.INCONCLUSIVE, f"{reasons.UNKNOWN}: {judged.anyway}")
         if broke:
             later = f"; {judged.broken}" if judged.broken else aftermath(judged.probes)
             said = task.judged.broke_in is None  # it ended between two steps, because it did not recover

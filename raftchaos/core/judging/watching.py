@@ -12,6 +12,7 @@ from raftchaos.core.answers import quoted
 from raftchaos.core.judging.parts import Part, Place
 from raftchaos.core.judging.promises import Promise, Standing
 from raftchaos.core.judging.readings import Reading
+from raftchaos.core.judging.rhythm import Rhythm, rhythm
 from raftchaos.core.judging.stragglers import Stragglers
 from raftchaos.core.judging.stretch import Answer
 from raftchaos.model.probes import traffic
@@ -77,7 +78,7 @@ class ProbeWatch(ABC):
 
     def standing(self, now_ms: int) -> Standing:
         """How healthy the service is now: as it is for the asker that finds it worst."""
-        found = [one.standing(now_ms) for some in self._health.values() for one in some]
+        found = [one.standing(now_ms) for one in self.health]
         if not found:
             return Standing(None, f"{quoted(self.probe.name)} has not been asked yet")
         worst = min(found, key=lambda one: (one.holds is not False, one.holds is True))
@@ -86,9 +87,15 @@ class ProbeWatch(ABC):
         since_ms, ill_ms = (max(getattr(one, of) for one in found) for of in ("since_ms", "ill_ms"))
         return Standing(True, since_ms=since_ms, ill_ms=ill_ms)
 
-    def away(self, now_ms: int) -> str:
-        """An outage since the faults are off that was too long, as a sentence; "" if there was none."""
-        return next((told for some in self._health.values() for one in some if (told := one.away(now_ms))), "")
+    @property
+    def health(self) -> list[Promise]:
+        """Its promises since that moment, of each asker."""
+        return [one for some in self._health.values() for one in some]
+
+    def rhythm(self, off_ms: int) -> Rhythm | None:
+        """That of its outages, if the last fault ended then and all its answers are still known."""
+        answers = [some[0] for asker, some in self._recent if asker == self._recent[-1][0]]
+        return rhythm(answers, off_ms) if answers and answers[0].begin_ms < self._first_ms else None
 
     def of(self, part: Part) -> list[Promise]:
         """Its promises in a part, of each asker. Without any answer they have seen nothing."""
@@ -138,7 +145,7 @@ class ProbeWatch(ABC):
         """Promises that know how the service was before."""
         made = self._make()
         past = [some for some in self._past.get(asker, ()) if some[0].begin_ms < self._first_ms]
-        for place, one in enumerate(made if past and self._first_ms < INTEGER else ()):
+        for place, one in enumerate(made if self._first_ms < INTEGER else ()):
             one.compare([some[place] for some in past])
         return made
 
@@ -195,7 +202,7 @@ class TrafficWatch(ProbeWatch):
     """Of a probe of traffic: the seconds of all nodes are added up and judged in their order.
 
     A request counts once, when it has ended. If that is after a fault under which it was sent, and it went wrong, it
-    counts for that fault. If nobody was answered in a second though somebody waited, the next answers say how it was:
+    counts for that fault. If requests piled up in a second, or only waited, the next answers say how it was:
     clients that give up were not served from the first second on.
     """
 
@@ -241,6 +248,9 @@ class TrafficWatch(ProbeWatch):
         found = super().standing(now_ms)
         if self._hung and found.holds is not False:
             return Standing(None, f"no request to {quoted(self.probe.name)} was answered for {len(self._hung)} s")
+        lately = (zip(self.health, one.counts, strict=False) for one in self._open.values())
+        if found.holds and any(bad > one.share * asked for some in lately for one, (asked, bad) in some):
+            return Standing(None, f"the last requests to {quoted(self.probe.name)} went wrong")
         return found
 
     def _judge(self, second: int, one: Reading, parts: Sequence[Part]) -> None:
@@ -249,16 +259,18 @@ class TrafficWatch(ProbeWatch):
         for part, ended, most in self._stragglers.see(span[1], one, parts):
             for promise, (_, bad) in zip(self._in(self._parts, part, ""), one.counts, strict=True):
                 promise.take_late(Answer(*span, ended, min(bad, most), failed=min(one.failed, most), waited=ended))
-        if one.hung:
+        piled_up = one.waiting.requests > 2 * waited + one.counts[0][0] and not any(bad for _, bad in one.counts)
+        if one.hung or piled_up:
             self._hung.append(second)
             self._asked_ms = 1000 * second
             return
         answers = tuple(Answer(*span, asked, bad, "", one.failed, one.took_ms, waited) for asked, bad in one.counts)
         if one.counts[0][0]:
             self._asked_ms = 1000 * second
-            # quick answers beside failed ones come from others than those who had waited
-            waited = one.took_ms >= 500 * len(self._hung) or not one.failed
-            self._resolve(answers if waited else (Answer(0, 0, 1, 1),) * len(answers), parts)
+            # quick answers come from others than those who had waited: these have failed, or still wait
+            others = Answer(0, 0, 1, 1) if one.failed else Answer(0, 0, 0)
+            quick = one.took_ms < 500 * len(self._hung)
+            self._resolve(tuple(others if quick and like.served else like for like in answers), parts)
             self._usual_ms = max(self._usual_ms, one.took_ms)
         self._take("", answers, parts)
 
@@ -268,7 +280,9 @@ class TrafficWatch(ProbeWatch):
         for second in hung:
             begin_ms, end_ms = 1000 * (second - 1), 1000 * second
             bad = Answer(begin_ms, end_ms, 1, 1, open=True)
-            good = bad._replace(end_ms=max(end_ms, like[0].end_ms), bad=0, took_ms=like[0].took_ms)
+            good = Answer(
+                begin_ms, max(end_ms, like[0].end_ms), min(1, like[0].asked), took_ms=like[0].took_ms, open=True
+            )
             self._take("", tuple(good if one.served else bad for one in like), parts)
 
 

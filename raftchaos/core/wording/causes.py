@@ -74,6 +74,14 @@ def survived(task: Task, runs: Iterable[Run], seen: Iterable[ProbeSeen]) -> str:
     return f"{told}; the longest outage lasted {seconds(away_ms)}{limit}" if away_ms >= 1000 else told
 
 
+def fails_anyway(probe: str, every_ms: int) -> str:
+    """That outages come at these intervals whatever is done."""
+    return (
+        f"{quoted(probe)} finds an outage about every {seconds(every_ms)}, also without faults; to see whether they "
+        "began with the faults, give the first step a longer delayBeforeSeconds"
+    )
+
+
 def aftermath(seen: Iterable[ProbeSeen]) -> str:
     """What went wrong between the faults and after them, beginning with "; ". Empty if that adds little."""
     worst = max(seen, key=lambda one: one.whole.bad - one.under.bad, default=ProbeSeen(""))

@@ -197,6 +197,7 @@ def test_a_stage_of_a_rollout(trial: Trial, upstream: Upstream) -> None:
         "type": "http",
         "parameters": {"url": f"http://127.0.0.1:{upstream.port}/"},
         "during": ["before", "chaos"],  # it would be watched for ten seconds after the last fault
+        "hiccupSeconds": 10,  # nobody asks until another node has taken over
     }
     more = {"steadyState": [probe], "rollout": {"stages": [1, 2], "holdSeconds": 1}}
     task = trial.cluster.submit(orchestration("parallel", [step("one", 18)], trial.both, **more))

@@ -7,7 +7,8 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.core import commands as c
-from raftchaos.core.judging.by_hand import own_doing, pods_away, probes_hit
+from raftchaos.core.judging.by_hand import own_doing, probes_hit
+from raftchaos.core.wording.mishaps import pods_away
 from raftchaos.model.nodes import NodeStatus
 from raftchaos.model.pod_probes import SPARED, PodProbe
 from raftchaos.model.resolved import Pod, ResolvedFault

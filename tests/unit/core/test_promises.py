@@ -70,6 +70,31 @@ def test_one_bad_answer_among_few_is_no_outage_unless_it_hangs() -> None:
     assert promise.doubt(71_000, 70_000, once=False)
 
 
+@pytest.mark.parametrize(
+    ("answers", "doubt"),
+    [
+        ("+-" + "+" * 20 + "-" + "+" * 22, ""),
+        (
+            "+-" + "+" * 20 + "-" + "+" * 21,
+            "2 of 44 answers of 'shop' were wrong (503), the limit is 5 %, too close to tell",
+        ),
+        ("+++++????+++++", ""),
+        ("+++-+????+++++", "1 of 10 answers of 'shop' were wrong (503), and others are missing for 5 s"),
+    ],
+)
+def test_a_pass_does_not_hinge_on_one_answer_nor_on_missing_ones(answers: str, doubt: str) -> None:
+    assert asked(answers).doubt(1000 * len(answers) + 1000, 1000 * len(answers), once=False) == doubt
+
+
+def test_requests_that_time_out_among_good_ones_were_an_outage_when_they_were_sent() -> None:
+    promise = of_traffic({"errorShareBelow": 0.3}, [], hiccup=1)
+    promise.compare([Answer(1000 * second, 1000 * second + 1000, 5) for second in range(10)])
+    for second in range(10, 70):
+        late = 5 * (20 <= second < 23)
+        promise.take(Answer(1000 * second, 1000 * second + 1000, 5 + late, late, failed=late, waited=late))
+    assert promise.doubt(70_000, 60_000, once=False) == "'shop' had no good answer for 0 s to 3 s, the limit is 1 s"
+
+
 def test_a_step_ends_early_only_after_so_many_bad_answers() -> None:
     assert not asked("+++" + "-" * 7, failure_threshold=8).broken(11_000, over=False)
     assert asked("+++" + "-" * 8, failure_threshold=8).broken(12_000, over=False)
