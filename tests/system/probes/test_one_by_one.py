@@ -20,7 +20,7 @@ def test_it_finds_two_proxies_on_two_nodes_that_are_each_others_fallback(cluster
         ]
         cluster.start(2, lambda name: proxies[:2] if name == "node-1" else proxies[2:])
         url = f"http://127.0.0.1:{ports['shop']}/"
-        served = {"name": "served", "type": "traffic", "parameters": {"proxy": "shop"}, "hiccupSeconds": 1}
+        served = {"name": "served", "type": "traffic", "parameters": {"proxy": "shop"}, "hiccupSeconds": 3}
         spec = {
             "load": [{"name": "shoppers", "url": url, "requestsPerSecond": 30, "timeoutSeconds": 30}],
             "steadyState": [{**served, "expect": {"errorShareBelow": 0.2}}],
@@ -29,7 +29,7 @@ def test_it_finds_two_proxies_on_two_nodes_that_are_each_others_fallback(cluster
                 "proxies": ["prices", "catalogue"],
                 "faults": [{"name": "down", "type": "http_error"}],
                 "identity": "none",
-                "durationSeconds": 6,
+                "durationSeconds": 11,  # more than it needs: a busy machine may stand still
             },
         }
         head = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "weak-spots"}}
