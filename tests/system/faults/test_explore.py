@@ -23,6 +23,7 @@ from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.core.tickets import Deal, Result, Seen
 from raftchaos.errors import ProxyUnavailable
+from raftchaos.http_client import http_session
 from raftchaos.proxy.workers import ProxyWorkers
 from tests.system.faults.test_grpc import Shop
 from tests.unit.proxy.certificates import write_certificate
@@ -103,7 +104,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
                 ProxySpec(name, addresses[name], f"127.0.0.1:{ports[name]}", certificate, key), sock
             )
             await proxies.inject(FaultSpec(f"{RUN}@{name}", "explore", name, SEARCH, SEED, boot() + 120))
-        session = await stack.enter_async_context(aiohttp.ClientSession())
+        session = await stack.enter_async_context(http_session())
         async with asyncio.timeout(90):
             yield World(proxies, addresses, session, stock)
 
