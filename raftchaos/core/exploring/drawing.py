@@ -118,13 +118,15 @@ class Drawing:
     def _unmeasured(self, turn: int | None) -> Faults:
         """A fault that has been alone too seldom, with what leads to it."""
         endpoint = self.endpoint
-        few = [fault for fault, samples in endpoint.baseline.alone.items() if len(samples) < SAMPLES]
-        if not few:
-            return ()
-        fault = few[self._chance.below(len(few))]
-        faults = plus(endpoint.routes.to[endpoint.field.proxy[fault]][0], fault)
-        fine = faults in endpoint.proofs and endpoint.field.turn_of(faults) == turn
-        return faults if fine and self._allowed(faults) and self._ready(faults) else ()
+        sets = (
+            plus(routes[0], fault)
+            for proxy, routes in endpoint.routes.to.items()
+            for fault in endpoint.field.at[proxy]
+            if len(endpoint.baseline.alone.get(fault, ())) < SAMPLES
+        )
+        few = [faults for faults in sets if faults in endpoint.proofs and endpoint.field.turn_of(faults) == turn]
+        faults = few[self._chance.below(len(few))] if few else ()
+        return faults if self._allowed(faults) and self._ready(faults) else ()
 
     def _wanted(self, turn: int | None) -> Faults:
         queue = self._queues.get(turn, [])

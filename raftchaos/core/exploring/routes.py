@@ -11,7 +11,7 @@ from raftchaos.core.exploring.sets import Field, parts, plus, within
 from raftchaos.core.exploring.table import Dealt
 from raftchaos.model.weak_spots import Faults
 
-_ASKED: Final = 3  # times that a set is tried alone, to see whether it leads to a proxy
+_ASKED: Final = 12  # times that a set is tried alone, to see whether it leads to a proxy; a cache may answer many
 
 
 class Routes:

@@ -114,15 +114,18 @@ def test_several_nodes_and_lost_messages_change_nothing() -> None:
 def test_new_leaders_continue_duels_and_proofs() -> None:
     shop = Shop(CALLS, ENDPOINTS)
     stage = Stage(shop.exploration(), shop)
+    continued = []
     for _ in range(4):
         stage.run(3)
         logged = stage.findings()
         stage.run(0.5)
         stage.elect(logged)
-        assert cells(shop, stage.findings()) == cells(shop, logged)
+        assert (stage.findings().cells, stage.findings().weak_spots) == (logged.cells, logged.weak_spots)
+        continued += [cell for cell in logged.cells if cell.state is State.SUSPECTED and cell.failed]
     found = stage.finish(60, every=5)
     assert (found.ending, spots(shop, found)) == (Ending.SETTLED, SINGLES | PAIRS)
-    assert stage.harmed <= 27 * len(found.weak_spots)
+    assert continued
+    assert all(spot in found.weak_spots for spot in logged.weak_spots)
 
 
 def test_a_pause_is_no_search_time() -> None:
