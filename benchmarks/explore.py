@@ -4,7 +4,7 @@
     python benchmarks/explore.py --errors 200
 
 500 requests a second, of which 5 % may take part. All searches get reports and deal tickets four times a second. The
-constants of the search were chosen on seeds below 20.
+constants of the search were chosen on seeds below 10.
 """
 
 from __future__ import annotations
