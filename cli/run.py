@@ -81,12 +81,14 @@ def command(
     why_not = f"{scheduled[0].name} has a schedule, which needs one that stays" if scheduled else ""
     _say_prices(documents)
     peers = peers_or_own(peers, files, why_not=why_not)
+    from raftchaos.cli.waiting import until_signal
+
     if dry_run:
         from raftchaos.cli.dry_run import look_at_searches, preview_parts
 
         searching = any(one.data["spec"].get("explore") for one in chosen)
         previews, idle = ask(peers, lambda client: _preview(client, chosen, documents))
-        looks = ask(peers, lambda client: look_at_searches(client, chosen, previews)) if searching else {}
+        looks = ask(peers, lambda client: until_signal(look_at_searches(client, chosen, previews))) if searching else {}
         parts = [part for one in previews for part in preview_parts(one, looks.get(one.name))]
         data = {"previews": previews, **({"looks": list(looks.values())} if looks else {})}
         show(output, data, *parts, *(f"[yellow]{plain(line)}[/]" for line in idle))
@@ -107,8 +109,6 @@ def command(
             return 0
         for one in schedules:
             say(f"{one.name} runs by its schedule: `raftchaos schedule show {one.name}`")
-    from raftchaos.cli.waiting import until_signal
-
     if not (wait or reports or (len(chosen) > 1 and not together)):
         views = ask(peers, lambda client: until_signal(_begin(client, chosen, documents)))
         show(output, {"tasks": views}, *(f"submitted {view.id}" for view in views))

@@ -11,6 +11,7 @@ from typing import Any
 
 import psutil
 
+from raftchaos.subprocesses.launch import free_port
 from tests.system.harness import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
 
 # Whatever runs in the background of a shell ignores Ctrl-C, and so would its children.
@@ -85,6 +86,26 @@ def test_without_wait_ctrl_c_ends_what_the_command_has_not_named_yet(
     assert waiting.returncode == 130, told
     assert f"all faults are reverted; to run it again: `raftchaos run {file} --peer " in told
     assert [task["status"] for task in cluster[peer].get("/api/v1/tasks")["tasks"]] == ["cancelled"]
+
+
+def test_the_task_of_a_dry_run_ends_with_it(cluster: Cluster, tmp_path: Path) -> None:
+    """That of a search, which looks at the traffic for a minute if there is none."""
+    proxies = [{"name": name, "listen": f"127.0.0.1:{free_port()}", "upstream": "127.0.0.1:9"} for name in "ab"]
+    peer = cluster.start(1, lambda _: proxies)["node-1"]
+    probe = {"name": "served", "type": "traffic", "parameters": {"proxy": "a"}, "expect": {"errorShareBelow": 0.01}}
+    spec = {"steadyState": [probe], "explore": {"entry": "a", "proxies": ["b"]}}
+    file = tmp_path / "search.yaml"
+    file.write_text(json.dumps({**orchestration("parallel", []), "spec": spec}))
+    command = [*RAFTCHAOS, "run", str(file), "--dry-run", "--peer", f"127.0.0.1:{peer.api}"]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as waiting:
+        try:
+            wait_until(lambda: waiting.poll() is not None or peer.get("/api/v1/tasks")["tasks"], 60, "it looks")
+            waiting.send_signal(signal.SIGTERM)
+            _, told = waiting.communicate(timeout=60)
+        finally:
+            waiting.kill()
+    assert [task["status"] for task in peer.get("/api/v1/tasks")["tasks"]] == ["cancelled"], told
+    assert waiting.returncode == 143, told
 
 
 def test_a_second_sigterm_does_not_keep_it_from_reverting(cluster: Cluster, shop: Shop, tmp_path: Path) -> None:
