@@ -13,13 +13,14 @@ from raftchaos.core.exploring.routes import Routes
 from raftchaos.core.exploring.sets import Field, minus, parts, within
 from raftchaos.core.exploring.suspects import Suspects
 from raftchaos.core.exploring.table import Dealt, Purpose
-from raftchaos.core.exploring.traffic import Rate
+from raftchaos.core.exploring.traffic import SILENT, Rate
 from raftchaos.core.tickets import Ended, Result
 from raftchaos.model.weak_spots import Doubt, Faults
 
 MOST_SETS: Final = 40_000
 """Of one endpoint. All pairs fit; triples may be left out."""
 _ILL_MS: Final = 600
+_STRAY: Final = 3  # requests, after which an endpoint may never be used again
 
 
 class Endpoint:
@@ -53,6 +54,11 @@ class Endpoint:
     def usable(self) -> bool:
         """Whether its requests may get faults."""
         return self.baseline.looked >= LOOK and not self.baseline.sick
+
+    @property
+    def awaited(self) -> bool:
+        """Whether it is still looked at, and has enough requests to be waited for."""
+        return self.baseline.looked < LOOK and self.baseline.others > _STRAY and self.participants >= SILENT
 
     def per_second(self, now_ms: float) -> float:
         """Its requests at all nodes, lately."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from itertools import islice
+from math import ceil
 from typing import Final
 
 from msgspec.structs import replace
@@ -52,6 +53,7 @@ class Search:
         self._called_ms: float | None = None
         self._requests, self._participants, self._failed = known.requests, known.participants, known.failed
         self._ending = known.ending
+        self._last = known if known.ending else None  # these have no memory from which to say them anew
         self._first = term << 36
         # beyond what a leader of the same term may have dealt after it last wrote
         first = self._first + self._memory.dealt + bool(known.memory) * 2**16
@@ -108,8 +110,9 @@ class Search:
         if self._turns.turn is None:
             if self._turns.steady(self._now_ms):
                 endpoint.see_others(self._now_ms, requests, failed)
-            else:
+            else:  # those that fail slowly end after their turn
                 endpoint.baseline.others += requests
+                self._failed += max(0, failed - ceil(endpoint.baseline.failing * requests))
         else:
             endpoint.baseline.others += requests
             self._failed += failed * (not endpoint.baseline.sick)
@@ -267,6 +270,7 @@ class Search:
             over = self._now_ms >= _LOOKING_MS and any(one.baseline.looked >= LOOK for one in endpoints)
             return Ending.NOTHING_REACHED if clear or over or self._now_ms >= 5 * _LOOKING_MS else Ending.NONE
         unready = self._now_ms < _PATIENCE_MS and not all(one.usable and not one.noisy for one in endpoints)
+        unready |= any(one.awaited for one in endpoints)
         quiet = any(one.proofs for one in endpoints) and self._agenda.fastest < SILENT
         turning = self._turns.turn is not None or not self._turns.steady(self._now_ms)
         if age_ms < _LEAST_MS or unready or quiet or turning or self._agenda.busy(None) or self._waiting():
@@ -278,6 +282,8 @@ class Search:
 
     def findings(self) -> Findings:
         """All that is known, in at most `limits.EXPLORE_FINDINGS` bytes."""
+        if self._last is not None:
+            return self._last
         field, endpoints = self._field, list(self._endpoints.values())
         looked = self._ending or any(one.baseline.looked >= LOOK for one in endpoints)
         reach = summary.reach(field, self._memory.proxies, endpoints) if looked else ()

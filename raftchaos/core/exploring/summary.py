@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import takewhile
 from math import comb, sqrt
 from statistics import median
 from typing import Final
@@ -63,6 +64,9 @@ def cells(
         for faults, proof in endpoint.proofs.items():
             if len(faults) <= largest:
                 proofs.setdefault(faults, []).append((endpoint, proof))
+        if endpoint.baseline.looked < LOOK:  # it has had no faults yet, so nothing that it uses is settled
+            for faults in takewhile(lambda faults: len(faults) <= largest, endpoint.routes.sets()):
+                proofs.setdefault(faults, []).append((endpoint, Proof()))
     broken = {spot.faults: spot.arms[0] for spot in spots}
     banned, odd = set(field.broken.sets), set(field.odd.sets)
     for faults in parts(tuple(range(len(field.proxy))), largest):
@@ -105,6 +109,8 @@ def _cell(faults: Faults, proofs: list[tuple[Endpoint, Proof]], ended: bool) -> 
             state = State.UNDECIDED
             doubt = endpoint.doubt(proof) if doubt in (Doubt.NONE, Doubt.RARE) else doubt
         rank = max(rank, _ORDER.index(state))
+    if _ORDER[rank] is State.NEVER_TOGETHER and len(faults) == 1:  # requests without faults have reached its proxy
+        return Cell(faults, State.UNDECIDED, 0, 0, Doubt.RARE)
     return Cell(faults, _ORDER[rank], *_sums(healthy), doubt if _ORDER[rank] is State.UNDECIDED else Doubt.NONE)
 
 

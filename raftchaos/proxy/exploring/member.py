@@ -19,7 +19,7 @@ _LISTS: Final = ("baggage", "tracestate", "correlation-context")  # of `key=valu
 _FOLD: Final = re.compile(rb"\r?\n[ \t]+")
 _TRACEPARENT: Final = re.compile(rb"\ntraceparent:", re.I)
 _DECODINGS: Final = 4  # services that each decode a header once, and pass it on so
-_VALUE: Final = rb"(?:([0-9a-f]{8})([0-9a-f]{8})[._](([0-9]{1,19})[._]([0-9-]{0,64})))?"
+_VALUE: Final = rb"(?:([0-9a-f]{8})([0-9a-f]{8})[._](([0-9]{1,18})[._]([0-9-]{0,64})))?"
 
 
 class Member:

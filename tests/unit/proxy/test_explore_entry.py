@@ -102,6 +102,7 @@ def test_what_propagators_make_of_a_member_is_intact_and_all_else_rewritten() ->
         assert read(intact) == (77, b"1-12")
     for changed in (ours[:-1], ours[:20], ours.upper(), ours.replace(".77.", ".78."), "raftchaos=redacted"):
         assert read(changed) is REWRITTEN
+    assert read(member(2**63, 1)) is REWRITTEN  # no report could be read with such a number
     assert read(member(77, 1, seed=8)) is None
     assert reader.read(parse_request(get(f"Referer: /?a,{ours}", target=f"/?a,{ours}"))) is None
 
