@@ -63,8 +63,6 @@ class Ended(Record, frozen=True, array_like=True):
     ticket: Count
     result: Result
     took_ms: Finite
-    turn: Place | None = None
-    """That of the deal which the entry had when the request began."""
 
 
 class AtEndpoint(Record, frozen=True, array_like=True):

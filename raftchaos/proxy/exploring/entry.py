@@ -53,10 +53,10 @@ class _Others(Watcher):
 class _Participant(Watcher):
     """A request with a ticket."""
 
-    __slots__ = ("_chunked", "_entry", "_heard", "_room", "apart", "began", "number", "turn")
+    __slots__ = ("_chunked", "_entry", "_heard", "_room", "apart", "began", "number")
 
     def __init__(self, entry: Entry, number: int, now: float, apart: bool) -> None:
-        self._entry, self.number, self.began, self.turn = entry, number, now, entry.turn
+        self._entry, self.number, self.began = entry, number, now
         self.apart = apart  # type: ignore[misc]
         self._heard, self._room, self._chunked = b"", 0, False
 
@@ -77,7 +77,7 @@ class _Participant(Watcher):
             result = body_says(self._heard, status=status, chunked=self._chunked, error_texts=entry.error_texts)
         if seconds > entry.late and result is not Result.FAILED:
             result = Result.LATE
-        entry.ended.append(Ended(self.number, result, seconds * 1000, self.turn))
+        entry.ended.append(Ended(self.number, result, seconds * 1000))
 
 
 class Entry(Fault):
@@ -89,8 +89,6 @@ class Entry(Fault):
         self._choosing = Choosing(exploration.customers_share, seed, ledger)
         self._until = 0.0  # when the tickets expire
         self._patience = (exploration.late_ms or 1000 * limits.EXPLORE_PATIENCE) / 1000 + limits.EXPLORE_PATIENCE
-        self.turn: int | None = None
-        """The fault that everybody has while the tickets are valid."""
         self.late = math.inf if exploration.late_ms is None else exploration.late_ms / 1000
         self.error_texts = [text.encode() for text in exploration.error_texts]
         self.open: dict[int, _Participant] = {}
@@ -104,12 +102,12 @@ class Entry(Fault):
         unused: list[int] = []
         if deal is not None:
             unused = self._choosing.replace(deal.hands, dealt)
-            self._until, self.turn = dealt + limits.EXPLORE_TICKET_LIFE, deal.turn
+            self._until = dealt + limits.EXPLORE_TICKET_LIFE
         elif now >= self._until:
             unused = self._choosing.replace((), dealt)
         for one in [one for one in self.open.values() if now - one.began > self._patience]:
             del self.open[one.number]
-            self.ended.append(Ended(one.number, Result.LATE, (now - one.began) * 1000, one.turn))
+            self.ended.append(Ended(one.number, Result.LATE, (now - one.began) * 1000))
         ended, self.ended = self.ended, []
         return Seen(ended=tuple(ended), unused=tuple(unused), endpoints=self._take_others())
 

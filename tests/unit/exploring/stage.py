@@ -154,7 +154,7 @@ class Stage:
                 if proxy not in lost and proxy not in self._opaque:
                     self._behind.tickets[proxy] += [ticket.number] * times
             end_ms = self.now_ms + start * TICK_MS + took_ms
-            heappush(self._ends, (end_ms, next(self._order), node, Ended(ticket.number, result, took_ms, turn)))
+            heappush(self._ends, (end_ms, next(self._order), node, Ended(ticket.number, result, took_ms)))
         if others := requests - chosen:
             # one of them stands for all
             result, _, calls = self.service.answer(endpoint, everybody)

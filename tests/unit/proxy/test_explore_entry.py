@@ -219,14 +219,14 @@ def test_a_request_has_failed_when_its_client_gives_up_or_the_service_breaks_off
 
 def test_a_request_that_hangs_is_reported_once_and_the_judge_does_not_see_it_wait() -> None:
     entry = explore("shop", late_ms=1000.0)
-    exchange(entry, Deal(deal([0]).hands, turn=4), NOW)
+    exchange(entry, deal([0]), NOW)
     driver = connection(entry)
     driver.client(get())
     driver.advance(limits.EXPLORE_PATIENCE)
     assert not exchange(entry, Deal(), driver.now).ended
     assert not driver.cell().proxies
     driver.advance(1.25)
-    assert [(one.result, one.turn) for one in exchange(entry, None, driver.now).ended] == [(Result.LATE, 4)]
+    assert [one.result for one in exchange(entry, None, driver.now).ended] == [Result.LATE]
     driver.service(OK)
     assert not exchange(entry, None, driver.now).ended
 
