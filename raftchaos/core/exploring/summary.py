@@ -61,12 +61,8 @@ def cells(
     largest = min(2, field.exploration.at_once)
     proofs: dict[Faults, list[tuple[Endpoint, Proof]]] = {}
     for endpoint in endpoints:
-        for faults, proof in endpoint.proofs.items():
-            if len(faults) <= largest:
-                proofs.setdefault(faults, []).append((endpoint, proof))
-        if endpoint.baseline.looked < LOOK:  # it has had no faults yet, so nothing that it uses is settled
-            for faults in takewhile(lambda faults: len(faults) <= largest, endpoint.routes.sets()):
-                proofs.setdefault(faults, []).append((endpoint, Proof()))
+        for faults, proof in _proofs(endpoint, largest):
+            proofs.setdefault(faults, []).append((endpoint, proof))
     broken = {spot.faults: spot.arms[0] for spot in spots}
     banned, odd = set(field.broken.sets), set(field.odd.sets)
     for faults in parts(tuple(range(len(field.proxy))), largest):
@@ -83,6 +79,13 @@ def cells(
             yield _cell(faults, proofs[faults], ended)
         elif passing:
             yield _unmet(field, faults, passing)
+
+
+def _proofs(endpoint: Endpoint, largest: int) -> Iterator[tuple[Faults, Proof]]:
+    """Of its sets up to this size. One that has had no faults yet has settled nothing that it uses."""
+    if endpoint.baseline.looked < LOOK:
+        return ((faults, Proof()) for faults in takewhile(lambda one: len(one) <= largest, endpoint.routes.sets()))
+    return ((faults, proof) for faults, proof in endpoint.proofs.items() if len(faults) <= largest)
 
 
 def _sums(proofs: Sequence[tuple[Endpoint, Proof]]) -> tuple[int, int]:
