@@ -90,7 +90,8 @@ class Lines:
             place = f"step {step.index + 1}/{count} {step.name}"
             self._tell(run.id, run.status, f"{place}: {run.node} {run.status}{reason}")
         if (far := self._search.update(view)) and view.findings:
-            self._tell("search", str(view.findings.seconds // SEARCH_LINE), far[1])
+            # the first requests are news, too: else the last line would say that it waits for them
+            self._tell("search", f"{view.findings.seconds // SEARCH_LINE} {view.findings.requests > 0}", far[1])
         if ended:
             self._tell("task", view.status, f"task {view.id}: {view.status}")
 

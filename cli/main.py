@@ -270,7 +270,8 @@ def with_peer(text: str, peers: str) -> str:
     def named(found: re.Match[str]) -> str:
         _, command = _command_in(found[0].split()[1:])
         asks = any(one.name == "peers" for one in command.params) and not re.search("--(peer|all)\\b", found[0])
-        return f"{found[0]} --peer {peers}" if asks else found[0]
+        words, arrow, file = found[0].partition(" > ")
+        return f"{words} --peer {peers}{arrow}{file}" if asks else found[0]
 
     return re.sub("(?<=`)raftchaos [^`]+", named, text)
 

@@ -54,7 +54,7 @@ _PASSING: Final = {
 _WHILE_LOOKING: Final = _PASSING | {
     Passing.UNUSED: (
         "no request came while nothing failed",
-        "the search will reach a fallback; for anything else, let your service connect to the proxy",
+        "that is fine for a fallback, otherwise let your service connect to the proxy",
     )
 }
 _STRAINS: Final = {
@@ -65,7 +65,7 @@ _STRAINS: Final = {
     ),
     NoteKind.WAITS: (
         "waits pile up",
-        "{times} times as many requests would be open if all had it",
+        "{times} times as many requests would be open if all had this fault",
         "shorten the time-out, or try it for all requests: pools and queues may fill",
     ),
 }
@@ -106,7 +106,7 @@ def _summary(exploration: Exploration, findings: Findings) -> SearchSummary:
         "and so is the chance that anything only seems to hold."
     )
     return SearchSummary(
-        total=_total(findings),
+        total=_total(exploration, findings),
         weak_spots=weak_spots(exploration, findings),
         warnings=(*_strains(exploration, findings), *_not_searched(exploration, findings.reach)),
         others=tuple(_others(exploration, cells)),
@@ -198,12 +198,14 @@ def _outlook(exploration: Exploration, findings: Findings) -> Iterator[tuple[str
     yield "the search will take", "unknown, as there were too few requests" if left is None else _about(left)
 
 
-def _total(findings: Findings) -> str:
+def _total(exploration: Exploration, findings: Findings) -> str:
     spent = "; that is all that `failedRequestsAtMost` allows" if findings.ending is Ending.BUDGET else ""
+    spots = _count(len(findings.weak_spots), "new weak spot" if exploration.known else "weak spot")
+    failed = "failed" if exploration.late_ms is None else "failed or took too long"
     return (
-        f"{_count(len(findings.weak_spots), 'weak spot')} in {length(findings.seconds)}; "
+        f"{spots} in {length(findings.seconds)}; "
         f"{many(findings.participants)} of {_count(findings.requests, 'request')} took part, "
-        f"and {many(findings.failed) if findings.failed else 'none'} failed with a fault{spent}"
+        f"and {many(findings.failed) if findings.failed else 'none'} {failed} with a fault{spent}"
     )
 
 
@@ -301,9 +303,14 @@ def _others(exploration: Exploration, cells: Sequence[Cell]) -> Iterator[SearchN
         left.sort(key=lambda cell: cell.state is not State.SUSPECTED)
         yield SearchNote(NoteKind.OPEN, "not settled", f"{_sets(left)}: {named(left)}")
     apart = [cell for cell in cells if cell.state is State.NEVER_TOGETHER]
-    if alone := [cell for cell in apart if len(cell.faults) == 1]:
-        yield SearchNote(NoteKind.NEVER_TOGETHER, "not reached without another fault", named(alone))
-    if pairs := [cell for cell in apart if len(cell.faults) > 1]:
+    alone = [cell for cell in apart if len(cell.faults) == 1]
+    # Requests do use a fallback together with other proxies, once a third one fails.
+    fallbacks = {cell.faults[0] for cell in alone}
+    behind = [cell for cell in apart if len(cell.faults) > 1 and not fallbacks.isdisjoint(cell.faults)]
+    if alone:
+        also = f"; also {_sets(behind)} with {'them' if alone[1:] else 'it'}" if behind else ""
+        yield SearchNote(NoteKind.NEVER_TOGETHER, "not reached without another fault", f"{named(alone)}{also}")
+    if pairs := [cell for cell in apart if fallbacks.isdisjoint(cell.faults)]:
         yield SearchNote(NoteKind.NEVER_TOGETHER, "never used by one request", f"{_sets(pairs)}: {named(pairs)}")
     if exploration.known:
         accepted = few([name_of(exploration, faults) for faults in exploration.known])

@@ -88,7 +88,7 @@ def _without_weak_spots(progress: Progress, exploration: Exploration, judged: Ju
     if None in decided:
         return Verdict.INCONCLUSIVE, f"{UNDECIDED}: {decided[None]}; {none}"
     held = sum(cell.state is State.HELD for cell in cells)
-    apart = f", {many(len(cells) - held)} never used by one request" if held < len(cells) else ""
+    apart = _apart([cell.faults for cell in cells if cell.state is not State.HELD])
     return Verdict.PASSED, f"{none}: {many(held)} of {_sets(exploration, cells)} held{apart}; {_cost(findings)}"
 
 
@@ -110,8 +110,14 @@ def _of_all_sets(progress: Progress, exploration: Exploration, judged: Judged) -
         return Verdict.INCONCLUSIVE, f"{reasons.UNKNOWN}: {judged.unknown}; {none}"
     if doubt := next((one.told for one in judged.assertions if one.held is None), ""):
         return Verdict.INCONCLUSIVE, f"{UNDECIDED}: {doubt}; {none}"
-    apart = f", {many(len(sets) - len(held))} never used by one request" if len(held) < len(sets) else ""
+    apart = _apart([faults for _, faults, state in sets if state is not State.HELD])
     return Verdict.PASSED, f"{none}: {many(len(held))} of {_count(len(sets), 'set')} held{apart}; {_cost(findings)}"
+
+
+def _apart(sets: list[Faults]) -> str:
+    """Of the sets that no request met, as the end of a sentence. A single fault among them is at a fallback."""
+    why = "not reached without another fault" if any(len(one) == 1 for one in sets) else "never used by one request"
+    return f", {many(len(sets))} {why}" if sets else ""
 
 
 def _why_undecided(progress: Progress, step: int, judged: Judged) -> str:
@@ -136,7 +142,7 @@ def _found(exploration: Exploration, findings: Findings) -> str:
 
 def _cost(findings: Findings) -> str:
     failed = many(findings.failed) if findings.failed else "none"
-    return f"of {_count(findings.participants, 'request')} that took part {failed} failed"
+    return f"of {_count(findings.participants, 'request')} that took part, {failed} failed"
 
 
 def _turn(progress: Progress, exploration: Exploration) -> str:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos import limits
-from raftchaos.cli.main import main
+from raftchaos.cli.main import main, with_peer
 from raftchaos.core import commands
 from raftchaos.model.api.faults import SeenFault
 from tests.unit.api.fake_peer import TERM, Served, TaskDriver
@@ -23,6 +23,11 @@ async def test_a_hint_leads_to_the_peer_that_was_asked(served: Served, ask: Ask)
     assert f"hint: `raftchaos node list {peers}` shows the nodes" in done.err
     await ask("halt")
     assert f"`raftchaos resume {peers}` lifts the halt" in (await ask("status")).out
+
+
+def test_a_hint_names_the_peer_before_it_redirects() -> None:
+    told = with_peer("`raftchaos report t --experiment 1 > a.yaml`", "b:1")
+    assert told == "`raftchaos report t --experiment 1 --peer b:1 > a.yaml`"
 
 
 async def test_a_fault_is_put_on_as_a_task_and_taken_back(served: Served, ask: Ask) -> None:

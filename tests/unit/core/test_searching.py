@@ -107,7 +107,7 @@ def test_weak_spots_fail_it_and_each_is_announced_once() -> None:
     shop.find(weak_spots=(spot(1, 3),), ending=Ending.NONE).find(weak_spots=(spot(1, 3), spot(0)), failed=143)
     assert shop.ending() == (
         "completed",
-        "failed: 2 weak spots in 11 min, such as stock down; of 16 500 requests that took part 143 failed",
+        "failed: 2 weak spots in 11 min, such as stock down; of 16 500 requests that took part, 143 failed",
     )
     events = [one.data["faults"] for one in shop.machine.events.after(0, 0) if one.type is EventType.WEAK_SPOT_FOUND]
     assert events == [["stock slow", "mail slow"], ["stock down"]]
@@ -130,6 +130,7 @@ def passing(found: Passing) -> tuple[Reach, ...]:
     [
         ({}, {}, "passed", "no weak spot in 11 min: 8 of 8 faults and pairs held; of 16 500 requests"),
         ({}, {"cells": with_cell((0, 2), State.NEVER_TOGETHER)}, "passed", "7 of 8 faults and pairs held, 1 never"),
+        ({}, {"cells": with_cell((0,), State.NEVER_TOGETHER)}, "passed", "held, 1 not reached without another fault"),
         ({"atOnce": 1}, {"cells": HELD[:4]}, "passed", "4 of 4 faults held"),
         ({"known": [["stock.down"]]}, {"cells": (*HELD[1:4], *HELD[6:])}, "passed", "no new weak spot"),
         ({"everybody": ["mail"]}, {"reach": passing(Passing.NOT_HTTP)}, "passed", "8 of 8"),

@@ -33,7 +33,7 @@ def said(report: TaskReport) -> str:
 @pytest.mark.parametrize(
     "expected",
     [
-        "4 weak spots in 11 min; 16 500 of 330 000 requests took part, and 143 failed with a fault",
+        "4 new weak spots in 11 min; 16 500 of 330 000 requests took part, and 143 failed or took too long with",
         "1: stock down breaks GET /checkout (with it: 18 of 19 failed | without it: 0 of 19)",
         "(both: 18 of 19 failed | only prices down: 0 of 19 | only catalogue down: 0 of 19)",
         "too slow (both: 18 of 19 late or failed, median 1.4 s | only prices slow: 0 of 19, 700 ms",
@@ -76,6 +76,22 @@ def test_of_many_strains_the_worst_are_named() -> None:
     assert text.count("waits pile up") == 4
     assert text.splitlines()[1].startswith("stock slow: waits pile up: 8 times")
     assert "catalogue down, prices slow, prices down: waits pile up, too, up to 5 times" in text
+
+
+def test_a_fallback_is_not_said_to_be_never_used() -> None:
+    sets = (CATALOGUE_DOWN,), (CATALOGUE_DOWN, STOCK_DOWN), (PRICES_DOWN, STOCK_DOWN)
+    text = said(searched(Findings(cells=tuple(Cell(one, State.NEVER_TOGETHER, 0, 0) for one in sets))))
+    assert "not reached without another fault: catalogue down; also 1 pair with it\n" in text
+    assert "never used by one request: 1 pair: prices down + stock down\n" in text
+
+
+def test_a_search_says_at_once_that_it_no_longer_waits_for_requests() -> None:
+    lines: list[str] = []
+    display = Lines(lines.append)
+    for findings in (Findings(), Findings(seconds=1.0, requests=30)):
+        display.update(replace(searched(findings).task, status=TaskStatus.RUNNING))
+    assert lines[-2].startswith("waiting for requests")
+    assert "settled" in lines[-1]
 
 
 def test_a_look_says_what_a_search_would_meet() -> None:
