@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -15,6 +16,7 @@ from tests.system.kubernetes.world import NOBODY, World, document
 
 Json = dict[str, Any]
 
+PROBLEM = re.compile(r"spec\.\S+: found .*")  # one is the whole message, several have a line each
 DRY = "?dryRun=All"
 
 
@@ -53,10 +55,10 @@ def test_it_is_refused_with_all_that_the_command_line_says(world: World, steps: 
     file = tmp_path / "tried"
     file.write_text(json.dumps(document({"name": "tried"}, {"steps": steps})))
     said = raftchaos("validate", str(file)).stderr
-    problems = [line.partition(": ")[2] for line in said.splitlines() if line.startswith("  ")]
+    problems = PROBLEM.findall(said)
     assert problems
     told = refusal(world, {"steps": steps})
-    assert [line.partition(": ")[2] for line in told.splitlines() if line.startswith("  ")] == problems
+    assert PROBLEM.findall(told) == problems
 
 
 def test_protected_namespaces_and_the_radius(world: World) -> None:
