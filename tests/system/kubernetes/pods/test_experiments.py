@@ -19,7 +19,7 @@ STEADY = {"name": "up", "type": "tcp", "parameters": {"address": f"{SHOP}:80"}, 
 
 WATCH = """
 exec 3< <(kubectl -n shop get chaos --watch --no-headers --request-timeout=170s 2> /dev/null)
-while read -ru 3 line; do echo "$line"; case $line in *passed*|*failed*|*observed*) break;; esac; done
+while read -ru 3 line; do echo "$line"; case $line in *passed*|*failed*|*inconclusive*|*observed*) break;; esac; done
 """
 """Ends with the experiment."""
 
@@ -48,7 +48,7 @@ def test_the_first_experiment_of_the_guide(pods: PodCluster, shop: PodShop) -> N
     header, row = pods.kubectl("-n", "shop", "get", "chaos").splitlines()
     assert header.split() == ["NAME", "PHASE", "STEP", "OF", "%", "VERDICT", "AGE"]
     assert row.split()[:5] == ["one-pod-cut-off", "Completed", "1", "1", "100"]
-    assert row.split()[5] in ("passed", "failed")  # as fast as this machine lets Kubernetes notice the pod
+    assert row.split()[5] in ("passed", "inconclusive", "failed")  # by how fast Kubernetes notices the pod here
     assert "How long the faults last" in pods.kubectl("explain", "chaos.spec.steps.durationSeconds")
     pods.kubectl("-n", "shop", "delete", "chaos", "--all", "--timeout=30s")
     shop.wait_served("web", 2)
