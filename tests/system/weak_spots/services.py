@@ -1,6 +1,6 @@
 """The services of a shop, one in each process: `python -m tests.system.weak_spots.services NAME PORT BUILD ADDRESSES`.
 
-They know nothing of raftchaos. `shops.py` says what is true of each build:
+They know nothing of the search. `shops.py` says what is true of each build:
 
 - `weak` needs its payments, one of two sources of prices, one of three indexes, and Redis or the sessions;
 - `sound` has a plain answer for all that fails;
@@ -20,6 +20,8 @@ import aiohttp
 import uvloop
 from aiohttp import web
 
+from raftchaos.http_client import http_session
+
 PATIENCE = 0.8
 """Seconds that a service waits for another."""
 TRIES = 3
@@ -34,9 +36,7 @@ class Service:
 
     def __init__(self, build: str, addresses: dict[str, str]) -> None:
         self.build, self.addresses = build, addresses
-        self.session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=POOL), timeout=aiohttp.ClientTimeout(PATIENCE)
-        )
+        self.session = http_session(connector=aiohttp.TCPConnector(limit=POOL), timeout=aiohttp.ClientTimeout(PATIENCE))
 
     def passed(self, request: web.Request, to: str) -> dict[str, str]:
         """The headers that go on."""
