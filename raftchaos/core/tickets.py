@@ -9,13 +9,17 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from enum import IntEnum
-from typing import Annotated
+from typing import Annotated, Final
 
 from msgspec import Meta
 
 from raftchaos import limits
 from raftchaos.model.weak_spots import Faults, Place
 from raftchaos.records.record import Count, Finite, Record, Text
+
+ANY: Final = "{any}"
+"""In the name of an endpoint: words that vary as identifiers do, such as the names of products."""
+_SEGMENTS: Final = 8
 
 
 class Ticket(Record, frozen=True, array_like=True):
@@ -31,7 +35,8 @@ class Hand(Record, frozen=True, array_like=True):
     """The tickets for one endpoint of the entry."""
 
     endpoint: Text
-    """Method and path, with its identifiers replaced, as the analytics name it."""
+    """Method and path, with its identifiers replaced, as the analytics name it; or one of its `families`, which is for
+    all endpoints in it that have no hand of their own."""
     share: Annotated[float, Meta(ge=0, le=1)]
     """Of its requests that are to take part. The entry keeps the limits of the document, whatever this says."""
     tickets: Annotated[tuple[Ticket, ...], Meta(max_length=limits.EXPLORE_TICKETS)]
@@ -54,7 +59,7 @@ class Result(IntEnum):
     """As a probe of traffic counts it, or with one of the document's error texts."""
     LATE = 2
     LOOKS_WRONG = 3
-    """It has a good status, and its body looks like an error, which the document does not say it is."""
+    """It has a status of 4xx, or a good one and a body that looks like an error; the document does not call it one."""
 
 
 class Ended(Record, frozen=True, array_like=True):
@@ -99,6 +104,14 @@ class Seen(Record, frozen=True, omit_defaults=True):
     proxies: tuple[AtProxy, ...] = ()
     turn: Place | None = None
     """The fault that everybody has here, and had ever since the last report."""
+
+
+def families(endpoint: str) -> list[str]:
+    """Its name with `ANY` for one segment of the path, or for the last ones; the narrowest first."""
+    parts = endpoint.split("/", _SEGMENTS)
+    one = ["/".join((*parts[:at], ANY, *parts[at + 1 :])) for at in range(len(parts) - 1, 0, -1)]
+    rest = ["/".join((*parts[:at], ANY, ANY)) for at in range(len(parts) - 2, 0, -1)]
+    return [name for name in dict.fromkeys((*one, *rest)) if len(name) <= limits.ENDPOINT]
 
 
 def together(parts: Sequence[Seen]) -> Seen:

@@ -121,7 +121,7 @@ class Doubt(StrEnum):
     """Too few requests used it."""
     FAILS_SOMETIMES = "failsSometimes"
     ERROR_TEXT = "errorText"
-    """Its responses have a good status and look like errors."""
+    """Its responses have a status below 500 and look like errors."""
 
 
 class Cell(Record, frozen=True, array_like=True):
@@ -196,6 +196,10 @@ class Findings(Record, frozen=True, omit_defaults=True):
     reach: tuple[Reach, ...] = ()
     strains: tuple[Strain, ...] = ()
     """Only those that multiply something."""
+    unsearched: tuple[Text, ...] = ()
+    """The busiest endpoints that got no faults: too few of their requests took part, or too many failed anyway."""
+    unsearched_share: _Share = 0.0
+    """Of all requests, those of endpoints of which too few took part."""
     turn: Place | None = None
     """The fault that everybody has now."""
     remaining_seconds: Finite | None = None

@@ -79,7 +79,7 @@ _DOUBTS: Final = {
         "inject them for all requests, in an experiment with `steps`",
     ),
     Doubt.ERROR_TEXT: (
-        "responses have a good status, but their text looks like an error",
+        "responses have a status of 4xx, or a good one and a text that looks like an error",
         "if it is one, name the text in `explore.errorTexts`, or let the service answer with a status of 500 or above",
     ),
     Doubt.NONE: ("the evidence is not enough", "search for longer"),

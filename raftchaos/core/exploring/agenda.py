@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from statistics import median
 from typing import Final
 
 from raftchaos import limits
@@ -13,8 +14,10 @@ from raftchaos.core.exploring.endpoint import Endpoint
 from raftchaos.core.exploring.referee import Referee
 from raftchaos.core.exploring.sets import Field
 from raftchaos.core.exploring.traffic import SILENT, shares
+from raftchaos.core.tickets import families
 
 _MOST_ENDPOINTS: Final = 4 * limits.EXPLORE_ENDPOINTS
+_FAMILY: Final = 12  # endpoints, at least
 _RARE: Final = 0.5  # participants a second, with which an endpoint is not waited for until its sets hold
 _IDLE: Final = 0.02  # the weight of one without work: it may still reach something new, or recover
 
@@ -30,16 +33,25 @@ class Agenda:
         """Of the endpoints that get tickets."""
 
     def endpoint(self, now_ms: float, name: str) -> Endpoint | None:
-        """When there are too many, a new one replaces the quietest of those without sets, if there is one."""
-        if name not in self.endpoints:
-            if len(self.endpoints) >= _MOST_ENDPOINTS:
-                idle = [one for one in self.endpoints.values() if not one.proofs]
-                if not idle:
-                    return None
-                quietest = min(idle, key=lambda one: one.per_second(now_ms)).name
-                del self.endpoints[quietest], self.drawings[quietest]
-            self.endpoints[name] = Endpoint(name, self._field, Baseline(), {})
-            self.drawings[name] = Drawing(self.endpoints[name], self._chance)
+        """Its own, or that of its family. When there are too many, those without sets that differ only in a word become
+        a family; or else a new one replaces the quietest of them, if there is one."""
+        if name in self.endpoints:
+            return self.endpoints[name]
+        related = families(name)
+        if family := next((one for one in related if one in self.endpoints), None):
+            return self.endpoints[family]
+        baseline = Baseline()
+        if len(self.endpoints) >= _MOST_ENDPOINTS:
+            idle = {key: one.per_second(now_ms) for key, one in self.endpoints.items() if not one.proofs}
+            if not idle:
+                return None
+            joined = _family(related, idle)
+            name, replaced = joined or (name, [min(idle, key=idle.__getitem__)])
+            baseline.others = sum(self.endpoints[one].baseline.others for one in replaced) if joined else 0
+            for one in replaced:
+                del self.endpoints[one], self.drawings[one]
+        self.endpoints[name] = Endpoint(name, self._field, baseline, {})
+        self.drawings[name] = Drawing(self.endpoints[name], self._chance)
         return self.endpoints[name]
 
     def prepare(self, endpoint: Endpoint) -> Drawing:
@@ -58,7 +70,8 @@ class Agenda:
         found = shares(rates, weights, self._field.exploration.customers_share)
         even = shares(rates, dict.fromkeys(rates, 1.0), self._field.exploration.customers_share)
         for name, endpoint in self.endpoints.items():
-            endpoint.participants = rates[name] * max(found[name], even[name])
+            found[name] = min(found[name], endpoint.detours.most_share)
+            endpoint.participants = rates[name] * min(max(found[name], even[name]), endpoint.detours.most_share)
         first = sorted(rates, key=lambda name: (weights[name] == _IDLE or rates[name] < SILENT, -rates[name]))
         self.shares = {name: found[name] for name in first[: limits.EXPLORE_ENDPOINTS]}
 
@@ -97,3 +110,15 @@ class Agenda:
     def fastest(self) -> float:
         """The most participants a second of any endpoint that has sets."""
         return max((one.participants for one in self.endpoints.values() if one.proofs), default=0.0)
+
+
+def _family(names: list[str], rates: dict[str, float]) -> tuple[str, list[str]] | None:
+    """The first of these families that many of the endpoints are in, and those: but for any that is much busier than
+    the others, as a page among products."""
+    related = {name: families(name) for name in rates}
+    for family in names:
+        members = [name for name in rates if family in related[name]]
+        if len(members) >= _FAMILY:
+            most = 5 * median(rates[name] for name in members)
+            return family, [name for name in members if rates[name] <= most]
+    return None

@@ -36,6 +36,8 @@ class Baseline(Struct, array_like=True):
     times: list[float] = []
     alone: dict[int, list[tuple[float, int]]] = {}
     """For each fault, of its latest requests alone: by how many ms they took longer, and the calls to its proxy."""
+    untouched: dict[str, int] = {}
+    """`users` after the first `LOOK`, when no fault could have changed the service yet."""
 
     def see_others(self, requests: int, failed: int) -> bool:
         """Count requests without a ticket; returns whether far more of them failed than usual."""
@@ -53,6 +55,8 @@ class Baseline(Struct, array_like=True):
         for proxy, calls in dealt.calls.items():
             self.calls[proxy] = self.calls.get(proxy, 0) + calls
             self.users[proxy] = self.users.get(proxy, 0) + 1
+        if self.looked == LOOK:
+            self.untouched = dict(self.users)
 
     def see_alone(self, fault: int, extra_ms: float, calls: int) -> None:
         """Count a request that only this fault touched, beside those that lead to its proxy."""

@@ -7,6 +7,7 @@ from itertools import islice
 from typing import Final
 
 from raftchaos.core.exploring.baseline import LOOK, Baseline
+from raftchaos.core.exploring.detours import Detours
 from raftchaos.core.exploring.history import History
 from raftchaos.core.exploring.proofs import SWEPT, Proof
 from raftchaos.core.exploring.routes import Routes
@@ -42,7 +43,8 @@ class Endpoint:
         """At each node."""
         self.participants = 0.0
         """A second, if it is busy."""
-        self.ill_until_ms = 0.0
+        self._ill_until_ms = 0.0
+        self.detours = Detours(field, baseline)
         self.noisy = baseline.noisy
         self._stale = True
         self._learned = 0
@@ -60,6 +62,10 @@ class Endpoint:
         """Whether it is still looked at, and has enough requests to be waited for."""
         return self.baseline.looked < LOOK and self.baseline.others > _STRAY and self.participants >= SILENT
 
+    def ill(self, now_ms: float) -> bool:
+        """Whether its requests get no faults for now, as they fail or take a detour without any."""
+        return now_ms < max(self._ill_until_ms, self.detours.until_ms)
+
     def per_second(self, now_ms: float) -> float:
         """Its requests at all nodes, lately."""
         return sum(rate.per_second(now_ms) for rate in self.rates.values())
@@ -74,7 +80,10 @@ class Endpoint:
 
     def doubt(self, proof: Proof) -> Doubt:
         """Why a set that is not held stays undecided if the search ends now."""
-        return Doubt.FAILS_SOMETIMES if self.baseline.sick else proof.doubt(self.noisy) or Doubt.RARE
+        doubt = proof.doubt(self.noisy) or Doubt.RARE
+        # requests that fail early reach no proxy: more of them would not help
+        failing = self.baseline.sick or (self.noisy and doubt is Doubt.RARE)
+        return Doubt.FAILS_SOMETIMES if failing else doubt
 
     def plan(self) -> None:
         """Bring the sets up to date with the routes."""
@@ -92,7 +101,7 @@ class Endpoint:
     def see_others(self, now_ms: float, requests: int, failed: int) -> None:
         """Count requests without a ticket. While many of them fail, tickets show nothing."""
         if self.baseline.see_others(requests, failed):
-            self.ill_until_ms = now_ms + _ILL_MS
+            self._ill_until_ms = now_ms + _ILL_MS
             for dealt, _ in reversed(self._drawn):
                 if dealt.dealt_ms < now_ms - _ILL_MS:
                     break
@@ -113,6 +122,8 @@ class Endpoint:
         sets = self._proofs_of.pop(dealt, [])
         for _, proof in sets:
             proof.out -= 1
+        if dealt.ended is not None and not dealt.void:
+            dealt.void = self.detours.spoil(dealt)
         if dealt.purpose is Purpose.QUESTION:
             self.suspects.answered(dealt)
             self.routes.answered(dealt)

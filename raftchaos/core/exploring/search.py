@@ -176,7 +176,7 @@ class Search:
 
     def _hand(self, endpoint: Endpoint, node: str, share: float, size: int) -> Hand:
         turn, steady = self._turns.turn, self._turns.steady(self._now_ms)
-        nothing, ill = () if turn is None else (turn,), self._now_ms < endpoint.ill_until_ms
+        nothing, ill = () if turn is None else (turn,), endpoint.ill(self._now_ms)
         drawing, tickets = self._agenda.prepare(endpoint), []
         active = steady and endpoint.usable and not ill and not self._exploration.look_only
         asked = self._asked(endpoint, min(size, int(self._allowance())))[::-1] if active else []
@@ -305,6 +305,8 @@ class Search:
             weak_spots=tuple(self._referee.spots),
             reach=reach,
             strains=tuple(summary.strains(field, endpoints)),
+            unsearched=summary.unsearched(endpoints),
+            unsearched_share=summary.unsearched_share(endpoints, self._requests, self._participants),
             turn=trial.fault if trial else self._turns.turn,
             remaining_seconds=0.0 if settled else self._remaining_seconds(),
             ending=self._ending,

@@ -39,6 +39,8 @@ def reach(field: Field, counts: Mapping[str, Counts], endpoints: Sequence[Endpoi
 
 def _loses(proxy: str, at: Counts, endpoints: Sequence[Endpoint]) -> bool:
     """Whether more requests come without a ticket than the others would send if they did as participants do."""
+    if not at.rewritten and any(one.detours.certain and proxy not in one.baseline.untouched for one in endpoints):
+        return False  # an open breaker has sent the others there, while participants were not counted
     expected = variance = 0.0
     for baseline in (endpoint.baseline for endpoint in endpoints):
         looked, calls = max(1, baseline.looked), baseline.calls.get(proxy, 0)
@@ -157,6 +159,18 @@ def strains(field: Field, endpoints: Sequence[Endpoint]) -> Iterator[Strain]:
         factor = 1 + extra_ms / usual_ms if usual_ms else 1.0
         if calls >= 1.5 * without or factor >= 2:
             yield Strain(fault, round(without, 1), round(float(calls), 1), round(factor, 1))
+
+
+def unsearched(endpoints: Sequence[Endpoint]) -> tuple[str, ...]:
+    """The busiest of the endpoints that get no faults, without those that a stray request has named."""
+    left = [one for one in endpoints if not one.usable and one.baseline.others + one.baseline.looked >= 3]
+    return tuple(one.name for one in sorted(left, key=lambda one: -one.baseline.others - one.baseline.looked)[:4])
+
+
+def unsearched_share(endpoints: Sequence[Endpoint], requests: int, participants: int) -> float:
+    """Of all requests, those of the endpoints that were never looked at, known or not."""
+    looked = sum(one.baseline.others for one in endpoints if one.baseline.looked >= LOOK)
+    return round(max(0, requests - participants - looked) / max(1, requests), 2)
 
 
 def remaining_seconds(field: Field, endpoints: Sequence[Endpoint]) -> float | None:

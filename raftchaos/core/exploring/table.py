@@ -44,7 +44,7 @@ class Dealt:
     closed: bool = False
     """Nothing more will be learned of it. Without `ended` and `unused`, it was lost."""
     void: bool = False
-    """It is not certain which turn its request met."""
+    """It is not certain which turn its request met, or it met an open circuit breaker."""
     ill: bool = False
     """Many requests without a ticket failed when it was dealt."""
     touched: Faults = ()

@@ -23,6 +23,7 @@ from raftchaos.model.weak_spots import Cell, Doubt, Ending, Exploration, Faults,
 
 _NAMED: Final = 3  # proxies
 _AFTER_A_TURN: Final = 30_000  # ms in which it may still be why the others are found to suffer
+_UNSEARCHED: Final = 0.2  # of all requests; with so many, what held says too little of the service
 _SILENT: Final = ("", reasons.BROKE, reasons.NOT_WANTED)  # these do not say why a set is undecided
 _PASSING: Final = {
     Passing.DROPPED: "the header {header} does not arrive at {proxies}: let services pass it on, or use `everybody`",
@@ -32,7 +33,7 @@ _PASSING: Final = {
     Passing.UNUSED: "no request used {proxies}: send some that do, or shorten `proxies`",
 }
 _DOUBTS: Final = {
-    Doubt.ERROR_TEXT: "responses have a good status and look like errors: name their text in `errorTexts`",
+    Doubt.ERROR_TEXT: "responses look like errors, by their text or a status of 4xx: name their text in `errorTexts`",
     Doubt.FAILS_SOMETIMES: "requests fail too often to hold, too seldom for a weak spot: try that with `steps`",
     Doubt.RARE: "too few requests used them: send more, or raise `customersPercent`",
 }
@@ -82,6 +83,11 @@ def _without_weak_spots(progress: Progress, exploration: Exploration, judged: Ju
     cells = list(_to_settle(exploration, findings))
     if missing := _joined(*_not_reached(exploration, searched), *_unsettled(progress, exploration, cells)):
         return Verdict.INCONCLUSIVE, f"{none}, but {missing}"
+    names = ", ".join(findings.unsearched[:_NAMED])
+    if findings.unsearched_share >= _UNSEARCHED:
+        left = f"{findings.unsearched_share * 100:.0f} % of the requests went to endpoints too rare to be searched"
+        advice = "send more of each with `load`, or raise `customersPercent`"
+        return Verdict.INCONCLUSIVE, f"{none}, but {left}{f', such as {names}' if names else ''}: {advice}"
     # A doubt for lack of answers is none here: the more requests take part, the fewer others there are.
     if judged.unknown and any(probe.whole.bad or probe.unknown for probe in judged.probes):
         return Verdict.INCONCLUSIVE, f"{reasons.UNKNOWN}: {judged.unknown}; {none}"
@@ -89,7 +95,8 @@ def _without_weak_spots(progress: Progress, exploration: Exploration, judged: Ju
         return Verdict.INCONCLUSIVE, f"{UNDECIDED}: {decided[None]}; {none}"
     held = sum(cell.state is State.HELD for cell in cells)
     apart = _apart([cell.faults for cell in cells if cell.state is not State.HELD])
-    return Verdict.PASSED, f"{none}: {many(held)} of {_sets(exploration, cells)} held{apart}; {_cost(findings)}"
+    told = f"{none}: {many(held)} of {_sets(exploration, cells)} held{apart}"
+    return Verdict.PASSED, _joined(told, _cost(findings), names and f"too rare or too faulty to be searched: {names}")
 
 
 def _of_all_sets(progress: Progress, exploration: Exploration, judged: Judged) -> tuple[Verdict, str]:

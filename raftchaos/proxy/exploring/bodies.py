@@ -41,7 +41,8 @@ def body_says(response: bytes, *, status: int, chunked: bool, error_texts: Seque
         plain = _unzipped(body) if body.startswith(_GZIP) else body
         if any(text in plain for text in error_texts):
             return Result.FAILED
-    return Result.LOOKS_WRONG if status < 300 and _LOOKS_WRONG(body) else Result.SERVED
+    # a status of 4xx blames the client; the search finds out whether it comes with a fault, and only then
+    return Result.LOOKS_WRONG if status >= 400 or (status < 300 and _LOOKS_WRONG(body)) else Result.SERVED
 
 
 def _unchunked(data: bytes) -> bytes:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.core.tickets import Hand, Ticket
+from raftchaos.core.tickets import ANY, Hand, Ticket, families
 from raftchaos.proxy.chance import Numbers
 from raftchaos.proxy.ledger import Ledger
 
@@ -44,6 +44,7 @@ class Choosing:
         self._chance: Callable[[], float] = Numbers(seed, "participants").next
         self._known: dict[str, _Endpoint] = {}
         self._dealt: dict[str, _Endpoint] = {}
+        self._families = False
         self._requests = 0
         self._promised = 0.0
 
@@ -53,7 +54,7 @@ class Choosing:
         unused = [
             one.number for endpoint in self._dealt.values() for one in self._take(endpoint, len(endpoint.tickets))
         ]
-        self._dealt = {}
+        self._dealt, self._families = {}, any(ANY in hand.endpoint for hand in hands)
         for hand in hands:
             endpoint = self._known.pop(hand.endpoint, None) or _Endpoint()
             self._dealt[hand.endpoint] = self._known[hand.endpoint] = endpoint
@@ -77,6 +78,8 @@ class Choosing:
         """A request of this endpoint has come; its ticket, if it takes part."""
         self._requests += 1
         endpoint = self._dealt.get(name)
+        if endpoint is None and self._families:
+            endpoint = next(filter(None, map(self._dealt.get, families(name))), None)
         if endpoint is None or not endpoint.tickets:
             return None
         endpoint.due = due = min(endpoint.due + endpoint.share, 2.0)

@@ -131,6 +131,8 @@ def passing(found: Passing) -> tuple[Reach, ...]:
         ({}, {}, "passed", "no weak spot in 11 min: 8 of 8 faults and pairs held; of 16 500 requests"),
         ({}, {"cells": with_cell((0, 2), State.NEVER_TOGETHER)}, "passed", "7 of 8 faults and pairs held, 1 never"),
         ({}, {"cells": with_cell((0,), State.NEVER_TOGETHER)}, "passed", "held, 1 not reached without another fault"),
+        ({}, {"unsearched": ("POST /buy",), "unsearched_share": 0.01}, "passed", "to be searched: POST /buy"),
+        ({}, {"unsearched_share": 0.4}, "inconclusive", "40 % of the requests went to endpoints too rare"),
         ({"atOnce": 1}, {"cells": HELD[:4]}, "passed", "4 of 4 faults held"),
         ({"known": [["stock.down"]]}, {"cells": (*HELD[1:4], *HELD[6:])}, "passed", "no new weak spot"),
         ({"everybody": ["mail"]}, {"reach": passing(Passing.NOT_HTTP)}, "passed", "8 of 8"),

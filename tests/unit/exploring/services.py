@@ -138,6 +138,24 @@ class Shop:
                 yield faults
 
 
+class Guarded(Shop):
+    """After three failures of `prices` in a row, the next hundred requests do not ask it."""
+
+    opened = _failures = _open_for = 0
+
+    def _use(
+        self, proxy: str, active: dict[str, str], seen: Counter[str], caches: bool, depth: int
+    ) -> tuple[bool, float]:
+        if proxy == "prices" and self._open_for:
+            self._open_for -= 1
+            return super()._use("catalogue", active, seen, caches, depth)
+        if proxy == "prices":
+            self._failures = self._failures + 1 if proxy in active else 0
+            if self._failures >= 3:
+                self.opened, self._open_for = self.opened + 1, 100
+        return super()._use(proxy, active, seen, caches, depth)
+
+
 class Bursts:
     """Failures without any fault: a few all the time, and bursts of 1 to 5 s, at one endpoint or at all."""
 

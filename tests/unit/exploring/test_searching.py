@@ -13,7 +13,7 @@ from raftchaos.core.tickets import AtEndpoint, Result, Seen
 from raftchaos.model.weak_spots import Doubt, Ending, Faults, Findings, Passing, State
 from raftchaos.records.record import pack, unpack
 from tests.unit.exploring.nothing import finds_falsely, holds_falsely
-from tests.unit.exploring.services import KINDS, Call, Shop, drawn_shop
+from tests.unit.exploring.services import KINDS, Call, Guarded, Shop, drawn_shop
 from tests.unit.exploring.stage import Answer, Stage
 
 CALLS = {
@@ -146,12 +146,36 @@ def test_an_endpoint_that_fails_anyway_neither_blocks_the_end_nor_gives_findings
     )
 
 
+def test_a_proxy_that_failing_requests_seldom_reach_is_not_said_to_need_more_requests() -> None:
+    shop = Shop({"stock": Call(cached=0.92)}, {"GET /": (40, ["stock"])}, noise=lambda *_: 0.3)
+    assert set(cells(shop, searched(shop)).values()) == {(State.UNDECIDED, Doubt.FAILS_SOMETIMES)}
+
+
 def test_responses_that_look_like_errors_are_neither_held_nor_weak_spots() -> None:
     shop = Shop({"ads": Call(hushed=True), "mail": Call()}, {"GET /": (40, ["ads", "mail"])})
     found = searched(shop)
     assert (found.ending, found.weak_spots, found.failed) == (Ending.SETTLED, (), 0)
     for name, cell in cells(shop, found).items():
         assert cell == ((State.UNDECIDED, Doubt.ERROR_TEXT) if "ads" in name else (State.HELD, Doubt.NONE))
+
+
+def test_a_circuit_breaker_that_the_search_opens_does_not_make_its_fallback_a_weak_spot() -> None:
+    shop = Guarded(CALLS, {"GET /": (20, ["mail", "prices"])})
+    found = searched(shop, 300)
+    assert spots(shop, found) == PAIRS
+    assert Passing.SOMETIMES not in {one.passing for one in found.reach}
+    assert shop.opened
+
+
+def test_paths_that_differ_in_a_word_are_one_endpoint_and_what_is_left_out_is_told() -> None:
+    search = Search(Shop(CALLS, ENDPOINTS).exploration(), 1, 1)
+    for at in range(200):
+        names = f"GET /product/name-{at}/reviews", f"GET /blog/by-{at}/on-{at}", "GET /product/all/reviews"
+        search.hear(250 * at, "a", Seen(endpoints=tuple(AtEndpoint(name, 1, 0) for name in names)))
+    hands = {hand.endpoint for hand in search.deal(50_000, "a").hands}
+    assert hands >= {"GET /product/{any}/reviews", "GET /blog/{any}/{any}", "GET /product/all/reviews"}
+    found = search.findings()
+    assert (found.unsearched_share, "GET /product/all/reviews" in found.unsearched) == (1, True)
 
 
 def test_a_fallback_that_is_used_once_without_any_fault_leaves_nothing_undecided() -> None:

@@ -170,7 +170,10 @@ def test_tickets_are_used_once_in_their_order_or_given_back() -> None:
     ("said", "result"),
     [
         (OK, Result.SERVED),
-        (response(b'{"error": "no such page"}', 404), Result.SERVED),
+        (response(b'{"error": "no such page"}', 404), Result.LOOKS_WRONG),
+        (response(b"", 429), Result.LOOKS_WRONG),
+        (response(b"Sold out", 409), Result.FAILED),
+        (response(b"Error: moved", 302), Result.SERVED),
         (response(b"", 500), Result.FAILED),
         (response(b"<p>Sold out, sorry</p>"), Result.FAILED),
         (chunked(b"we are Sold out"), Result.FAILED),
@@ -252,3 +255,11 @@ def test_calls_of_grpc_take_part() -> None:
     assert [(one.ticket, one.result) for one in seen.ended] == [(1, Result.SERVED)]
     assert seen.endpoints == (AtEndpoint("POST /shop.Cart/Add", 1, 0),)
     assert wire.driver.cell().proxies["p"].requests == 2
+
+
+def test_the_hand_of_a_family_is_for_its_endpoints_that_have_none() -> None:
+    choosing = Choosing(1.0, SEED, Ledger())
+    hands = [Hand("GET /p/{any}", 1.0, (Ticket(1, ()), Ticket(2, ()))), Hand("GET /p/all", 1.0, (Ticket(3, ()),))]
+    choosing.replace(hands, NOW)
+    names = "POST /p/hat", "GET /q/hat", "", "GET /p/all", "GET /p/all", "GET /p/hat", "GET /p/shoe"
+    assert [one and one.number for one in map(choosing.ticket, names)] == [None, None, None, 3, None, 1, 2]
