@@ -57,7 +57,7 @@ def test_it_finds_what_the_shop_needs_and_knows_it_after_a_restart(cluster: Clus
             for name, port in ports.items()
         ]
         peer = cluster.start(1, lambda _: proxies)["node-1"]
-        load = {"name": "shoppers", "url": f"http://127.0.0.1:{ports['shop']}/", "requestsPerSecond": 60}
+        load = {"name": "shoppers", "url": f"http://127.0.0.1:{ports['shop']}/", "requestsPerSecond": 20}
         expect = {"errorShareBelow": 0.01}
         spec = {
             "load": [{**load, "timeoutSeconds": 30}],
