@@ -107,6 +107,7 @@ async def test_a_fault_that_ended_with_its_pod_goes_on_at_the_next_one(
     executor = FaultExecutor(host, node="a", clock=clock, reaper=Reaper(), proxies=tuple, faults={})
     step = ResolvedStep("cut", "partition", (ResolvedFault("partition", {}),), 30.0, retarget=True)
     executor._replacements.runs[FIRST] = Followed(step, frozenset(), [Pod("shop", "web", "gone", "web", "a")], [None])
+    executor._in_use.set()
     running = asyncio.create_task(executor.run())
     await until(lambda: running.done() or bool(executor.troubles()))
     assert running.cancel(), running.result()

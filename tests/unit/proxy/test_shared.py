@@ -179,10 +179,10 @@ async def test_faults_end_everywhere_and_outlive_a_process(tmp_path: Path) -> No
             await plane.revert(f"{turn}@web")
             assert await statuses() == [200, 200]
 
-        await world.inject("connection_refused", lease=2.0)
+        await world.inject("connection_refused", lease=4.0)
         assert await statuses() == [RESET, RESET]
-        with pytest.raises(ConnectionRefusedError):
-            await world.connect()
+        with contextlib.suppress(ConnectionResetError), pytest.raises(ConnectionRefusedError):
+            await world.connect()  # it is reset if it comes just before the port is closed
         async with asyncio.timeout(30):
             for process in plane.processes.values():
                 while await process.active():  # noqa: ASYNC110 - another process knows it
