@@ -13,7 +13,7 @@ from raftchaos.model.fitting import read
 from raftchaos.operator.crds import crds
 from raftchaos.operator.registration import WEBHOOK
 from tests.system.harness import ApiError
-from tests.system.kubernetes.bounds import cases
+from tests.system.kubernetes.bounds import Case, cases
 from tests.system.kubernetes.world import World, document
 
 Json = dict[str, Any]
@@ -49,9 +49,15 @@ def _invalid(spec: Json, name: str = "tried") -> str:
     return ""
 
 
+def _alone(spec: Json) -> Json:
+    """A search stands in place of the steps."""
+    return {name: value for name, value in spec.items() if name != "steps" or "explore" not in spec}
+
+
 def test_the_server_keeps_every_bound_of_the_language(world: World) -> None:
     schema = crds()[0]["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]
-    found = [case for case in cases(schema) if not _invalid(case.good)]  # others break a rule between fields
+    tried = [Case(case.place, _alone(case.good), _alone(case.bad)) for case in cases(schema)]
+    found = [case for case in tried if not _invalid(case.good)]  # others break a rule between fields
     assert len(found) > 95
     for case in found:
         assert not _refusal(world, case.good), case
