@@ -21,7 +21,7 @@ from redis.backoff import NoBackoff
 from redis.exceptions import RedisClusterException
 from redis.retry import Retry
 
-from tests.system.cluster.test_readme import ENDLESS, Terminal, begin, commands, page
+from tests.system.cluster.test_readme import ENDLESS, Terminal, begin, commands, fenced, page
 from tests.system.faults.processes.test_selection import Containerd, container
 from tests.system.faults.test_kafka import QUIET, Brokers, brokers
 from tests.system.faults.test_redis_clusters import nodes, port_of
@@ -173,8 +173,12 @@ def test_an_nginx_with(terminal: Terminal, tmp_path: Path, name: str, upstream: 
         upstream payments {{ {2 * f"server 127.0.0.1:{proxy} {upstream}; "} }}
         server {{ listen 127.0.0.1:{shop}; location / {{ proxy_pass http://payments; }} }}
         server {{ listen 127.0.0.1:{payments}; location / {{ return 200 "paid"; }} }}"""
+    text, _, breaker = page("how-to/retries").partition("\n## Does the circuit breaker")
+    if name == "circuit-breaker":  # the second experiment alone, with the assertions of that section
+        start, _, second = text.split("\n## ")
+        text = start + re.sub(r"^  assertions:.*?(?=^```)", fenced(breaker, "yaml"), second, flags=re.M | re.S)
     with nginx(tmp_path, int(shop), http):
-        told = followed(terminal, page(f"how-to/{name}"))
+        told = followed(terminal, text)
     assert told
     for said in told.values():
         assert "verdict passed" in said, said
