@@ -68,9 +68,9 @@ def peers_or_own(peers: str, files: Sequence[Path], *, why_not: str = "") -> str
         if was_killed(settings.listen):
             raise Unreachable(f"your peer at {settings.listen} was killed", hint=f"start it again: {by_hand}")
         if why_not:
-            raise Unreachable(f"no peer runs, and {why_not}", hint=f"start one that stays: {by_hand}")
+            raise Unreachable(f"no peer runs, and {why_not}", hint=f"start one: {by_hand}")
         if why := why_by_hand(settings, said):
-            raise Refused(f"no peer runs, and {settings.name} {why}: it starts only by hand", hint=by_hand)
+            raise Refused(f"no peer runs, and {settings.name} {why}, so you have to start it yourself", hint=by_hand)
         _start(settings, config)
     return settings.listen
 
@@ -185,7 +185,7 @@ def _start(settings: PeerSettings, config: Path | None) -> None:
             process.wait(STOP_TIMEOUT)  # else the next command finds its ports taken
         raise
     ways = ", ".join(f"{name} is at {listen}" for name, listen, *_ in settings.proxies)
-    told = f"started a peer in the background{ways and f': {ways}'}. It stays; to end it: kill {process.pid}"
+    told = f"started a peer in the background{ways and f': {ways}'}. It keeps running; to end it: kill {process.pid}"
     if ways:
         told += "\nYour service needs it while it connects to a proxy: change the address back before you end the peer"
     if settings.listen != DEFAULT_API:

@@ -78,5 +78,5 @@ def _opened(link: str) -> Iterator[None]:
             file.flush()
             start(["xdg-open", file.name], os.environ, stdout=nowhere, stderr=nowhere, start_new_session=True)
         except (OSError, RuntimeError):
-            emit("found no way to open it in a browser: open the link yourself")
+            emit("cannot open a browser: open the link yourself")
         yield

@@ -42,8 +42,8 @@ def check_reports(files: Sequence[Path], experiments: int) -> None:
         check(file)
         if experiments > 1 and file.suffix != _SEVERAL:
             raise UsageError(
-                f"found {experiments} experiments for the report {file}, which has room for one",
-                hint="JUnit (.xml) has room for all; `raftchaos report NAME --output FILE` writes others later",
+                f"found {experiments} experiments for the report {file}, which can hold only one",
+                hint="JUnit (.xml) can hold all; `raftchaos report NAME --output FILE` writes others later",
             )
 
 

@@ -65,13 +65,13 @@ def _chosen(text: str, offered: Sequence[Dependency]) -> list[tuple[str, str]]:
 
 def ask_healthy(service: Service, seen: Seen, status: str | None) -> Healthy:
     """When an answer is good. `status` is the one that was given as an option."""
-    _say("3. When is an answer good?")
+    _say("3. When is the service healthy?")
     if service.url and status is None:
         now = str(seen.status) if 200 <= seen.status < 400 else "2xx"
         wanted = _asked("   status of the answer", read_status, now)
     else:
         wanted = read_status(status or "2xx")
-    longest = click.prompt("   longest acceptable answer time, in ms", "1000", type=Milliseconds(1, 59_000), err=True)
+    longest = click.prompt("   maximum response time, in ms", "1000", type=Milliseconds(1, 59_000), err=True)
     return Healthy(wanted, round(longest))
 
 

@@ -103,7 +103,7 @@ class LazyGroup(click.Group):
         if args and args[0] not in COMMANDS and not args[0].startswith("-"):
             if args[0] in MEANT:
                 raise UsageError(f"there is no command {args[0]!r}", hint=MEANT[args[0]])
-            raise click.UsageError(f"found the command {args[0]!r}{_nearest(args[0])}", ctx)
+            raise click.UsageError(f"there is no command {args[0]!r}{_nearest(args[0])}", ctx)
         return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> object:

@@ -125,6 +125,6 @@ def remove(name: str, peers: str, output: str) -> None:
     told = [f"{plain(name)} is no longer a member of the cluster"]
     if ask(peers, leave):
         told.append(
-            "if its machine still runs: `raftchaos fault revert --all` there ends what its faults may have left"
+            "if its machine still runs, run `raftchaos fault revert --all` there to revert any remaining faults"
         )
     show(output, {"removed": name}, *told)

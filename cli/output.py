@@ -70,7 +70,7 @@ class OutputClosed(Exception):
 class OutputFailed(RaftchaosError):
     """stdout does not take what is to be said: the disk is full, or it was closed before the start."""
 
-    spec = ErrorSpec("output-failed", 500, 5, False, "send the output elsewhere; what was asked for has been done")
+    spec = ErrorSpec("output-failed", 500, 5, False, "send the output elsewhere; the command itself was carried out")
 
 
 class Harmless:

@@ -78,7 +78,7 @@ def command(
         raise UsageError("found no ChaosOrchestration in the files, so there is nothing to run")
     scheduled = [document for document in chosen if document.data["spec"].get("schedule") is not None]
     check_reports(reports, len(chosen) - len(scheduled))
-    why_not = f"{scheduled[0].name} has a schedule, which needs one that stays" if scheduled else ""
+    why_not = f"{scheduled[0].name} has a schedule, which needs a permanent peer" if scheduled else ""
     _say_prices(documents)
     peers = peers_or_own(peers, files, why_not=why_not)
     from raftchaos.cli.waiting import until_signal

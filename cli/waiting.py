@@ -183,7 +183,7 @@ async def end(client: Client, tasks: Sequence[str], *, then: str = "") -> bool:
     try:
         say(f"cancelling {', '.join(tasks)} and reverting all faults (Ctrl-C again leaves within {_LAST:g} s)")
         for task in tasks:
-            await client.cancel(task, reason="the command that had begun it has ended")
+            await client.cancel(task, reason="the command that started it has ended")
         for task in tasks:
             ended = await client.wait(task, timeout=_OFF_WITHIN)
             left.remove(task)

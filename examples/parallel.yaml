@@ -30,4 +30,4 @@ spec:
         probability: 0.2          # every fifth request
   safety:
     maxPercent: 67                # never more nodes under faults, whatever else runs; rounded down
-    deadlineSeconds: 600          # ended and reverted by then in any case
+    deadlineSeconds: 600          # ends and is reverted by then at the latest

@@ -89,7 +89,7 @@ class Refused(RaftchaosError):
     """The cluster understood and declined: limits, halted, drained, live runs."""
 
     spec = ErrorSpec(
-        "refused", 409, 5, True, "see `raftchaos status` and `raftchaos node list`, and change what is named"
+        "refused", 409, 5, True, "check `raftchaos status` and `raftchaos node list`, and fix what the message names"
     )
 
 
@@ -121,7 +121,7 @@ class Forbidden(RaftchaosError):
 class TooManyFailures(RaftchaosError):
     """Too many requests from this address have failed to say who makes them."""
 
-    spec = ErrorSpec("too-many-failures", 429, 5, True, "wait a minute, and look at the token that is used")
+    spec = ErrorSpec("too-many-failures", 429, 5, True, "wait a minute, and check your token")
 
 
 class Halted(Refused):
@@ -140,7 +140,7 @@ class OutcomeUnknown(RaftchaosError):
     """The write may or may not be committed: the leader changed or the time ran out."""
 
     spec = ErrorSpec(
-        "outcome-unknown", 503, 3, False, "see whether it has happened, or repeat it with the same id: it is done once"
+        "outcome-unknown", 503, 3, False, "check whether it took effect, or repeat it with the same id, which is safe"
     )
 
 
@@ -170,7 +170,7 @@ class MachineUnusable(RaftchaosError):
         500,
         5,
         True,
-        "see that what is named is there, that this user may use it, and that its disk has room",
+        "check that it exists, that this user may use it, and that its disk is not full",
     )
 
 
@@ -195,14 +195,14 @@ class FaultRefused(Refused):
 class ProxyUnavailable(RaftchaosError):
     """The proxy process does not answer; whether it did what it was asked nobody can tell."""
 
-    spec = ErrorSpec("proxy-unavailable", 503, 3, False, "the peer starts it again by itself; repeat the request")
+    spec = ErrorSpec("proxy-unavailable", 503, 3, False, "the peer restarts it automatically; repeat the request")
 
 
 class AnalystUnavailable(RaftchaosError):
     """The analyst process does not answer; it only looks, so nothing has happened."""
 
     spec = ErrorSpec(
-        "analyst-unavailable", 503, 3, True, "the peer starts it again by itself; repeat the request in a few seconds"
+        "analyst-unavailable", 503, 3, True, "the peer restarts it automatically; repeat the request in a few seconds"
     )
 
 
@@ -223,7 +223,7 @@ class InjectionFailed(RaftchaosError):
 class ApiServerFailed(RaftchaosError):
     """The API server of Kubernetes refused a request, or did not answer."""
 
-    spec = ErrorSpec("kubernetes", 502, 3, False, "see that it answers, and what the role of its caller allows")
+    spec = ErrorSpec("kubernetes", 502, 3, False, "check that it answers, and what the role of its caller allows")
 
     def __init__(
         self, message: str, status: int = 0, *, hint: str | None = None, details: Mapping[str, Any] | None = None

@@ -18,7 +18,7 @@ scrape_configs:
     static_configs:
       - targets: ["127.0.0.1:7480", "127.0.0.1:7482", "127.0.0.1:7484"]
 
-  # 2. From a file that whoever starts peers keeps up to date; Prometheus reads it again when it changes:
+  # 2. From a file that you keep up to date; Prometheus reads it again when it changes:
   #    [{"targets": ["10.0.0.5:7480"], "labels": {"zone": "eu-1"}}]
   - job_name: raftchaos-file
     metrics_path: /metrics

@@ -114,7 +114,7 @@ class Connection:
         except OSError as error:
             raise NoAnswer(str(error)) from error
         except h11.RemoteProtocolError as error:  # its text is about the inside of h11
-            raise NoAnswer("its answer was cut off, or is no HTTP") from error
+            raise NoAnswer("its answer was cut off, or is not HTTP") from error
         if isinstance(event, h11.ConnectionClosed):
             raise NoAnswer("the connection was closed without an answer")
         return event

@@ -235,8 +235,8 @@ def _words(error: BaseException) -> str:
         return "no answer in time"
     if isinstance(error, NoAnswer):
         return (
-            "it closed the connection without an answer: its port for Raft does so, and that for the API (7480 unless "
-            "--listen says another) if it wants TLS; then `raftchaos login` says who you are"
+            "it closed the connection without an answer: this may be its Raft port (the API is at 7480 by default), "
+            "or it wants TLS: log in with `raftchaos login`"
         )
     if told := explain(error, time.time()):
         return told
@@ -262,7 +262,7 @@ def _problem(address: str, status: int, data: bytes) -> RaftchaosError:
         return error_of_problem(data)
     except ValueError:
         if status == 400 and b"TLS" in data:  # a peer's TLS port answers plain HTTP so
-            return NotSent(f"{address}: it wants TLS; `raftchaos login` says who you are")
+            return NotSent(f"{address}: it wants TLS; log in with `raftchaos login`")
         message = f"{address}: it answers with the HTTP status {status} and no explanation; {NO_PEER}"
         return Broken(message) if status >= 500 else NotSent(message)
 

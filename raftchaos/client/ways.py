@@ -57,7 +57,7 @@ class Credentials:
         if token and read_api_token(token) is None:
             raise UsageError(
                 "found no API token (what was given is not shown: it may be a secret)",
-                hint="give it whole and in one line, as `raftchaos token create` has printed it",
+                hint="give the complete token on one line, as `raftchaos token create` printed it",
             )
         return cls(token, fingerprint, authorities)
 
@@ -120,7 +120,7 @@ async def authorities_of(address: str, fingerprint: str) -> bytes:
     if not fingerprint:
         raise Refused(
             "the token does not say which cluster it is for",
-            hint="give it whole, as TOKEN@FINGERPRINT, or `raftchaos login HOST:PORT --ca FILE`",
+            hint="give the complete token, as TOKEN@FINGERPRINT, or `raftchaos login HOST:PORT --ca FILE`",
         )
     try:
         return await authority_of(*parse_address(address), fingerprint, now=time.time())

@@ -164,7 +164,7 @@ class Demonstration:
                 why = verdict_words(view) if view.verdict else view.reason
                 raise MachineUnusable(
                     f"the task {view.status} before the step in which its leader is killed: {why}",
-                    hint="this machine may be too busy for it: try again when less runs here",
+                    hint="this machine may be too busy for it: try again under less load",
                 )
             await self._changed.wait()
             self._changed.clear()

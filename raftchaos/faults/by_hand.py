@@ -74,7 +74,7 @@ def revert_all(data_dir: Path) -> Reverted:
     if "found" not in told:
         raise MachineUnusable(
             f"the undo journal in {data_dir} could not be read: its disk does not answer",
-            hint="what is on there ends with the lease of its peer; see what is wrong with the disk",
+            hint="its faults end with the lease of its peer; check the disk",
         )
     return Reverted(tuple(run for run in told["found"] if run not in told["left"]), told["left"])
 

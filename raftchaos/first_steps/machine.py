@@ -107,7 +107,7 @@ def _clock() -> Check:
     if ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX)) != _TIME_ERROR:
         return Check("clock", "ok", "synchronised")
     lost = ("schedules", "certificates")
-    return Check("clock", "limited", "nothing keeps it right", lost, "start a time service, such as chrony")
+    return Check("clock", "limited", "not synchronised", lost, "start a time service, such as chrony")
 
 
 def _sandbox() -> Check:
@@ -119,7 +119,7 @@ def _sandbox() -> Check:
     missing = [f"{wall} ({why})" for wall, why in walls.items() if why]
     if not missing:
         return Check("sandbox", "ok", ", ".join(walls))
-    lost = ("some walls around what probes, hooks, loads and notifiers do",)
+    lost = ("full isolation of probes, hooks, loads and notifiers",)
     return Check("sandbox", "limited", f"without {', '.join(missing)}", lost, "docs/security.md, The sandbox")
 
 

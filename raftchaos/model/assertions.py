@@ -33,11 +33,11 @@ class Assertion(Part):
     ] = None
     detects_within_seconds: Annotated[
         Duration | None,
-        "Of a probe: its first answer that is not as expected comes at most so long after the first fault began. "
+        "Of a probe: its first answer that is not as expected comes within this many seconds of the first fault. "
         "With an `alert`: your monitoring notices.",
     ] = None
     recovers_within_seconds: Annotated[
-        Duration | None, "Of a probe: it holds again at most so long after the last fault was reverted."
+        Duration | None, "Of a probe: it holds again within this many seconds after the last fault was reverted."
     ] = None
     retry_amplification_below: Annotated[
         Annotated[float, Meta(ge=1, le=1000)] | None,
@@ -45,7 +45,7 @@ class Assertion(Part):
     ] = None
     breaker_opens_within_seconds: Annotated[
         Duration | None,
-        "Of a proxy: requests to it stop at most so long after the first fault began, while it is active.",
+        "Of a proxy: requests to it stop within this many seconds of the first fault, while it is active.",
     ] = None
     unexpected_anomalies_at_most: Annotated[
         Annotated[int, Meta(ge=0, le=1000)] | None,

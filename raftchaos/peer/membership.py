@@ -114,7 +114,7 @@ async def open_replica(
         replica = PeerReplica.join(config, machine, members=answer.members, clock=clock)
     elif settings.observer:
         raise UsageError(
-            "an observer cannot found a cluster", hint="give a peer of an existing one with --join HOST:PORT"
+            "an observer cannot create a cluster", hint="give a peer of an existing one with --join HOST:PORT"
         )
     else:
         cluster = directory.adopt_cluster(uuid.uuid4().hex, founds=True).cluster

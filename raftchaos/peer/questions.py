@@ -44,7 +44,7 @@ class Questions:
             async with asyncio.timeout(probe.timeout_seconds + limits.PROBES_SILENT):
                 return await answer
         except TimeoutError:
-            return "the process that asks has not done so"
+            return "the probe process did not answer in time"
         finally:
             del self._waiting[key]
             self.want(key, {})

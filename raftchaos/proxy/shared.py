@@ -98,7 +98,7 @@ class Memory:
                 end = min(end, time.monotonic() + _LOCK_WAIT)
                 time.sleep(_LOCK_SLEEP)
                 if time.monotonic() > end:
-                    log.warning("a proxy process is frozen; until it goes on, the others may count a request wrongly")
+                    log.warning("a proxy process is frozen; until it continues, the others may count a request wrongly")
                     self._frozen = True
 
     def __exit__(self, *_: object) -> None:

@@ -17,7 +17,7 @@ _UNMET: Final = {
     Claim.RECOVERS: "See what the service waits for after a fault: timeouts, backoff, and connections that are dead.",
     Claim.AMPLIFICATION: "Limit retries: few, with growing pauses, and at one place of the call chain only.",
     Claim.BREAKER: "Let clients stop for a while when most of their requests fail: put a circuit breaker before them.",
-    Claim.LEDGER: "Confirm a write only when a replica has it, and give writes that are sent again a key of their own.",
+    Claim.LEDGER: "Confirm a write only when a replica has it, and give each write an idempotency key.",
     Claim.ANOMALIES: "See what else the fault has reached.",
 }
 """What to do if an assertion does not hold."""
@@ -61,9 +61,7 @@ def _of_steps(report: TaskReport) -> list[Advice]:
     if task.status is TaskStatus.REVERT_FAILED:
         return [Advice("A fault may still be active. See which, and where.", "raftchaos fault list")]
     if task.verdict is Verdict.PASSED:
-        regularly = Advice(
-            "Run it after each release, so that it stays true.", "raftchaos run FILE --report report.xml"
-        )
+        regularly = Advice("Run it again after each release.", "raftchaos run FILE --report report.xml")
         limit = Advice("Find the limit of the service: let a step search for the strength at which it breaks.")
         return [regularly] if _searched(report) else [regularly, limit]
     if task.verdict is Verdict.OBSERVED:

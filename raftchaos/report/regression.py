@@ -50,7 +50,7 @@ def regression(report: TaskReport, number: int) -> Regression:
     """
     task = report.task
     if task.exploration is None:
-        raise UsageError(f"the task {task.id} is no search for weak spots", hint="leave out --experiment")
+        raise UsageError(f"the task {task.id} is not a search for weak spots", hint="leave out --experiment")
     found = task.findings.weak_spots if task.findings else ()
     if task.findings is None or not 1 <= number <= len(found):
         has = f"it has found {len(found) or 'none'}"

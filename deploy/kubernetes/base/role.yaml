@@ -15,9 +15,9 @@ rules:
   - {apiGroups: [raftchaos.io], resources: [chaosscenarios], verbs: [list]}
   # Ask whether who has applied an experiment may have others in the namespaces that it reaches.
   - {apiGroups: [authorization.k8s.io], resources: [subjectaccessreviews], verbs: [create]}
-  # Tell people about transitions.
+  # Report transitions as events.
   - {apiGroups: [""], resources: [events], verbs: [create]}
-  # Tell the API server its certificate, in webhook.yaml only.
+  # Register its certificate with the API server, in webhook.yaml only.
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations]
     resourceNames: [raftchaos]

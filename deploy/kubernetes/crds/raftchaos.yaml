@@ -784,14 +784,14 @@ spec:
                       minimum: 0
                       exclusiveMinimum: true
                     detectsWithinSeconds:
-                      description: 'Of a probe: its first answer that is not as expected comes at most so long after the first
-                        fault began. With an `alert`: your monitoring notices.'
+                      description: 'Of a probe: its first answer that is not as expected comes within this many seconds of
+                        the first fault. With an `alert`: your monitoring notices.'
                       type: number
                       maximum: 86400.0
                       minimum: 0
                       exclusiveMinimum: true
                     recoversWithinSeconds:
-                      description: 'Of a probe: it holds again at most so long after the last fault was reverted.'
+                      description: 'Of a probe: it holds again within this many seconds after the last fault was reverted.'
                       type: number
                       maximum: 86400.0
                       minimum: 0
@@ -803,7 +803,7 @@ spec:
                       minimum: 1
                       maximum: 1000
                     breakerOpensWithinSeconds:
-                      description: 'Of a proxy: requests to it stop at most so long after the first fault began, while it
+                      description: 'Of a proxy: requests to it stop within this many seconds of the first fault, while it
                         is active.'
                       type: number
                       maximum: 86400.0

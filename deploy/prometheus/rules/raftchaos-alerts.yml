@@ -11,7 +11,7 @@ groups:
           summary: "No peer of {{ $labels.job }} leads: nothing is planned and nothing new starts."
           description: "Active faults end with their leases. The peers that are scraped see no leader for 15 seconds."
           runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks/no-leader.md
-      # Jobs are told by their names, which begin with raftchaos: of what is not scraped nothing else is known.
+      # Jobs are recognised by their names, which begin with raftchaos: a target that is not scraped has no other labels.
       - alert: RaftchaosNotScraped
         expr: max by (job) (up{job=~"raftchaos.*"}) == 0 or absent(up{job=~"raftchaos.*"})
         for: 1m

@@ -1,4 +1,4 @@
-# What dashboards and alerts of your own may build on. The SLO: a peer's traffic is well while its health is 80 or more.
+# Rules for dashboards and your own alerts. The SLO: a peer's traffic is healthy while its health is at least 80.
 # A peer without traffic does not count: its score is not a number.
 groups:
   - name: raftchaos-recording
@@ -9,16 +9,16 @@ groups:
             raftchaos_health_score{component="total"}
             and ignoring (component) raftchaos_health_score{component="availability"} >= 0
           )
-      - record: job:raftchaos_health_well:ratio
+      - record: job:raftchaos_healthy:ratio
         expr: >-
           avg by (job) (
             (raftchaos_health_score{component="total"} >= bool 80)
             and ignoring (component) raftchaos_health_score{component="availability"} >= 0
           )
-      - record: job:raftchaos_health_well:ratio_avg1h
-        expr: avg_over_time(job:raftchaos_health_well:ratio[1h])
-      - record: job:raftchaos_health_well:ratio_avg1d
-        expr: avg_over_time(job:raftchaos_health_well:ratio[1d])
+      - record: job:raftchaos_healthy:ratio_avg1h
+        expr: avg_over_time(job:raftchaos_healthy:ratio[1h])
+      - record: job:raftchaos_healthy:ratio_avg1d
+        expr: avg_over_time(job:raftchaos_healthy:ratio[1d])
       - record: job:raftchaos_requests:rate5m
         expr: sum by (job, status) (rate(raftchaos_requests_total[5m]))
       - record: job:raftchaos_latency_observed_seconds:p95_5m

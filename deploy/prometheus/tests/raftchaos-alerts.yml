@@ -232,9 +232,9 @@ tests:
               summary: "The traffic of a has a health of 41 of 100."
               runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks/health-low.md
     promql_expr_test:
-      - expr: job:raftchaos_health_well:ratio
+      - expr: job:raftchaos_healthy:ratio
         eval_time: 200s
-        exp_samples: [{labels: 'job:raftchaos_health_well:ratio{job="j"}', value: 0}]
+        exp_samples: [{labels: 'job:raftchaos_healthy:ratio{job="j"}', value: 0}]
       - expr: job:raftchaos_health_score:min
         eval_time: 200s
         exp_samples: [{labels: 'job:raftchaos_health_score:min{job="j"}', value: 41}]

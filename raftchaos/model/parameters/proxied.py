@@ -118,8 +118,8 @@ class ProxyParameters(FaultParameters):
     ] = None
     calls: Annotated[
         Called | None,
-        "In pods: the fault is on their calls over TLS to this HOST or HOST:PORT (default 443), e.g. api.stripe.com; "
-        "absent: on the calls that they get.",
+        "In pods: the fault affects their TLS calls to this HOST or HOST:PORT (default 443), e.g. api.stripe.com; "
+        "absent: the calls that they get.",
     ] = None
     probability: Annotated[
         Probability, "Share of the connections that are touched, 0 to 1; default 1; 0 touches nothing."

@@ -18,7 +18,7 @@ class TrafficParameters(Part):
 
     proxy: Annotated[
         Annotated[str, Meta(min_length=1, max_length=limits.PROXY_NAME)] | None,
-        "Only what comes through the proxies of this name; absent: through all, also those that the faults are on.",
+        "Only what comes through the proxies of this name; absent: through all, also those with faults.",
     ] = None
     endpoint: Annotated[
         _Endpoint | None, "Only requests of this endpoint, as `raftchaos analytics` names it; absent: all."

@@ -81,7 +81,7 @@ def test_a_peer_starts_once_stays_and_ends_as_it_is_told(laptop: Laptop) -> None
 
     laptop.experiment["spec"]["schedule"] = "0 2 * * *"
     (laptop.folder / "nightly.yaml").write_text(json.dumps(laptop.experiment))
-    laptop.refused("has a schedule, which needs one that stays", "raftchaos run nightly.yaml")
+    laptop.refused("has a schedule, which needs a permanent peer", "raftchaos run nightly.yaml")
 
 
 def test_a_service_that_does_not_use_its_proxy_is_told_before_the_first_fault(laptop: Laptop) -> None:
@@ -140,7 +140,7 @@ def test_none_starts_where_a_cluster_was_named(laptop: Laptop) -> None:
 
 def test_none_starts_with_more_than_this_machine_may_have_unasked(laptop: Laptop) -> None:
     laptop.write(plugins=".")
-    laptop.refused("has the setting `plugins`: it starts only by hand", code=5)
+    laptop.refused("has the setting `plugins`, so you have to start it yourself", code=5)
     laptop.write(proxies=[{"name": "redis", "listen": "0.0.0.0:0", "upstream": "127.0.0.1:1"}])
     laptop.refused("which other machines may reach", code=5)
     mine = {"upstream": "https://pay.example", "clientCertificate": "/my.pem"}

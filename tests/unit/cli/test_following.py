@@ -195,7 +195,7 @@ async def test_several_run_one_after_another_and_end_in_one_table_and_one_report
     ]
     assert [suite.name for suite in JUnitXml.fromstring(reports.read_bytes())] == ["slow-payments", "slower-payments"]
     refused = await ask("run", str(tmp_path), "--report", str(tmp_path / "report.html"))
-    assert (refused.code, "JUnit (.xml) has room for all" in refused.err) == (2, True)
+    assert (refused.code, "JUnit (.xml) can hold all" in refused.err) == (2, True)
 
 
 async def test_two_orchestrations_together(served: Served, ask: Ask, tmp_path: Path) -> None:

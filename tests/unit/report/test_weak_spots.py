@@ -191,5 +191,5 @@ def test_an_experiment_says_that_it_lacks_secrets() -> None:
 def test_only_what_was_found_has_an_experiment() -> None:
     with pytest.raises(NotFound, match="no weak spot 5: it has found 4"):
         regression(searched(), 5)
-    with pytest.raises(UsageError, match="no search"):
+    with pytest.raises(UsageError, match="not a search"):
         regression(reports.failed(), 1)
