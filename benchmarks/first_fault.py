@@ -9,6 +9,7 @@ Each pair has a project and a data directory of its own, with an experiment that
 from __future__ import annotations
 
 import argparse
+import compileall
 import json
 import os
 import re
@@ -80,6 +81,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=9)
     options = parser.parse_args()
+    for folder in ("raftchaos", "cli"):  # as an installation is, also where Python is told to write no bytecode
+        compileall.compile_dir(Path(sys.path[0], folder), quiet=1)
     upstream = Upstream()
     try:
         rounds = [pair(upstream) for _ in range(options.rounds)]
