@@ -40,8 +40,8 @@ A verdict covers the time that was observed. An experiment has three parts, and 
 - **Afterwards** the service has `recoverWithinSeconds` (default 60) to recover. It has recovered when the first good
   answer arrives after the last sign of trouble.
 - **A near miss is inconclusive:** one more wrong answer would have been too many, answers are missing beside wrong
-  ones, or an outage after a one-shot fault may have been too long. A shorter `intervalSeconds` or a longer step
-  decides it.
+  ones, an outage after a one-shot fault may have been too long, or errors continued after a step that ended before
+  its target was back. A shorter `intervalSeconds` or a longer step decides it.
 
 The task has *failed* if one part broke the service, and *passed* if the service survived all of them. Otherwise it is
 *inconclusive*, and the verdict says what was missing, for example a step that did not run or a fault that touched

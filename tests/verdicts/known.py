@@ -59,6 +59,16 @@ KNOWN: dict[str, tuple[Situation, *tuple[str, ...]]] = {
         Situation(Service(after=AWAY, after_begins=8, after_lasts=20), steps=(Step(("process_kill",)),)),
         FAILED,
     ),
+    "errors while what was killed is away for longer than its step": (
+        Situation(
+            Service(under=ERRORS, begins=5, share=0.3),
+            Clients(rate=5),
+            (Probe(PROXY),),
+            (Step(("process_kill",), 5, returns=20),),
+        ),
+        FAILED,
+        INCONCLUSIVE,
+    ),
     "requests time out after their fault": (
         Situation(
             Service(under=SLOW, gone=2, back=3, slow_ms=30_000),
@@ -208,3 +218,5 @@ KNOWN: dict[str, tuple[Situation, *tuple[str, ...]]] = {
 OPEN: tuple[str, ...] = ()
 OPEN_SEEDS: set[int] = set()
 """Of those that the tests play."""
+BY_CHANCE = {"one of three requests fails": 6007853, "a request fails in the second in which a fault begins": 5010765}
+"""Errors that depend on which requests fail, so that only their seed shows them."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.verdicts.known import KNOWN, OPEN, OPEN_SEEDS
+from tests.verdicts.known import BY_CHANCE, KNOWN, OPEN, OPEN_SEEDS
 from tests.verdicts.oracle import right
 from tests.verdicts.play import played
 from tests.verdicts.seeds import judged
@@ -23,6 +23,14 @@ def test_known(name: str) -> None:
 def test_the_oracle_knows_what_is_right(name: str) -> None:
     situation, *verdicts = KNOWN[name]
     assert right(played(situation)).verdicts == set(verdicts)
+
+
+@pytest.mark.parametrize("name", BY_CHANCE)
+def test_known_by_its_seed(name: str) -> None:
+    found = judged(BY_CHANCE[name])
+    assert found is not None
+    assert found.right.truth.startswith("it broke"), "the seed draws another situation now"
+    assert not found.wrong, found.reason
 
 
 @pytest.mark.parametrize("first", range(1, 161, 40))

@@ -77,9 +77,9 @@ class Part(NamedTuple):
         return (begin_ms, min(begin_ms + active, off_ms)) if beat >= 0 and rest < active else None
 
 
-def since(first_ms: int) -> Part:
-    """All the time from the first fault on. It is reported, not judged."""
-    return Part(0, -1, "", (), False, False, ((first_ms, INTEGER),))
+def since(first_ms: int, until_ms: int = INTEGER) -> Part:
+    """All the time from a fault on, whatever steps it has."""
+    return Part(0, -1, "", (), False, False, ((first_ms, until_ms),))
 
 
 def parts_of(progress: Progress) -> list[Part]:

@@ -79,8 +79,8 @@ class Promise:
         self.seen.take(one, window)
 
     def take_late(self, one: Answer) -> None:
-        """Requests that were sent in this stretch, and ended after it. If they went wrong, its last good answer speaks
-        for no time."""
+        """Requests of which only a part lies in this stretch. If they went wrong, its last good answer speaks for no
+        time."""
         self.seen.count(one)
         self.seen.last_ms *= not one.bad
 
@@ -118,8 +118,13 @@ class Promise:
         if lost or (self.seen.gap_ms and self.seen.bad):
             return self.counted.incomplete(self.seen.gap_ms)
         ended = whole_ms > self.hiccup_ms or self.seen.good >= _ENDED  # else nobody saw how long this burst is
-        asked, bad = self._beside if ended else (self.seen.asked, self.seen.bad)
-        return self.maybe_away(until_ms, once=once) or ("" if self._kept(asked, bad) else self.counted.too_many())
+        return self.maybe_away(until_ms, once=once) or self.maybe_too_many(ended=ended)
+
+    def maybe_too_many(self, *, ended: bool = True) -> str:
+        """The same of the share alone. The worst burst is tolerated if it has `ended`, among several good answers."""
+        asked, bad = self.seen.asked, self.seen.bad
+        asked, bad = self._beside if ended and asked - bad > _ENDED else (asked, bad)
+        return "" if self._kept(asked, bad) else self.counted.too_many()
 
     def maybe_away(self, until_ms: int, *, once: bool = True) -> str:
         """The same of outages alone. After a one-shot fault nothing else tells, so all the time between two good

@@ -6,7 +6,11 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from raftchaos.core.answers import quoted
-from raftchaos.core.judging.promises import Promise, Standing
+from raftchaos.core.judging.parts import since
+from raftchaos.core.judging.promises import Standing
+from raftchaos.core.judging.watching import ProbeWatch
+from raftchaos.core.wording.causes import not_back
+from raftchaos.model.runs import Run
 from raftchaos.model.tasks import Task
 
 WATCHED: Final = 10.0
@@ -14,6 +18,7 @@ WATCHED: Final = 10.0
 more, when they use a connection or a server that they had given up."""
 
 _LONG: Final = 180.0  # seconds for which more answers are waited for, if they may still tell
+_NOTED: Final = 400  # ms by which the log may have a run shorter than it was
 
 
 class Recovery(NamedTuple):
@@ -56,13 +61,20 @@ def recovery(now_ms: int, task: Task, off_ms: int, found: list[Standing]) -> Rec
     return Recovery(True, recovered_ms=max([off_ms, *(one.since_ms for one in found if one.ill_ms)]) - off_ms)
 
 
-def after_one_shot(now_ms: int, step: str, promises: list[Promise], recovered: Recovery) -> Recovery:
-    """An outage after a one-shot fault is its doing, however soon the service has recovered."""
-    after = f"after the step {quoted(step)}, "
+def after_one_shot(now_ms: int, step: str, run: Run, probes: list[ProbeWatch], recovered: Recovery) -> Recovery:
+    """An outage after a one-shot fault is its doing, however soon the service has recovered. If the run ended before
+    its target was back, nobody knows when the fault did: it may have lasted until the last wrong answer."""
+    after, promises = f"after the step {quoted(step)}, ", [one for probe in probes for one in probe.health]
     if away := next(filter(None, (one.away(now_ms) for one in promises)), ""):
         return Recovery(True, after + away)
-    doubt = next(filter(None, (one.maybe_away(now_ms) for one in promises)), "")
-    return Recovery(True, unknown=after + doubt) if doubt else recovered
+    if doubt := next(filter(None, (one.maybe_away(now_ms) for one in promises)), ""):
+        return Recovery(True, unknown=after + doubt)
+    ill_ms = max((one.seen.bad_ms for one in promises), default=0)
+    if ill_ms and run.ended_ms - run.active_ms >= 1000 * run.duration_seconds - _NOTED:
+        away_for = [one for probe in probes for one in probe.again(since(run.active_ms, ill_ms + 1))]
+        if doubt := next(filter(None, (one.maybe_too_many() for one in away_for)), ""):
+            return Recovery(True, unknown=not_back(step, doubt))
+    return recovered
 
 
 def patience(task: Task, found: Iterable[Standing]) -> float:

@@ -328,8 +328,8 @@ class SteadyStates(Judge):
         probes = [one for one in self._watch(task).probes if Phase.CHAOS in one.probe.during]
         last = max(self._state.runs_of(task.id), key=lambda run: run.ended_ms, default=None)
         step = task.orchestration.steps[last.id.step] if last and last.survival is not Survival.BROKE else None
-        if after.over and step and not (after.broken or task.final or step.lasts):
-            after = after_one_shot(self._now_ms, step.name, [one for probe in probes for one in probe.health], after)
+        if after.over and last and step and not (after.broken or task.final or step.lasts):
+            after = after_one_shot(self._now_ms, step.name, last, probes, after)
         for probe in probes if after.over and (after.broken or task.judged.broke_in) else ():
             if (beat := probe.rhythm(off_ms)) and beat.anyway:
                 told = fails_anyway(probe.probe.name, beat.every_ms)

@@ -92,6 +92,8 @@ class Stretch:
         """The last answers in a row of which no more were bad than may be, and no more one after the other."""
         self.good_ms = self.ill_ms = 0
         """When the first of them was asked, and when the last one that was not as it may be."""
+        self.bad_ms = 0
+        """When the last bad answer was asked."""
         self.back_ms = 0
         """When the first good answer came after the last sign that the service was not healthy yet."""
         self._good_asked = self._good_bad = 0.0
@@ -220,7 +222,7 @@ class Stretch:
             self._recent.popleft()
         if one.bad:
             bad, asked = (sum(getattr(recent, of) for recent in self._recent) for of in ("bad", "asked"))
-            self.burst = max(self.burst, (bad, asked))
+            self.burst, self.bad_ms = max(self.burst, (bad, asked)), one.begin_ms
 
     def _close(self, at_ms: int) -> None:
         self._most_ms, self._longest, self._outage = self.most_ms(at_ms), self.outage(at_ms), Outage()

@@ -129,6 +129,9 @@ class ProbeWatch(ABC):
             window = part.window(one.begin_ms, one.end_ms, good=not one.bad)
             if window and (one.bad or one.end_ms - one.took_ms >= window[0]):
                 self._in(found, part, asker)[place].take(one, window)
+            elif one.bad and (window := part.window(min(one.end_ms, one.begin_ms + 1000) - 1, 0, good=False)):
+                within = round(one.asked * (one.begin_ms + 1000 - window[0]) / 1000)  # the fault began in this second
+                self._in(found, part, asker)[place].take_late(one._replace(asked=max(one.bad, within), waited=0))
 
     def _in(self, found: _Parts, part: Part, asker: str) -> list[Promise]:
         key = part.place, asker
@@ -191,7 +194,8 @@ class AskedWatch(ProbeWatch):
         for node in nodes:
             count, told = self._unknown.get(node, (0, ""))
             if count >= probe.failure_threshold:
-                return f"{name} on {node}: {told or 'it could not be asked'}, {count} times in a row"
+                again = f", {count} times in a row" * (count > 1)
+                return f"{name} on {node}: {told or 'it could not be asked'}{again}"
             silent = (now_ms - max(self._heard_ms[node], self._since_ms)) / 1000
             if silent > patience:
                 return f"{name}: {node} has not reported it for {silent:.0f} s"

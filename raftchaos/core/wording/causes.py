@@ -74,6 +74,14 @@ def survived(task: Task, runs: Iterable[Run], seen: Iterable[ProbeSeen]) -> str:
     return f"{told}; the longest outage lasted {seconds(away_ms)}{limit}" if away_ms >= 1000 else told
 
 
+def not_back(step: str, found: str) -> str:
+    """A step ended while the target of its one-shot fault was still away, and the service had more errors."""
+    return (
+        f"the step {quoted(step)} ended before its target was back; until the last error, {found}; "
+        "give the step a longer durationSeconds"
+    )
+
+
 def fails_anyway(probe: str, every_ms: int) -> str:
     """That outages come at these intervals whatever is done."""
     return (
