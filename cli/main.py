@@ -273,7 +273,7 @@ def with_peer(text: str, peers: str) -> str:
         words, arrow, file = found[0].partition(" > ")
         return f"{words} --peer {peers}{arrow}{file}" if asks else found[0]
 
-    return re.sub("(?<=`)raftchaos [^`]+", named, text)
+    return re.sub(r"(?<=`)(?<!\\`)raftchaos [^`]+", named, text)
 
 
 def report(error: RaftchaosError, *, output: str) -> int:

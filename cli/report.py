@@ -12,7 +12,7 @@ import click
 from raftchaos.cli.connection import ask
 from raftchaos.cli.names import TASKS, by_id
 from raftchaos.cli.options import peer_option
-from raftchaos.cli.output import as_yaml, emit, harmless, say
+from raftchaos.cli.output import as_yaml, emit, harmless, leading, say
 from raftchaos.errors import UsageError
 from raftchaos.report import FORMATS, form_of, rendered
 
@@ -51,9 +51,14 @@ def command(task: str, form: str | None, files: tuple[Path, ...], number: int | 
         check(file, form)
     found = ask(peers, lambda client: by_id(client, task, client.report))
     if not files:
-        emit(rendered(found, form=form or "markdown"))
+        emit(_text([found], form or "markdown"))
     for file in files:
         write([found], file, form)
+
+
+def _text(reports: Sequence[TaskReport], form: str) -> str:
+    text = rendered(*reports, form=form)
+    return leading(text) if form == "markdown" else text
 
 
 def _experiment(report: TaskReport, number: int) -> None:
@@ -77,7 +82,7 @@ def write(reports: Sequence[TaskReport], file: Path, form: str | None = None) ->
     """Write reports to a file, in the format that its name asks for unless another is named; only JUnit takes more than
     one."""
     try:
-        text = harmless(rendered(*reports, form=form or form_of(file)))  # shown by `cat`, too
+        text = harmless(_text(reports, form or form_of(file)))  # shown by `cat`, too
         file.write_text(text, encoding="utf-8")
     except OSError as error:
         raise UsageError(f"{file} cannot be written: {error.strerror}", hint="name another file") from None

@@ -9,6 +9,8 @@ import asyncio
 import logging
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos.agent.pauses import woken
 from raftchaos.agent.this_peer import ThisPeer
 from raftchaos.core.interfaces import ProxyControl
@@ -43,8 +45,9 @@ class Tickets:
 
     def __init__(self, peer: ThisPeer, proxy: ProxyControl) -> None:
         self._peer, self._proxy = peer, proxy
-        self._runs: dict[str, RunId] = {}  # by task, as the next two
+        self._runs: dict[str, RunId] = {}  # by task, as the next three
         self._deals: dict[str, Deal] = {}  # the newest one, until the proxies have it
+        self._unused: dict[str, tuple[int, ...]] = {}  # the tickets of those that they never got
         self._untold: dict[str, Seen] = {}
         self._known: object = None  # the runs of the state that was looked at last
         self._wake = asyncio.Event()
@@ -81,6 +84,7 @@ class Tickets:
         if runs != self._runs:
             self._runs = runs
             self._deals = {task: deal for task, deal in self._deals.items() if task in runs}
+            self._unused = {task: numbers for task, numbers in self._unused.items() if task in runs}
             self._untold = {task: seen for task, seen in self._untold.items() if task in runs}
             self._wake.set()
 
@@ -90,6 +94,7 @@ class Tickets:
         except RaftchaosError as error:  # the executor notices if the process has lost the run
             LOGGER.debug("the proxies did not say what they have seen of run=%s: %s", run, error)
             return
+        seen = replace(seen, unused=seen.unused + self._unused.pop(run.task, ()))
         before = self._untold.get(run.task)
         self._untold[run.task] = seen if before is None else together([before, seen])
 
@@ -101,5 +106,8 @@ class Tickets:
     def _on_dealt(self, sender: str, message: Dealt) -> None:
         status = self._peer.log.status()
         if (sender, message.term) == (status.leader, status.term) and message.task in self._runs:
+            if (stale := self._deals.get(message.task)) is not None:  # a busy node gets several at once
+                numbers = (ticket.number for hand in stale.hands for ticket in hand.tickets)
+                self._unused[message.task] = (*self._unused.get(message.task, ()), *numbers)
             self._deals[message.task] = message.deal
             self._wake.set()

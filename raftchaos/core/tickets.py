@@ -59,7 +59,8 @@ class Result(IntEnum):
     """As a probe of traffic counts it, or with one of the document's error texts."""
     LATE = 2
     LOOKS_WRONG = 3
-    """It has a status of 4xx, or a good one and a body that looks like an error; the document does not call it one."""
+    """It is a redirect, or has a status of 4xx, or a body that looks like an error; the document does not call it one.
+    The search compares it with what requests without faults get."""
 
 
 class Ended(Record, frozen=True, array_like=True):
@@ -68,6 +69,8 @@ class Ended(Record, frozen=True, array_like=True):
     ticket: Count
     result: Result
     took_ms: Finite
+    form: Count = 0
+    """Of a response that looks wrong: the same for all with its status that lead to the same place."""
 
 
 class AtEndpoint(Record, frozen=True, array_like=True):
@@ -94,6 +97,16 @@ class AtProxy(Record, frozen=True, array_like=True):
     """One for each request that had one, when it arrived: a number that repeats was retried."""
 
 
+class Injected(Record, frozen=True, array_like=True):
+    """What one candidate has done. A fault may not fit the protocol of its proxy, or the responses of its service."""
+
+    fault: Place
+    changed: Count
+    """How often it has changed anything."""
+    answered: Count
+    """Requests whose tickets named it, and whose clients got a whole response."""
+
+
 class Seen(Record, frozen=True, omit_defaults=True):
     """What the proxies of a node have seen since it last said so. It may be lost, but never arrives twice."""
 
@@ -102,8 +115,12 @@ class Seen(Record, frozen=True, omit_defaults=True):
     """Tickets that were replaced or expired: nobody had them."""
     endpoints: tuple[AtEndpoint, ...] = ()
     proxies: tuple[AtProxy, ...] = ()
+    injected: tuple[Injected, ...] = ()
+    """They add up, if a candidate has several."""
     turn: Place | None = None
     """The fault that everybody has here, and had ever since the last report."""
+    open_from: Count | None = None
+    """No request with a lower ticket is under way at the entry, so an expired one of these was lost; None: unknown."""
 
 
 def families(endpoint: str) -> list[str]:
@@ -132,5 +149,7 @@ def together(parts: Sequence[Seen]) -> Seen:
         unused=tuple(one for part in parts for one in part.unused),
         endpoints=tuple(endpoints.values()),
         proxies=tuple(proxies.values()),
+        injected=tuple(one for part in parts for one in part.injected),
         turn=turns.pop() if len(turns) == 1 else None,
+        open_from=min((part.open_from for part in parts if part.open_from is not None), default=None),
     )

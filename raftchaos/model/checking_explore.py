@@ -30,6 +30,7 @@ STEP: Final = "search"
 _OTHERS: Final = "other customers"  # the probe that is added
 _ERROR_SHARE: Final = 0.01
 _LOOK: Final = 90.0  # seconds after which a look ends, however few requests it has seen
+_SHORTEST: Final = 20.0  # seconds; it takes half of them to know the endpoints
 _ROOM: Final = limits.CONTROL_FRAME * 3 // 4  # each proxy is told the whole search, and all of a node in one frame
 
 
@@ -176,6 +177,9 @@ def _beside(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
         )
         yield from ((path, "this field, and identity: none", expected) for wrong, path, expected in unfit if wrong)
         return
+    if safety.deadline_seconds < _SHORTEST:
+        found = f"{safety.deadline_seconds:g}: too short for any search"
+        yield ("safety", "deadlineSeconds"), found, f"at least {_SHORTEST:g}; most need some minutes"
     if said.duration_seconds is not None:
         yield ("explore", "durationSeconds"), "a duration, and a header", "identity: none, or safety.deadlineSeconds"
     for index, probe in enumerate(spec.steady_state):

@@ -7,7 +7,7 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.part import ONCE, Checked, Part
+from raftchaos.model.part import ONCE, Checked, Expected, Part
 from raftchaos.model.steps import ScenarioFault
 from raftchaos.model.values import Name, ProxyName, Token
 
@@ -17,6 +17,11 @@ _ERROR_TEXTS: Final = 16
 _OF_HTTP: Final = ("authorization", "connection", "content-length", "cookie", "host", "transfer-encoding", "upgrade")
 
 _Proxies = Annotated[list[ProxyName], Meta(max_length=limits.EXPLORE_PROXIES), ONCE]
+_WeakSpot = Annotated[
+    list[Annotated[str, Meta(max_length=256)]],
+    Meta(min_length=1, max_length=limits.EXPLORE_AT_ONCE),
+    Expected("a list of 1 to 3 faults for each weak spot: [[a.down, b.down]] is one, [[a.down], [b.down]] are two"),
+]
 
 
 def _no_identity(header: str) -> str:
@@ -73,16 +78,14 @@ class Explore(Part):
         "turns, and reset_peer stands for http_error there.",
     ] = []
     known: Annotated[
-        list[
-            Annotated[list[Annotated[str, Meta(max_length=256)]], Meta(min_length=1, max_length=limits.EXPLORE_AT_ONCE)]
-        ],
+        list[_WeakSpot],
         Meta(max_length=_KNOWN),
         "Accepted weak spots, each a list of PROXY.FAULT, as `[[payments.down]]`. They are not tried, and no failure.",
     ] = []
     error_texts: Annotated[
         list[Annotated[str, Meta(min_length=1, max_length=limits.MATCH_TEXT)]],
         Meta(max_length=_ERROR_TEXTS),
-        "A response of the entry whose beginning has one of these texts has failed, whatever its status.",
+        "A response of the entry has failed if its beginning, or the address of a redirect, has one of these texts.",
     ] = []
     look_only: Annotated[
         bool,

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import StrEnum
+from itertools import combinations
 from typing import Annotated, Any, Final
 
 from msgspec import Meta
@@ -77,6 +78,12 @@ class Exploration(Record, frozen=True, omit_defaults=True):
         """Whether all requests get one set after another, each in a step of its own, as no header tells them apart."""
         return self.header == NO_HEADER
 
+    @property
+    def never_at_once(self) -> list[str]:
+        """The proxies whose faults take turns, if pairs of them are left out for that."""
+        proxies = list(dict.fromkeys(one.proxy for one in self.candidates if one.everybody))
+        return proxies if proxies[1:] and self.at_once > 1 else []
+
 
 class Arm(Record, frozen=True):
     """The requests of a duel that had one set."""
@@ -121,7 +128,9 @@ class Doubt(StrEnum):
     """Too few requests used it."""
     FAILS_SOMETIMES = "failsSometimes"
     ERROR_TEXT = "errorText"
-    """Its responses have a status below 500 and look like errors."""
+    """Its responses have a status below 500, and look like errors beside those without faults."""
+    NO_EFFECT = "noEffect"
+    """One of its faults has left most requests as they were."""
 
 
 class Cell(Record, frozen=True, array_like=True):
@@ -192,7 +201,7 @@ class Findings(Record, frozen=True, omit_defaults=True):
     weak_spots: tuple[WeakSpot, ...] = ()
     """In the order in which they were found."""
     cells: tuple[Cell, ...] = ()
-    """Single faults and pairs. A set that contains a broken or known one has none; any other without one is open."""
+    """Single faults and pairs. `to_settle` says which of those without one are open."""
     reach: tuple[Reach, ...] = ()
     strains: tuple[Strain, ...] = ()
     """Only those that multiply something."""
@@ -207,6 +216,26 @@ class Findings(Record, frozen=True, omit_defaults=True):
     ending: Ending = Ending.NONE
     memory: bytes = b""
     """What only the search reads. People never get it."""
+
+    @property
+    def arrives_nowhere(self) -> bool:
+        """Whether proxies have requests, and none has a trace of the header: they may not come through the entry."""
+        return {one.passing for one in self.reach} - {Passing.UNUSED, Passing.NOT_HTTP} == {Passing.DROPPED}
+
+
+def to_settle(exploration: Exploration, findings: Findings) -> list[Cell]:
+    """A cell for each fault and pair that needs an answer, also where the findings have none. Left out is what is
+    accepted, contains a weak spot, or is never tried: two faults at one proxy, and two for everybody."""
+    candidates, known = exploration.candidates, set(exploration.known)
+    said = {spot.faults: Cell(spot.faults, State.BROKEN, 0, 0) for spot in findings.weak_spots}
+    sound = [place for place in range(len(candidates)) if (place,) not in known and (place,) not in said]
+    said |= {cell.faults: cell for cell in findings.cells}
+    sets: list[Faults] = [(place,) for place in range(len(candidates))]
+    for pair in combinations(sound if exploration.at_once > 1 else (), 2):
+        one, other = candidates[pair[0]], candidates[pair[1]]
+        if one.proxy != other.proxy and not (one.everybody and other.everybody):
+            sets.append(pair)
+    return [said.get(faults) or Cell(faults, State.OPEN, 0, 0) for faults in sets if faults not in known]
 
 
 class Searched(Record, frozen=True, omit_defaults=True):

@@ -191,7 +191,7 @@ class Http2(Followed):
             way.raw = frame.kind == http2.DATA and not frame.last
             if call is not None:
                 call.asked = True
-        elif call is None:
+        elif call is None or (call.touch is not None and call.touch.at_once):
             self._swallow(direction, frame)
         elif frame.kind == http2.HEADERS:
             self._headers(direction, frame, call, fields, now)
@@ -225,7 +225,10 @@ class Http2(Followed):
         touch = call.touch
         if touch is not None and touch.at_once:
             way.rewriting = True
-            self._finish(call, touch)
+            if touch.delays:
+                self._answer_later(call, touch, frame, now)
+            else:
+                self._finish(call, touch)
             return
         if direction == DOWNSTREAM and call.heads == 1 and touch is not None and touch.name:
             fields = fields + touch.name
@@ -265,6 +268,12 @@ class Http2(Followed):
             way.put(sent)
         if cut and touch is not None:
             self._finish(call, touch)
+
+    def _answer_later(self, call: Call, touch: Touch, frame: Frame, now: float) -> None:
+        fields = _ANSWER + (touch.trailers or [])
+        self._ways[DOWNSTREAM].rewriting = True
+        call.closed, call.status = [True, True], status_of(fields) or 0
+        self._hold(call, DOWNSTREAM, http2.headers_frame(call.stream, fields, end=True), frame, 0, now)
 
     def _finish(self, call: Call, touch: Touch) -> None:
         """Answer a call, or cut it: whatever still arrives for it is dropped."""

@@ -25,6 +25,7 @@ from raftchaos.model.weak_spots import (
     Reach,
     State,
     WeakSpot,
+    to_settle,
 )
 from raftchaos.report.words import few, length, many
 
@@ -51,6 +52,10 @@ _PASSING: Final = {
         "let your service connect to each proxy, and send requests that need it",
     ),
 }
+_NOWHERE: Final = (
+    "not searched, as the header arrives at no proxy",
+    f"check that {{entry}} is the proxy in front of the service (`explore.entry`), and {_PASS_ON}",
+)
 _WHILE_LOOKING: Final = _PASSING | {
     Passing.UNUSED: (
         "no request came while nothing failed",
@@ -79,8 +84,12 @@ _DOUBTS: Final = {
         "inject them for all requests, in an experiment with `steps`",
     ),
     Doubt.ERROR_TEXT: (
-        "responses have a status of 4xx, or a good one and a text that looks like an error",
-        "if it is one, name the text in `explore.errorTexts`, or let the service answer with a status of 500 or above",
+        "responses differ from those without faults in a status, a redirect, or a text that looks like an error",
+        "if it is one, name the text or the redirect's address in `explore.errorTexts`, or answer with a status of 5xx",
+    ),
+    Doubt.NO_EFFECT: (
+        "a fault left most requests as they were",
+        "choose one that fits the protocol and the responses at its proxy, or give it `proxies`",
     ),
     Doubt.NONE: ("the evidence is not enough", "search for longer"),
 }
@@ -90,7 +99,9 @@ def summary_of(task: TaskView) -> SearchSummary | None:
     """Of a search that has begun; None of any other task."""
     if task.exploration is None or task.findings is None or not task.started_ms:
         return None
-    search = _summary(task.exploration, task.findings)
+    said = {cell.faults for cell in task.findings.cells}
+    unsaid = (cell.faults for cell in to_settle(task.exploration, task.findings) if cell.faults not in said)
+    search = replace(_summary(task.exploration, task.findings), without_cell=tuple(unsaid))
     if task.status not in FINAL:
         return replace(search, progress=progress(task.exploration, task.findings)[1])
     return replace(search, others=()) if _CELLS in (task.shed or ()) else search  # or all would seem open
@@ -108,7 +119,7 @@ def _summary(exploration: Exploration, findings: Findings) -> SearchSummary:
     return SearchSummary(
         total=_total(exploration, findings),
         weak_spots=weak_spots(exploration, findings),
-        warnings=(*_strains(exploration, findings), *_not_searched(exploration, findings.reach)),
+        warnings=(*_strains(exploration, findings), *_not_searched(exploration, findings)),
         others=tuple(_others(exploration, cells)),
         risk=risk if proved and not exploration.one_by_one else "",
     )
@@ -121,7 +132,7 @@ def weak_spots(exploration: Exploration, findings: Findings) -> tuple[ReportedWe
             number,
             name_of(exploration, spot.faults),
             _effect(spot),
-            " | ".join(_arm(exploration, spot, arm) for arm in spot.arms),
+            " | ".join(_arm(exploration, spot, arm) for arm in _in_order(spot)),
         )
         for number, spot in enumerate(findings.weak_spots, start=1)
     )
@@ -175,7 +186,7 @@ def _looked(exploration: Exploration, findings: Findings) -> SearchSummary:
         return SearchSummary(f"looked for {length(findings.seconds)}, without any fault", (), (nobody,), (), "")
     total = f"looked at {_count(findings.requests, 'request')} in {length(findings.seconds)}, without any fault"
     notes = (SearchNote(NoteKind.OUTLOOK, subject, text) for subject, text in _outlook(exploration, findings) if text)
-    return SearchSummary(total, (), tuple(_not_searched(exploration, findings.reach)), tuple(notes), "")
+    return SearchSummary(total, (), tuple(_not_searched(exploration, findings)), tuple(notes), "")
 
 
 def _outlook(exploration: Exploration, findings: Findings) -> Iterator[tuple[str, str]]:
@@ -218,6 +229,11 @@ def _effect(spot: WeakSpot) -> str:
     return f"makes {endpoints} too slow" if _is_late(spot) else f"breaks {endpoints}"
 
 
+def _in_order(spot: WeakSpot) -> list[Arm]:
+    """The whole set, then as its name has the faults: those of a pair are each alone, of three each is left out."""
+    return [*spot.arms[:1], *sorted(spot.arms[1:], key=lambda arm: arm.faults, reverse=len(spot.faults) > 2)]
+
+
 def _arm(exploration: Exploration, spot: WeakSpot, arm: Arm) -> str:
     whole = arm.faults == spot.faults
     if whole:
@@ -256,34 +272,24 @@ def _in_turns(exploration: Exploration, reach: Reach) -> bool:
     return named and reach.passing is not Passing.UNUSED
 
 
-def _not_searched(exploration: Exploration, reaches: Sequence[Reach]) -> Iterator[SearchNote]:
+def _not_searched(exploration: Exploration, findings: Findings) -> Iterator[SearchNote]:
     for passing, (text, advice) in (_WHILE_LOOKING if exploration.look_only else _PASSING).items():
-        if proxies := [one.proxy for one in reaches if one.passing is passing and not _in_turns(exploration, one)]:
-            yield SearchNote(NoteKind.NOT_SEARCHED, ", ".join(proxies), text, advice.format(header=exploration.header))
+        if proxies := [
+            one.proxy for one in findings.reach if one.passing is passing and not _in_turns(exploration, one)
+        ]:
+            text, advice = _NOWHERE if passing is Passing.DROPPED and findings.arrives_nowhere else (text, advice)
+            advice = advice.format(header=exploration.header, entry=exploration.entry)
+            yield SearchNote(NoteKind.NOT_SEARCHED, ", ".join(proxies), text, advice)
+    if turns := ", ".join(exploration.never_at_once):
+        text = "not tried together, as their faults take turns"
+        yield SearchNote(NoteKind.NOT_SEARCHED, turns, text, "if one stands in for another, try that with `steps`")
 
 
 def _cells(exploration: Exploration, findings: Findings) -> list[Cell]:
-    """One for each fault and pair that the search has to settle, also for those of which it says nothing yet. None
-    for proxies that are not searched: their warning says why."""
-    candidates, known = exploration.candidates, set(exploration.known)
-    broken = {spot.faults for spot in findings.weak_spots}
-    said = {cell.faults: cell for cell in findings.cells}
+    """Those that the search has to settle. None for proxies that are not searched: their warning says why."""
     blind = {one.proxy for one in findings.reach if one.passing not in _MARKED and not _in_turns(exploration, one)}
-    places = [place for place, one in enumerate(candidates) if one.proxy not in blind]
-    sets: list[Faults] = [(place,) for place in places]
-    if exploration.at_once > 1:
-        sound = [place for place in places if (place,) not in known and (place,) not in broken]
-        sets += [
-            (one, other)
-            for one, other in combinations(sound, 2)
-            if candidates[one].proxy != candidates[other].proxy
-            and not (candidates[one].everybody and candidates[other].everybody)
-        ]
-    return [
-        said.get(faults) or Cell(faults, State.BROKEN if faults in broken else State.OPEN, 0, 0)
-        for faults in sets
-        if faults not in known
-    ]
+    places = {place for place, one in enumerate(exploration.candidates) if one.proxy in blind}
+    return [cell for cell in to_settle(exploration, findings) if places.isdisjoint(cell.faults)]
 
 
 def _others(exploration: Exploration, cells: Sequence[Cell]) -> Iterator[SearchNote]:

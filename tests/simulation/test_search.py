@@ -11,8 +11,9 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.core import reasons
 from raftchaos.core.exploring.search import Search
+from raftchaos.core.exploring.table import Dealt
 from raftchaos.core.history import load
-from raftchaos.core.tickets import AtEndpoint, AtProxy, Deal, Ended, Result, Seen, Ticket
+from raftchaos.core.tickets import AtEndpoint, AtProxy, Deal, Ended, Injected, Result, Seen, Ticket
 from raftchaos.model.loading import parse_submission
 from raftchaos.model.statuses import TaskStatus, Verdict
 from raftchaos.model.weak_spots import Ending, Findings, State
@@ -52,6 +53,7 @@ class Customers:
             unused=unused,
             endpoints=(AtEndpoint(PAGE, requests - len(used), 0),),
             proxies=(AtProxy("db", requests, 0, 0, tuple(ticket.number for ticket in used)),),
+            injected=tuple(Injected(fault, 1, 1) for ticket in used for fault in ticket.faults),
         )
 
 
@@ -124,3 +126,24 @@ def test_the_next_leader_continues(moment: str) -> None:
     assert len({ticket.number for _, ticket in used}) == len(used)
     known_at = next(at for at, found in written if found.weak_spots)
     assert max(at for at, ticket in used if ticket.faults == DOWN) < known_at + limits.EXPLORE_TICKET_LIFE
+
+
+def test_no_ticket_is_lost_on_a_busy_machine(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A leader that has waited answers several reports at once, and a duel would wait for each ticket that is lost."""
+    closed: list[Dealt] = []
+    close = Search._close
+    monkeypatch.setattr(Search, "_close", lambda search, dealt: (closed.append(dealt), close(search, dealt)))
+    world = World("a search on a busy machine")
+    with Cluster(world, 3) as cluster:
+        begin(cluster)
+        leader = Actions(cluster).machine("leader")
+        assert world.run(20, lambda: bool(closed)), told(world)
+        for _ in range(10):
+            leader.freeze_main()
+            world.run(0.6, lambda: False)
+            leader.thaw_main()
+            world.run(0.4, lambda: False)
+        assert world.run(100, lambda: "t" in cluster.checks.state.state.finished), told(world)
+        ended = load(cluster.checks.state.state.finished["t"])
+    assert [dealt for dealt in closed if not (dealt.ended or dealt.unused)] == []
+    assert ended.findings.seconds < 20

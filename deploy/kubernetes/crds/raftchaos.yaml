@@ -697,7 +697,8 @@ spec:
                         type: string
                         maxLength: 256
                   errorTexts:
-                    description: A response of the entry whose beginning has one of these texts has failed, whatever its status.
+                    description: A response of the entry has failed if its beginning, or the address of a redirect, has one
+                      of these texts.
                     type: array
                     maxItems: 16
                     items:

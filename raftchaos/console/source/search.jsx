@@ -56,7 +56,7 @@ export function Search({ task: { id, exploration, findings }, search }) {
         {search.risk && <p class="soft">{search.risk}</p>}
       </Card>
       <Card title="Faults, alone and in pairs" class="findings">
-        <Matrix exploration={exploration} findings={findings} />
+        <Matrix exploration={exploration} findings={findings} withoutCell={search.withoutCell} />
       </Card>
     </div>
   );
@@ -64,28 +64,29 @@ export function Search({ task: { id, exploration, findings }, search }) {
 
 const Coded = ({ text }) => text.split("`").map((part, place) => (place % 2 ? <code>{part}</code> : part));
 
-/** What is known of the faults with these places: the API has no cell for what is open or will not be tried. */
-function knowledge({ candidates, known = [] }, { cells = [], weakSpots = [] }) {
+/** What is known of the faults with these places. */
+function knowledge({ candidates, known = [] }, { cells = [], weakSpots = [] }, withoutCell = []) {
   const said = new Map(cells.map(([faults, state, touched, failed]) => [`${faults}`, { state, touched, failed }]));
+  for (const faults of withoutCell) said.set(`${faults}`, { state: "open" });
   for (const faults of known) said.set(`${faults}`, { state: "known" });
   weakSpots.forEach(({ faults }, place) =>
     said.set(`${faults}`, { ...said.get(`${faults}`), state: "broken", number: place + 1 }),
   );
-  const breaks = (place) => ["broken", "known"].includes(said.get(`${place}`)?.state);
-  return (row, column) => {
-    const found = said.get(row === column ? `${row}` : `${column},${row}`);
-    if (found || row === column) return found ?? { state: "open" };
-    const [one, other] = [candidates[row], candidates[column]];
-    if (one.proxy === other.proxy) return { state: "untried", why: "both are at the same proxy" };
-    if (one.everybody && other.everybody) return { state: "untried", why: "they take turns" };
-    return breaks(row) || breaks(column) ? { state: "untried", why: "one of them is enough" } : { state: "open" };
+  const why = (one, other) => {
+    if (one.proxy === other.proxy) return "both are at the same proxy";
+    return one.everybody && other.everybody ? "they take turns" : "one of them is enough";
   };
+  return (row, column) =>
+    said.get(row === column ? `${row}` : `${column},${row}`) ?? {
+      state: "untried",
+      why: why(candidates[row], candidates[column]),
+    };
 }
 
 /** A row for each fault: first the fault alone, then with each one above it. One stop of Tab; arrows move within. */
-function Matrix({ exploration, findings }) {
+function Matrix({ exploration, findings, withoutCell }) {
   const names = exploration.candidates.map(({ proxy, name }) => `${proxy} ${name}`);
-  const of = useMemo(() => knowledge(exploration, findings), [exploration, findings]);
+  const of = useMemo(() => knowledge(exploration, findings, withoutCell), [exploration, findings, withoutCell]);
   const pairs = (exploration.atOnce ?? 2) > 1;
   const [[row, column], choose] = useState([0, 0]); // column 0 is the fault alone
   const grid = useRef(null);

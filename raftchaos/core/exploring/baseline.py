@@ -6,9 +6,10 @@ from statistics import median
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from raftchaos.core.exploring.table import Dealt
-from raftchaos.core.tickets import Result
+from raftchaos.core.tickets import Ended, Result
 
 LOOK: Final = 12
 """Requests without faults that an endpoint gets first."""
@@ -38,12 +39,26 @@ class Baseline(Struct, array_like=True):
     """For each fault, of its latest requests alone: by how many ms they took longer, and the calls to its proxy."""
     untouched: dict[str, int] = {}
     """`users` after the first `LOOK`, when no fault could have changed the service yet."""
+    forms: list[int] = []
+    """Of the latest responses to them; 0 is a plain one."""
 
     def see_others(self, requests: int, failed: int) -> bool:
         """Count requests without a ticket; returns whether far more of them failed than usual."""
         self.others += requests
         self.others_failed += failed
         return failed >= 2 and failed > requests * (0.1 + 2 * self.others_failed / max(1, self.others))
+
+    def compared(self, ended: Ended, *, control: bool) -> Ended:
+        """A request as it is beside those without faults, of which it is one if `control`. What most of them get is
+        right, also a redirect; a plain response looks wrong if none of them gets one."""
+        if ended.result in (Result.FAILED, Result.LATE):
+            return ended
+        form = ended.form + (ended.result is Result.LOOKS_WRONG)
+        if control:
+            self.forms = [*self.forms[-31:], form]
+        alike = self.forms.count(form)
+        right = 2 * alike >= len(self.forms) or (alike and not form)
+        return replace(ended, result=Result.SERVED if right else Result.LOOKS_WRONG)
 
     def see(self, dealt: Dealt, result: Result, took_ms: float) -> None:
         """Count a request with a ticket without faults."""

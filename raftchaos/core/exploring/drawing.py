@@ -106,7 +106,7 @@ class Drawing:
         faults = self._wanted(turn)
         if not faults or any(fault not in endpoint.extra_ms for fault in faults) or endpoint.field.odd.hit(faults):
             return faults or nothing
-        return self._filled(faults)
+        return faults if endpoint.proofs[faults].wanted_alone else self._filled(faults)
 
     def _allowed(self, faults: Faults) -> bool:
         return not self._shunned.hit(faults) and not self.endpoint.field.broken.hit(faults)
@@ -189,7 +189,7 @@ class Drawing:
         for fault, (gain, danger) in offers.items():
             pair = (fault, chosen) if fault < chosen else (chosen, fault)
             proof = proofs.get(pair)
-            if proof is None or proof.held:
+            if proof is None or proof.won:
                 if proxy[fault] != proxy[chosen]:
                     found[fault] = gain, danger
             elif self._harmless(proof):

@@ -114,15 +114,21 @@ class Endpoint:
             sets = [(one, found[one]) for one in parts(dealt.faults, self.field.exploration.at_once) if one in found]
             for _, proof in sets:
                 proof.out += 1
+            if dealt.faults in found:
+                found[dealt.faults].out_alone += 1
             self._drawn.append((dealt, sets))
             self._proofs_of[dealt] = sets
 
     def close(self, dealt: Dealt) -> None:
         """A ticket is closed; `touched` is set."""
         sets = self._proofs_of.pop(dealt, [])
-        for _, proof in sets:
+        for faults, proof in sets:
             proof.out -= 1
+            proof.out_alone -= faults == dealt.faults
         if dealt.ended is not None and not dealt.void:
+            dealt.ended = self.baseline.compared(
+                dealt.ended, control=dealt.purpose is Purpose.DRAW and not dealt.faults
+            )
             dealt.void = self.detours.spoil(dealt)
         if dealt.purpose is Purpose.QUESTION:
             self.suspects.answered(dealt)
@@ -154,8 +160,12 @@ class Endpoint:
             return
         if touched:
             self.suspects.see(touched, failed, odd, baseline.failing)
-        for _, proof in sets:
+        for faults, proof in sets:
             proof.drawn += 1
+            if faults == touched and not dealt.bad:
+                proof.alone += 1
+            elif faults == dealt.faults:
+                proof.missed += 1
         if touched != dealt.faults:
             sets[:] = [one for one in sets if within(one[0], touched)]
         for _, proof in sets:

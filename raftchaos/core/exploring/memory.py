@@ -52,6 +52,8 @@ class Memory(Struct, array_like=True):
     odd: list[Faults] = []
     proxies: dict[str, Counts] = {}
     endpoints: list[_Endpoint] = []
+    injected: dict[int, tuple[int, int]] = {}
+    """For each fault, the sums of its `Injected`: changed, and answered."""
 
 
 def written(memory: Memory, endpoints: list[Endpoint], most: int) -> bytes:
@@ -70,7 +72,10 @@ def written(memory: Memory, endpoints: list[Endpoint], most: int) -> bytes:
 def _kept(endpoint: Endpoint, least: int) -> _Endpoint:
     proofs = [
         # rounded down to few bits, which take little room
-        (faults, replace(proof, money=2.0 ** floor(log2(proof.money)), streak=min(proof.streak, 32), out=0))
+        (
+            faults,
+            replace(proof, money=2.0 ** floor(log2(proof.money)), streak=min(proof.streak, 32), out=0, out_alone=0),
+        )
         for faults, proof in endpoint.proofs.items()
         if proof.drawn > least
     ]

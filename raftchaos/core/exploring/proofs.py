@@ -11,6 +11,7 @@ from raftchaos.model.weak_spots import Doubt
 
 SWEPT: Final = 8
 """After this many good requests a set is unlikely to be a weak spot."""
+_ALONE: Final = 3  # good requests
 
 
 class Proof(Struct, array_like=True, gc=False):
@@ -25,21 +26,41 @@ class Proof(Struct, array_like=True, gc=False):
     """Good requests since the last other one."""
     money: float = FIRST_MONEY
     falls: int = 0
-    held: bool = False
+    won: bool = False
+    alone: int = 0
+    """Good requests that no other fault touched: one may hide what the set does, or lead to its proxies."""
+    missed: int = 0
+    """The other requests that had drawn nothing else."""
     out: int = 0
     """Tickets with it that are not closed."""
+    out_alone: int = 0
 
     def bet(self, bad: bool, goal: float) -> None:
         """Count a request that it touched. They must come in the order in which they were dealt: failures that end
         late would be counted too late."""
-        if self.held:
+        if self.won:
             return
         if bad:
             self.falls += 1
             self.money = after_failure(self.money, self.falls)
         else:
             self.money *= GOOD
-            self.held = self.money >= goal
+            self.won = self.money >= goal
+
+    @property
+    def held(self) -> bool:
+        """Whether the bet is won, and not only thanks to other faults."""
+        return self.won and self.alone >= _ALONE
+
+    @property
+    def wanted_alone(self) -> bool:
+        """Whether its next ticket is to have no other faults. Not at first: full tickets find weak spots sooner."""
+        return self.touched >= 4 * SWEPT and self.alone + self.out_alone < _ALONE
+
+    @property
+    def apart(self) -> bool:
+        """Whether no request has met it without the help of another fault."""
+        return not self.touched or (self.won and not self.alone and not self.failed)
 
     @property
     def examined(self) -> float:
@@ -54,6 +75,8 @@ class Proof(Struct, array_like=True, gc=False):
 
     def doubt(self, noisy: bool) -> Doubt:
         """Why more tickets are not worth it, if so. `noisy`: too many requests fail without any fault."""
+        if self.won:
+            return Doubt.RARE if self.missed > 40 * (1 + self.alone) else Doubt.NONE
         bad = self.failed + self.odd
         if self.touched >= (30 if noisy else 500) or (bad >= 20 and bad >= 0.07 * self.touched and self.money < 1):
             return Doubt.ERROR_TEXT if self.odd > self.failed else Doubt.FAILS_SOMETIMES

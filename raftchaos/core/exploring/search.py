@@ -89,6 +89,9 @@ class Search:
                 counts.other += at.other
                 if turn is not None and seen.turn != turn and at.proxy == self._field.proxy[turn]:
                     self._turns.unsettle(self._now_ms)
+        for one in seen.injected:
+            changed, answered = self._memory.injected.get(one.fault, (0, 0))
+            self._memory.injected[one.fault] = changed + one.changed, answered + one.answered
         for others in seen.endpoints:
             self._requests += others.requests
             if (
@@ -295,6 +298,7 @@ class Search:
             suspected[(trial.fault,)] = trial.tallies[0].requests, trial.tallies[0].failed
         passing, settled = {one.proxy: one.passing for one in reach}, self._ending is Ending.SETTLED
         cells = list(summary.cells(field, endpoints, self._referee.spots, suspected, passing, settled))
+        cells = [summary.if_injected(self._memory.injected, cell) for cell in cells]
         if self._exploration.look_only:
             cells = [summary.used_together(field, endpoints, cell) for cell in cells]
         found = Findings(

@@ -12,10 +12,10 @@ from raftchaos.core.exploring.baseline import LOOK
 from raftchaos.core.exploring.endpoint import Endpoint
 from raftchaos.core.exploring.memory import Counts
 from raftchaos.core.exploring.proofs import SWEPT, Proof
-from raftchaos.core.exploring.sets import Field, parts
+from raftchaos.core.exploring.sets import Field
 from raftchaos.core.exploring.traffic import SILENT
 from raftchaos.core.judging.duel import good_needed
-from raftchaos.model.weak_spots import Cell, Doubt, Faults, Passing, Reach, State, Strain, WeakSpot
+from raftchaos.model.weak_spots import Cell, Doubt, Faults, Findings, Passing, Reach, State, Strain, WeakSpot, to_settle
 
 _BLIND: Final = (Passing.DROPPED, Passing.REWRITTEN, Passing.NOT_HTTP)
 _ORDER: Final = (State.NEVER_TOGETHER, State.HELD, State.UNDECIDED, State.OPEN)
@@ -66,18 +66,14 @@ def cells(
         for faults, proof in _proofs(endpoint, largest):
             proofs.setdefault(faults, []).append((endpoint, proof))
     broken = {spot.faults: spot.arms[0] for spot in spots}
-    banned, odd = set(field.broken.sets), set(field.odd.sets)
-    for faults in parts(tuple(range(len(field.proxy))), largest):
-        own = (faults, faults[:1], faults[1:])
+    for faults in (cell.faults for cell in to_settle(field.exploration, Findings(weak_spots=tuple(spots)))):
         if faults in broken:
             yield Cell(faults, State.BROKEN, broken[faults].requests, broken[faults].failed)
-        elif not banned.isdisjoint(own) or (len(faults) == 2 and field.proxy[faults[0]] == field.proxy[faults[1]]):
-            continue
-        elif not odd.isdisjoint(own):
+        elif field.odd.hit(faults):
             yield Cell(faults, State.UNDECIDED, *_sums(proofs.get(faults, ())), Doubt.ERROR_TEXT)
         elif faults in suspected and not ended:
             yield Cell(faults, State.SUSPECTED, *suspected[faults])
-        elif faults in proofs and not _idle(field, faults, passing):
+        elif faults in proofs:
             yield _cell(faults, proofs[faults], ended)
         elif passing:
             yield _unmet(field, faults, passing)
@@ -94,10 +90,12 @@ def _sums(proofs: Sequence[tuple[Endpoint, Proof]]) -> tuple[int, int]:
     return sum(proof.touched for _, proof in proofs), sum(proof.failed for _, proof in proofs)
 
 
-def _idle(field: Field, faults: Faults, passing: Mapping[str, Passing]) -> bool:
-    """Whether it has a fault for everybody at a proxy without traffic: its turns prove nothing."""
-    turn = field.turn_of(faults)
-    return turn is not None and passing.get(field.proxy[turn]) is Passing.UNUSED
+def if_injected(injected: Mapping[int, tuple[int, int]], cell: Cell) -> Cell:
+    """A set does not hold if one of its faults has changed nothing, or left most requests that drew it as they were."""
+    counts = (injected.get(fault, (0, 0)) for fault in cell.faults)
+    if cell.state is State.HELD and any(2 * changed <= answered for changed, answered in counts):
+        return Cell(cell.faults, State.UNDECIDED, cell.touched, cell.failed, Doubt.NO_EFFECT)
+    return cell
 
 
 def _cell(faults: Faults, proofs: list[tuple[Endpoint, Proof]], ended: bool) -> Cell:
@@ -108,7 +106,7 @@ def _cell(faults: Faults, proofs: list[tuple[Endpoint, Proof]], ended: bool) -> 
             state = State.HELD
         elif not ended and not endpoint.baseline.sick and endpoint.is_open(faults, proof):
             state = State.OPEN
-        elif not proof.touched and proof.doubt(endpoint.noisy):
+        elif proof.apart and proof.doubt(endpoint.noisy):
             state = State.NEVER_TOGETHER
         else:
             state = State.UNDECIDED

@@ -11,6 +11,7 @@ from raftchaos.core.tickets import Ended, Seen, Ticket
 from raftchaos.model.weak_spots import Faults
 
 _LATELY_MS: Final = 1_500  # nobody waits for a node that has been silent for longer
+_EXPIRED_MS: Final = 1000 * limits.EXPLORE_TICKET_LIFE + _LATELY_MS
 _CROSSING_MS: Final = 50  # a report that arrives sooner after another may have been written before it
 
 
@@ -60,7 +61,7 @@ class Table:
         self.out: dict[int, Dealt] = {}
         self.harmful = 0
         """How many of those that are out have faults."""
-        self._patience_ms = open_ms + 1000 * limits.EXPLORE_TICKET_LIFE + _LATELY_MS
+        self._patience_ms = open_ms + _EXPIRED_MS
         self._ended: list[int] = []
         self._heard_ms: dict[str, float] = {}
 
@@ -88,7 +89,7 @@ class Table:
             if (dealt := self.out.get(number)) is not None and dealt.ended is None:
                 dealt.unused = True
                 closed.append(self._close(number))
-        return [*closed, *map(self._close, [*self._joined(), *self._lost(now_ms)])]
+        return [*closed, *map(self._close, [*self._joined(), *self._lost(now_ms, node, seen.open_from or 0)])]
 
     def _joined(self) -> list[int]:
         """Those whose requests ended before the latest report of every other node."""
@@ -102,12 +103,14 @@ class Table:
         self._ended = waiting
         return joined
 
-    def _lost(self, now_ms: float) -> list[int]:
+    def _lost(self, now_ms: float, node: str, open_from: int) -> list[int]:
+        """Those that this node no longer has, and those of any node that would have been reported by now."""
         lost = []
         for number, dealt in self.out.items():
-            if now_ms - dealt.dealt_ms <= self._patience_ms:
+            age_ms = now_ms - dealt.dealt_ms
+            if age_ms <= _EXPIRED_MS:
                 break
-            if dealt.ended is None:
+            if dealt.ended is None and (age_ms > self._patience_ms or (dealt.node == node and number < open_from)):
                 lost.append(number)
         return lost
 

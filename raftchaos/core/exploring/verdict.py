@@ -19,7 +19,18 @@ from raftchaos.core.wording.numbers import many
 from raftchaos.model.judged import Judged
 from raftchaos.model.runs import RunStatus
 from raftchaos.model.statuses import ASSERTION, UNDECIDED, TaskStatus, Verdict
-from raftchaos.model.weak_spots import Cell, Doubt, Ending, Exploration, Faults, Findings, Passing, Searched, State
+from raftchaos.model.weak_spots import (
+    Cell,
+    Doubt,
+    Ending,
+    Exploration,
+    Faults,
+    Findings,
+    Passing,
+    Searched,
+    State,
+    to_settle,
+)
 
 _NAMED: Final = 3  # proxies
 _AFTER_A_TURN: Final = 30_000  # ms in which it may still be why the others are found to suffer
@@ -32,8 +43,13 @@ _PASSING: Final = {
     Passing.NOT_HTTP: "no HTTP is spoken at {proxies}: use `everybody`",
     Passing.UNUSED: "no request used {proxies}: send some that do, or shorten `proxies`",
 }
+_NOWHERE: Final = {
+    Passing.DROPPED: "the header {header} arrives at no proxy: check that {entry} is the one in front of the service "
+    "(`entry`), and let services pass the header on"
+}
 _DOUBTS: Final = {
-    Doubt.ERROR_TEXT: "responses look like errors, by their text or a status of 4xx: name their text in `errorTexts`",
+    Doubt.NO_EFFECT: "a fault left most requests as they were: choose one that fits its proxy, or give it `proxies`",
+    Doubt.ERROR_TEXT: "responses look like errors, by their text, status or redirect: name their text in `errorTexts`",
     Doubt.FAILS_SOMETIMES: "requests fail too often to hold, too seldom for a weak spot: try that with `steps`",
     Doubt.RARE: "too few requests used them: send more, or raise `customersPercent`",
 }
@@ -80,7 +96,7 @@ def _without_weak_spots(progress: Progress, exploration: Exploration, judged: Ju
         looked = f"looked at {_count(findings.requests, 'request')} in {_length(findings.seconds)}, without any fault"
         return Verdict.OBSERVED, _joined(looked, *_not_reached(exploration, searched))
     none = f"no {'new ' if exploration.known else ''}weak spot in {_length(findings.seconds)}"
-    cells = list(_to_settle(exploration, findings))
+    cells = to_settle(exploration, findings)
     if missing := _joined(*_not_reached(exploration, searched), *_unsettled(progress, exploration, cells)):
         return Verdict.INCONCLUSIVE, f"{none}, but {missing}"
     names = ", ".join(findings.unsearched[:_NAMED])
@@ -96,7 +112,9 @@ def _without_weak_spots(progress: Progress, exploration: Exploration, judged: Ju
     held = sum(cell.state is State.HELD for cell in cells)
     apart = _apart([cell.faults for cell in cells if cell.state is not State.HELD])
     told = f"{none}: {many(held)} of {_sets(exploration, cells)} held{apart}"
-    return Verdict.PASSED, _joined(told, _cost(findings), names and f"too rare or too faulty to be searched: {names}")
+    turns = listing(exploration.never_at_once, _NAMED) if exploration.never_at_once else ""
+    left_out = names and f"too rare or too faulty to be searched: {names}", turns and f"not tried together: {turns}"
+    return Verdict.PASSED, _joined(told, _cost(findings), *left_out)
 
 
 def _of_all_sets(progress: Progress, exploration: Exploration, judged: Judged) -> tuple[Verdict, str]:
@@ -123,8 +141,9 @@ def _of_all_sets(progress: Progress, exploration: Exploration, judged: Judged) -
 
 def _apart(sets: list[Faults]) -> str:
     """Of the sets that no request met, as the end of a sentence. A single fault among them is at a fallback."""
-    why = "not reached without another fault" if any(len(one) == 1 for one in sets) else "never used by one request"
-    return f", {many(len(sets))} {why}" if sets else ""
+    alone = sum(len(one) == 1 for one in sets)
+    counts = (alone, "not reached without another fault"), (len(sets) - alone, "never used by one request")
+    return "".join(f", {many(count)} {why}" for count, why in counts if count)
 
 
 def _why_undecided(progress: Progress, step: int, judged: Judged) -> str:
@@ -163,9 +182,9 @@ def _turn(progress: Progress, exploration: Exploration) -> str:
 
 
 def _not_reached(exploration: Exploration, searched: Searched) -> Iterator[str]:
-    for passing, told in _PASSING.items():
+    for passing, told in (_PASSING | _NOWHERE if searched.findings.arrives_nowhere else _PASSING).items():
         if proxies := [proxy for proxy, found in _passing(exploration, searched).items() if found is passing]:
-            yield told.format(header=exploration.header, proxies=listing(proxies, _NAMED))
+            yield told.format(header=exploration.header, entry=exploration.entry, proxies=listing(proxies, _NAMED))
 
 
 def _passing(exploration: Exploration, searched: Searched) -> dict[str, Passing]:
@@ -181,15 +200,6 @@ def _passing(exploration: Exploration, searched: Searched) -> dict[str, Passing]
     return found
 
 
-def _to_settle(exploration: Exploration, findings: Findings) -> Iterator[Cell]:
-    """What is known of each fault, and each pair at two proxies, that is not accepted."""
-    said, known = {cell.faults: cell for cell in findings.cells}, set(exploration.known)
-    for size in range(1, min(exploration.at_once, 2) + 1):
-        for faults in combinations(range(len(exploration.candidates)), size):
-            if len(_proxies(exploration, faults)) == size and not _contains(faults, known):
-                yield said.get(faults) or Cell(faults, State.OPEN, 0, 0)
-
-
 def _unsettled(progress: Progress, exploration: Exploration, cells: list[Cell]) -> Iterator[str]:
     """What has no answer, and what to do; without that for which `_not_reached` gives the reason."""
     searched = progress.task.searched
@@ -197,7 +207,7 @@ def _unsettled(progress: Progress, exploration: Exploration, cells: list[Cell]) 
     left = [
         cell
         for cell in cells
-        if cell.state is not State.HELD
+        if cell.state not in (State.HELD, State.BROKEN)
         and (cell.state is not State.NEVER_TOGETHER or _proxies(exploration, cell.faults) & {*searched.absent})
         and _proxies(exploration, cell.faults).isdisjoint(unreached)
     ]
@@ -214,17 +224,17 @@ def _unsettled(progress: Progress, exploration: Exploration, cells: list[Cell]) 
 def _why(progress: Progress, exploration: Exploration, left: list[Cell]) -> tuple[Cell, str]:
     """One of the sets without an answer, and its reason: the one to do something about first."""
     searched = progress.task.searched
-    tried = [cell for cell in left if sum(exploration.candidates[place].everybody for place in cell.faults) < 2]
-    if not tried:
-        return left[0], "two faults for everybody are never tried together: try that with `steps`, or say `atOnce: 1`"
     if lost := _joined(*_lost(progress)):
-        return tried[0], lost
-    for cell in tried:
+        return left[0], lost
+    for cell in left:
         if gone := sorted(_proxies(exploration, cell.faults) & {*searched.absent}):
             return cell, f"no node with the proxy {gone[0]} took part until the end: run it again"
-    doubt = next((doubt for doubt in _DOUBTS if any(cell.doubt is doubt for cell in tried)), Doubt.RARE)
-    first = next((cell for cell in tried if cell.doubt is doubt), tried[0])
-    cut_short = doubt is not Doubt.ERROR_TEXT and searched.findings.ending in (Ending.BUDGET, Ending.NONE)
+    doubt = next((doubt for doubt in _DOUBTS if any(cell.doubt is doubt for cell in left)), Doubt.RARE)
+    first = next((cell for cell in left if cell.doubt is doubt), left[0])
+    cut_short = doubt in (Doubt.RARE, Doubt.FAILS_SOMETIMES) and searched.findings.ending in (
+        Ending.BUDGET,
+        Ending.NONE,
+    )
     return first, _ended_by_time(searched.findings) if cut_short else _DOUBTS[doubt]
 
 

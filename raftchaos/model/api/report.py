@@ -144,6 +144,8 @@ class SearchSummary(Part, frozen=True):
     """How certain it is; empty if nothing was proved."""
     progress: str = ""
     """How far it is; empty once it has ended."""
+    without_cell: tuple[tuple[int, ...], ...] = ()
+    """The faults and pairs that need an answer, and of which `findings.cells` says nothing."""
 
 
 class TaskReport(Answer, frozen=True, kw_only=True):

@@ -8,11 +8,14 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftchaos.core.tickets import Result
+from raftchaos.proxy.counts import endpoint_of
 from raftchaos.proxy.heads import HEAD_END, Unclear
 from raftchaos.proxy.http1 import ChunkedBody
 
 BEGINNING: Final = 4 * 1024  # bytes of a body that are looked at
 
+_NOT_MODIFIED: Final = 304
+_LOCATION: Final = re.compile(rb"\nlocation:[ \t]*([^\r\n]*)", re.I).search
 _GZIP: Final = b"\x1f\x8b"
 _TROUBLE: Final = rb"(?:internal server error|internal error|service unavailable|bad gateway|something went wrong)"
 _LOOKS_WRONG: Final = re.compile(
@@ -31,18 +34,28 @@ _LOOKS_WRONG: Final = re.compile(
 
 def body_says(response: bytes, *, status: int, chunked: bool, error_texts: Sequence[bytes]) -> Result:
     """FAILED, LOOKS_WRONG or SERVED for a response that begins with these bytes, its head included."""
-    head = HEAD_END.search(response)
-    if head is None:
-        return Result.SERVED
-    body = response[head.end() : head.end() + BEGINNING]
+    head = HEAD_END.search(response)  # of a call of gRPC nothing is heard
+    body = response[head.end() : head.end() + BEGINNING] if head else b""
     if chunked:
         body = _unchunked(body)
     if error_texts:
-        plain = _unzipped(body) if body.startswith(_GZIP) else body
+        plain = _location(response, status) + (_unzipped(body) if body.startswith(_GZIP) else body)
         if any(text in plain for text in error_texts):
             return Result.FAILED
-    # a status of 4xx blames the client; the search finds out whether it comes with a fault, and only then
-    return Result.LOOKS_WRONG if status >= 400 or (status < 300 and _LOOKS_WRONG(body)) else Result.SERVED
+    # a redirect or a status of 4xx may be right; the search finds out whether it comes with a fault, and only then
+    wrong = status != _NOT_MODIFIED and (status >= 300 or _LOOKS_WRONG(body))
+    return Result.LOOKS_WRONG if wrong else Result.SERVED
+
+
+def form_of(response: bytes, status: int) -> int:
+    """`Ended.form`: a checksum of the status, and of a redirect's path without identifiers and its first parameter."""
+    path, _, query = _location(response, status).decode("latin-1").partition("?")
+    return zlib.crc32(f"{endpoint_of(str(status), path)}?{query.partition('=')[0]}".encode())
+
+
+def _location(response: bytes, status: int) -> bytes:
+    found = _LOCATION(response.partition(b"\r\n\r\n")[0]) if 300 <= status < 400 else None
+    return found[1] if found else b""
 
 
 def _unchunked(data: bytes) -> bytes:

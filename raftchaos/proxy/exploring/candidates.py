@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any, ClassVar, Final, NamedTuple, get_args
 
 from raftchaos import limits
+from raftchaos.core.tickets import Injected
 from raftchaos.model.parameters.proxied import ProxyParameters
 from raftchaos.model.proxy_faults.explore import unfit_candidate
 from raftchaos.model.proxy_faults.grpc import StatusName
@@ -13,8 +14,9 @@ from raftchaos.model.weak_spots import Candidate
 from raftchaos.proxy.calls import status_of
 from raftchaos.proxy.commands import UPSTREAM, Ending
 from raftchaos.proxy.delayline import NEVER
-from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.toxic import FAULTS, Chunks, Client, Fault, Toxic
+from raftchaos.proxy.faults.grpc import Grpc
+from raftchaos.proxy.http1_messages import Exchange, Watcher
+from raftchaos.proxy.toxic import FAULTS, Chunks, Client, Effect, Fault, Toxic
 
 Parameters = Mapping[str, Any]
 Named = tuple[str, Parameters]
@@ -39,27 +41,57 @@ _ON_BYTES: Final = ("blackhole", "latency", "reset_peer")
 _OF_HTTP: Final = ("skipped_http2", "skipped_websock", "unfollowed_", "unchanged")
 
 
+class Tally(Effect, Watcher):
+    """The effect of one candidate, which counts into that of the whole search. It watches the requests that drew it."""
+
+    __slots__ = ("_answered", "_changed", "_place", "_whole")
+
+    def __init__(self, place: int, whole: Effect) -> None:
+        super().__init__()
+        self._place, self._whole = place, whole
+        self._changed = self._answered = 0
+
+    def delay(self, seconds: float, what: str = "") -> None:
+        self._changed += bool(what)
+        self._whole.delay(seconds, what)
+
+    def add(self, name: str, amount: float = 1) -> None:
+        self._whole.add(name, amount)
+
+    def touch(self, name: str, amount: float = 1) -> None:
+        self._changed += bool(amount)
+        self._whole.touch(name, amount)
+
+    def ended(self, status: int, seconds: float) -> None:
+        self._answered += bool(status)
+
+    def take(self) -> Injected | None:
+        """What has happened since the last call, if anything has."""
+        changed, answered, self._changed, self._answered = self._changed, self._answered, 0, 0
+        return Injected(self._place, changed, answered) if changed or answered else None
+
+
 class PerRequest(NamedTuple):
     """What a ticket does to a request of HTTP/1.1, and to a call of gRPC."""
 
     http: Fault
     grpc: Fault | None
+    tally: Tally
 
 
-def per_request(candidate: Candidate, seed: int) -> PerRequest:
+def per_request(candidate: Candidate, seed: int, tally: Tally) -> PerRequest:
     """The faults for a ticket that names this candidate. Raises ValueError."""
     type_, parameters = _checked(candidate)
     if type_ == "reset_peer":  # by the clock alone it would hit the next request of the connection
         parameters = {**parameters, "since": "firstByte"}
-    grpc = _over_grpc(type_, parameters)
-    return PerRequest(_made(_over_http(type_, parameters), seed), grpc and _made(grpc, seed))
+    return PerRequest(_made(_over_http(type_, parameters), seed), _for_calls(type_, parameters, seed), tally)
 
 
 def for_everybody(candidate: Candidate, seed: int) -> list[Fault]:
     """The faults for a turn of this candidate. Raises ValueError."""
     type_, parameters = _checked(candidate)
-    grpc = None if type_ in _ON_BYTES else _over_grpc(type_, parameters)
-    faults = [_made(one, seed) for one in (_over_http(type_, parameters), grpc) if one is not None]
+    grpc = None if type_ in _ON_BYTES else _for_calls(type_, parameters, seed)
+    faults = [one for one in (_made(_over_http(type_, parameters), seed), grpc) if one is not None]
     return [*faults, _ResetOthers(ProxyParameters(), seed)] if type_ == "http_error" else faults
 
 
@@ -73,6 +105,14 @@ def _made(named: Named, seed: int) -> Fault:
     return FAULTS[named[0]].read(named[1], seed)
 
 
+def _for_calls(type_: str, said: Parameters, seed: int) -> Fault | None:
+    named = _over_grpc(type_, said)
+    fault = named and _made(named, seed)
+    if isinstance(fault, Grpc) and type_ == "http_error" and said.get("delayMs"):
+        fault.delays = True  # no document can say that of a status
+    return fault
+
+
 def _over_grpc(type_: str, said: Parameters) -> Named | None:
     """What a client of gRPC would notice of it, for one call alone: others share its connection."""
     direction = said.get("direction", "downstream")
@@ -81,7 +121,7 @@ def _over_grpc(type_: str, said: Parameters) -> Named | None:
         case "grpc":
             return type_, said
         case "http_error" | "http_modify" if status >= 400:
-            return "grpc", {"status": _GRPC_STATUSES.get(status, "UNKNOWN")}
+            return "grpc", {"status": _GRPC_STATUSES.get(status, "UNKNOWN"), "delayMs": said.get("delayMs", 0.0)}
         case "reset_peer":
             return "grpc", {"status": "UNAVAILABLE"}
         case "latency":

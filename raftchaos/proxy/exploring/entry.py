@@ -13,7 +13,7 @@ from raftchaos.model.parameters.proxied import ProxyParameters
 from raftchaos.model.weak_spots import PROBE_HEADER, Exploration
 from raftchaos.proxy.calls import Call, Touch
 from raftchaos.proxy.counts import endpoint_of, failed
-from raftchaos.proxy.exploring.bodies import BEGINNING, body_says
+from raftchaos.proxy.exploring.bodies import BEGINNING, body_says, form_of
 from raftchaos.proxy.exploring.choosing import Choosing
 from raftchaos.proxy.exploring.member import Member
 from raftchaos.proxy.heads import RequestHead
@@ -21,6 +21,7 @@ from raftchaos.proxy.http1_messages import Exchange, Watcher
 from raftchaos.proxy.ledger import Ledger
 from raftchaos.proxy.matching import path_of
 from raftchaos.proxy.toxic import Answer, Client, Fault, Toxic
+from raftchaos.records.record import INTEGER
 
 _COUNTED: Final = 1_000  # endpoints between two reports; requests of further ones count as OTHER
 _REPORTED: Final = 4 * limits.EXPLORE_ENDPOINTS  # the busiest of them
@@ -77,7 +78,8 @@ class _Participant(Watcher):
             result = body_says(self._heard, status=status, chunked=self._chunked, error_texts=entry.error_texts)
         if seconds > entry.late and result is not Result.FAILED:
             result = Result.LATE
-        entry.ended.append(Ended(self.number, result, seconds * 1000))
+        form = form_of(self._heard, status) if result is Result.LOOKS_WRONG else 0
+        entry.ended.append(Ended(self.number, result, seconds * 1000, form))
 
 
 class Entry(Fault):
@@ -109,7 +111,8 @@ class Entry(Fault):
             del self.open[one.number]
             self.ended.append(Ended(one.number, Result.LATE, (now - one.began) * 1000))
         ended, self.ended = self.ended, []
-        return Seen(ended=tuple(ended), unused=tuple(unused), endpoints=self._take_others())
+        open_from = min(self.open, default=INTEGER)
+        return Seen(ended=tuple(ended), unused=tuple(unused), endpoints=self._take_others(), open_from=open_from)
 
     def _take_others(self) -> tuple[AtEndpoint, ...]:
         others, self.others = self.others, {}

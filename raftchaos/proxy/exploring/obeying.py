@@ -64,8 +64,9 @@ class Obeying(Fault):
             return None
         self._tickets.append(ticket[0])
         for place in ticket[1].split(b"-"):
-            if place in self._faults:
-                return self._faults[place]
+            if (drawn := self._faults.get(place)) is not None:
+                request.watcher = request.watcher or drawn.tally
+                return drawn
         return None
 
     def toxic(self, position: int, client: Client, now: float) -> Toxic:

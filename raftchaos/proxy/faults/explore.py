@@ -12,7 +12,7 @@ from raftchaos.core.proxied import ProxySpec
 from raftchaos.core.tickets import Deal, Seen
 from raftchaos.model.proxy_faults.explore import ExploreParameters
 from raftchaos.proxy.delayline import NEVER
-from raftchaos.proxy.exploring.candidates import for_everybody, per_request
+from raftchaos.proxy.exploring.candidates import Tally, for_everybody, per_request
 from raftchaos.proxy.exploring.entry import Entry
 from raftchaos.proxy.exploring.member import Member
 from raftchaos.proxy.exploring.obeying import Obeying
@@ -33,14 +33,14 @@ class Explore(Fault):
         self._exploration = parameters.explored()
         self._entry: Entry | None = None
         self._obeying: Obeying | None = None
-        self._proxy = ""
+        self._tallies: dict[int, Tally] = {}  # of the candidates of this proxy
         self._turn: int | None = None
         self._until = 0.0  # when the turn expires
         self._everybody: list[Fault] = []  # the faults of the turn, if it is at this proxy
 
     def place(self, proxy: ProxySpec) -> None:
         exploration = self._exploration
-        self._proxy = name = proxy.name if proxy.cluster is None else proxy.cluster.name
+        name = proxy.name if proxy.cluster is None else proxy.cluster.name
         member = Member(exploration.header, self.seed)
         if name == exploration.entry:
             self._entry = self._part(Entry(exploration, member, self.seed, self.ledger))
@@ -49,16 +49,18 @@ class Explore(Fault):
             return
         for place in (place for place, one in own.items() if one.everybody):
             for_everybody(own[place], self.seed)  # what is wrong with it is told now, not in its turn
-        drawn = {} if exploration.look_only else own
-        faults = {place: per_request(one, self.seed + place) for place, one in drawn.items() if not one.everybody}
+        self._tallies = tallies = {place: Tally(place, self.effect) for place in own}
+        drawn = [place for place, one in own.items() if not (one.everybody or exploration.look_only)]
+        faults = {place: per_request(own[place], self.seed + place, tallies[place]) for place in drawn}
         stranger = proxy.upstream.startswith("https://") and self._entry is None
         noted = _NOTED // len({one.proxy for one in exploration.candidates})
         self._obeying = self._part(Obeying(name, faults, member, stranger=stranger, noted=noted))
-        for fault in (fault for pair in faults.values() for fault in pair if fault is not None):
-            self._part(fault)
+        for one in faults.values():
+            for fault in filter(None, (one.http, one.grpc)):
+                self._part(fault, one.tally)
 
-    def _part(self, fault: F) -> F:
-        fault.effect, fault.ledger = self.effect, self.ledger
+    def _part(self, fault: F, tally: Tally | None = None) -> F:
+        fault.effect, fault.ledger = tally or self.effect, self.ledger
         return fault
 
     def parts(self, now: float) -> Sequence[Fault]:
@@ -76,15 +78,17 @@ class Explore(Fault):
             self._take_turn(deal.turn, had)
             self._until = dealt + limits.EXPLORE_TICKET_LIFE
         seen = Seen() if self._entry is None else self._entry.exchange(deal, now, dealt)
-        return structs.replace(seen, proxies=() if self._obeying is None else (self._obeying.report(),), turn=had)
+        proxies = () if self._obeying is None else (self._obeying.report(),)
+        injected = tuple(filter(None, map(Tally.take, self._tallies.values())))
+        return structs.replace(seen, proxies=proxies, injected=injected, turn=had)
 
     def _take_turn(self, turn: int | None, had: int | None) -> None:
         candidates = () if self._exploration.look_only else self._exploration.candidates
         if turn is None or turn >= len(candidates) or not candidates[turn].everybody:
             self._turn, self._everybody = None, []
         elif turn != had:
-            here = for_everybody(candidates[turn], self.seed + turn) if candidates[turn].proxy == self._proxy else []
-            self._turn, self._everybody = turn, [self._part(fault) for fault in here]
+            here = for_everybody(candidates[turn], self.seed + turn) if turn in self._tallies else []
+            self._turn, self._everybody = turn, [self._part(fault, self._tallies[turn]) for fault in here]
 
     def toxic(self, position: int, client: Client, now: float) -> Toxic | None:
         return None

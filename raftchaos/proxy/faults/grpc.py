@@ -20,12 +20,12 @@ class GrpcTouch(Touch):
 
     def __init__(self, toxic: GrpcToxic, place: tuple[int, int]) -> None:
         fault = toxic.fault
-        super().__init__(() if fault.action == "status" else fault.directions)
+        super().__init__(() if fault.action == "status" and not fault.delays else fault.directions)
         self._toxic = toxic
         self._place = place
         self._counted = [-1, -1]  # by direction: the message that was counted last
         self.at_once = fault.action == "status"
-        self.delays = fault.action == "delay"
+        self.delays = fault.delays
         self.after = fault.after if fault.action == "abort" else 0
         self.trailers = fault.trailers
         self.name = fault.name if self.delays else []
@@ -89,6 +89,7 @@ class Grpc(HttpFault):
     def __init__(self, parameters: GrpcParameters, seed: int) -> None:
         super().__init__(parameters, seed)
         self.action = parameters.action
+        self.delays = self.action == "delay"
         self.after = parameters.after_messages
         self._delay = parameters.delay_ms / 1000
         self._jitter = parameters.jitter_ms / 1000

@@ -12,9 +12,9 @@ from typing import NamedTuple, Protocol
 
 from raftchaos import limits
 from raftchaos.core.exploring.search import Search
-from raftchaos.core.tickets import AtEndpoint, AtProxy, Deal, Ended, Result, Seen, Ticket
+from raftchaos.core.tickets import AtEndpoint, AtProxy, Deal, Ended, Injected, Result, Seen, Ticket
 from raftchaos.model.weak_spots import Exploration, Faults, Findings
-from raftchaos.records.record import pack, unpack
+from raftchaos.records.record import INTEGER, pack, unpack
 
 TICK_MS = 250
 
@@ -25,6 +25,7 @@ class Answer(NamedTuple):
     result: Result
     took_ms: float
     calls: Mapping[str, int]
+    form: int = 0
 
 
 class Service(Protocol):
@@ -54,6 +55,7 @@ class _Node:
     others: dict[str, list[int]] = field(default_factory=lambda: defaultdict(lambda: [0, 0]))
     requests: Counter[str] = field(default_factory=Counter)
     tickets: dict[str, list[int]] = field(default_factory=lambda: defaultdict(list))
+    met: Counter[int] = field(default_factory=Counter)
 
     def take(self, deal: Deal, now_ms: int) -> None:
         self.unused += [ticket.number for _, tickets in self.hands.values() for ticket in tickets]
@@ -83,6 +85,8 @@ class Stage:
         self.now_ms = self.harmed = self.participants = self.requests = 0
         self.dealt: Callable[[Faults], None] = lambda faults: None
         """Is called for each ticket with faults."""
+        self.changes: Callable[[int, int], int] = lambda fault, requests: requests
+        """How many of the requests that met a fault it has changed."""
         self.turn_ms: Counter[int] = Counter()
         self._term, self._loss, self._passes = 1, loss, passes or {}
         self._random = Random(seed)
@@ -145,7 +149,9 @@ class Stage:
             ticket = tickets.pop()
             lost = {proxy for proxy, passed in self._passes.items() if random.random() >= passed}
             obeyed = (one for one in ticket.faults if self.exploration.candidates[one].proxy not in lost)
-            result, took_ms, calls = self.service.answer(endpoint, tuple(sorted((*obeyed, *everybody))))
+            faults = tuple(sorted((*obeyed, *everybody)))
+            result, took_ms, calls, form = self.service.answer(endpoint, faults)
+            self._behind.met.update(one for one in faults if self.exploration.candidates[one].proxy in calls)
             self.harmed += result in (Result.FAILED, Result.LATE)
             if result is Result.SERVED and random.random() < noise:
                 result = Result.FAILED
@@ -154,10 +160,10 @@ class Stage:
                 if proxy not in lost and proxy not in self._opaque:
                     self._behind.tickets[proxy] += [ticket.number] * times
             end_ms = self.now_ms + start * TICK_MS + took_ms
-            heappush(self._ends, (end_ms, next(self._order), node, Ended(ticket.number, result, took_ms)))
+            heappush(self._ends, (end_ms, next(self._order), node, Ended(ticket.number, result, took_ms, form)))
         if others := requests - chosen:
             # one of them stands for all
-            result, _, calls = self.service.answer(endpoint, everybody)
+            result, _, calls, _ = self.service.answer(endpoint, everybody)
             broken = result in (Result.FAILED, Result.LATE)
             self.harmed += others * broken
             node.others[endpoint][0] += others
@@ -173,8 +179,10 @@ class Stage:
             for proxy, times in node.requests.items()
         )
         endpoints = tuple(AtEndpoint(endpoint, *counts) for endpoint, counts in node.others.items())
-        seen = Seen(tuple(node.ended), tuple(node.unused), endpoints, proxies, node.deal.turn)
-        for part in (node.ended, node.unused, node.others, node.requests, node.tickets):
+        injected = tuple(Injected(fault, self.changes(fault, times), times) for fault, times in node.met.items())
+        open_from = min((ended.ticket for _, _, at, ended in self._ends if at is node), default=INTEGER)
+        seen = Seen(tuple(node.ended), tuple(node.unused), endpoints, proxies, injected, node.deal.turn, open_from)
+        for part in (node.ended, node.unused, node.others, node.requests, node.tickets, node.met):
             part.clear()
         if self._random.random() < self._loss:
             return

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections import deque
 
+import pytest
 from msgspec.structs import replace
 
 from raftchaos.core.exploring.search import Search
-from raftchaos.core.tickets import AtEndpoint, Seen
-from raftchaos.model.weak_spots import Ending, Faults, Findings, State
+from raftchaos.core.tickets import AtEndpoint, Result, Seen
+from raftchaos.model.weak_spots import Doubt, Ending, Faults, Findings, State
 from tests.unit.exploring.services import Call, Shop
 from tests.unit.exploring.stage import Answer, Stage
 
@@ -75,3 +76,45 @@ def test_requests_that_fail_after_their_turn_is_over_are_counted() -> None:
     stage.run(50)
     assert stage.harmed > 500
     assert stage.findings().failed >= 0.8 * stage.harmed
+
+
+@pytest.mark.parametrize(("everybody", "share"), [((), 0.0), ((), 0.3), (("mail",), 0.0)])
+def test_nothing_holds_with_a_fault_that_leaves_requests_as_they_were(everybody: tuple[str, ...], share: float) -> None:
+    shop = Shop({"mail": Call(), "ads": Call()}, {"GET /": (60, ["mail", "ads"])})
+    stage, (idle,) = Stage(shop.exploration(everybody), shop), shop.set("mail down")
+    stage.changes = lambda fault, requests: int(requests * share) if fault == idle else requests
+    for cell in stage.finish(120, every=5).cells:
+        expected = (State.UNDECIDED, Doubt.NO_EFFECT) if idle in cell.faults else (State.HELD, Doubt.NONE)
+        assert (cell.state, cell.doubt) == expected
+
+
+def test_a_weak_spot_is_found_that_any_further_fault_hides() -> None:
+    class Hiding(Shop):
+        def answer(self, endpoint: str, faults: Faults, *, caches: bool = True) -> Answer:
+            return Answer(Result(faults == self.set("a down + b down")), 20, dict.fromkeys(self.calls, 1))
+
+    shop = Hiding(dict.fromkeys("abcde", Call()), {"GET /": (100, list("abcde"))})
+    found = Stage(shop.exploration(), shop).finish(60, every=5)
+    assert [shop.named(spot.faults) for spot in found.weak_spots] == ["a down + b down"]
+
+
+def test_a_pair_that_only_a_third_fault_brings_together_does_not_hold() -> None:
+    """`b` is asked by `a`, and in place of `c`."""
+    calls = {"a": Call(inner=("b",)), "b": Call(), "c": Call(fallbacks=("b",))}
+    shop = Shop(calls, {"GET /": (60, ["a", "c"])})
+    found = Stage(shop.exploration(), shop).finish(90, every=5)
+    assert (found.ending, state(shop, found, "a down + b down")) == (Ending.SETTLED, State.NEVER_TOGETHER)
+    assert state(shop, found, "a slow + b down") is State.HELD
+
+
+@pytest.mark.parametrize(("usual", "with_fault"), [(0, 7), (5, 7), (5, 0), (5, 5)])
+def test_a_redirect_is_right_if_requests_without_faults_get_the_same(usual: int, with_fault: int) -> None:
+    class Redirecting(Shop):
+        def answer(self, endpoint: str, faults: Faults, *, caches: bool = True) -> Answer:
+            form = with_fault if faults == self.set("mail down") else usual
+            return Answer(Result.LOOKS_WRONG if form else Result.SERVED, 20, {"mail": 1}, form)
+
+    shop = Redirecting({"mail": Call()}, {"GET /": (40, ["mail"])})
+    found = Stage(shop.exploration(), shop).finish(60, every=5)
+    assert [cell.doubt for cell in found.cells] == [Doubt.NONE if usual == with_fault else Doubt.ERROR_TEXT, Doubt.NONE]
+    assert state(shop, found, "mail slow") is State.HELD

@@ -107,7 +107,7 @@ def test_participants_are_a_share_of_all_requests_and_of_each_endpoint() -> None
 
 def test_several_nodes_and_lost_messages_change_nothing() -> None:
     shop = Shop(CALLS, ENDPOINTS)
-    found = searched(shop, 300, {"entries": 2, "apart": True, "loss": 0.01})
+    found = searched(shop, 100, {"entries": 2, "apart": True, "loss": 0.05})
     assert (found.ending, spots(shop, found)) == (Ending.SETTLED, SINGLES | PAIRS)
 
 
@@ -252,7 +252,7 @@ def test_a_turn_ends_when_requests_hang() -> None:
 
 def test_a_drawn_service_has_all_of_its_weak_spots_found_and_no_others() -> None:
     shop = drawn_shop(5, 3, rate=100)
-    truth, found = shop.weak_spots(), searched(shop, 60, customers_share=0.3)
+    truth, found = shop.weak_spots(), searched(shop, 80, customers_share=0.3)
     sets = {spot.faults for spot in found.weak_spots}
     assert len(truth) >= 3
     assert all(any(set(one) <= set(faults) for one in sets) for faults in truth)

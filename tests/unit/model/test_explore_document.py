@@ -117,6 +117,8 @@ def test_people_see_no_secret_of_a_fault_and_what_has_none_can_run_again() -> No
         ({"everybody": ["reddis"]}, {}, "explore.everybody[0]", "redis"),
         ({"known": [["stock.dwon"]]}, {}, "explore.known[0][0]", "stock.down"),
         ({"known": [["stock.down", "stock.slow"]]}, {}, "explore.known[0]", "at most one fault of each proxy"),
+        ({"known": ["stock.down"]}, {}, "explore.known[0]", "[[a.down], [b.down]] are two"),
+        ({}, {"safety": {"deadlineSeconds": 5}}, "safety.deadlineSeconds", "at least 20"),
         ({"identity": "none", "lookOnly": True}, {}, "explore.lookOnly", "a header"),
         ({"identity": "none", "errorTexts": ["oops"]}, {}, "explore.errorTexts", "expect.body"),
         ({"identity": "none"}, {"safety": {"customersPercent": 5}}, "safety.customersPercent", "100"),

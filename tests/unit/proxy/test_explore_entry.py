@@ -27,6 +27,10 @@ def response(body: bytes, status: int = 200) -> bytes:
     return b"HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n%s" % (status, len(body), body)
 
 
+def redirect(to: str) -> bytes:
+    return f"HTTP/1.1 303 See Other\r\nLocation: {to}\r\nContent-Length: 0\r\n\r\n".encode()
+
+
 def chunked(body: bytes) -> bytes:
     chunks = b"".join(b"1\r\n%c\r\n" % byte for byte in body)
     return b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n%s0\r\n\r\n" % chunks
@@ -173,7 +177,9 @@ def test_tickets_are_used_once_in_their_order_or_given_back() -> None:
         (response(b'{"error": "no such page"}', 404), Result.LOOKS_WRONG),
         (response(b"", 429), Result.LOOKS_WRONG),
         (response(b"Sold out", 409), Result.FAILED),
-        (response(b"Error: moved", 302), Result.SERVED),
+        (response(b"", 302), Result.LOOKS_WRONG),
+        (redirect("/?Sold out"), Result.FAILED),
+        (b"HTTP/1.1 304 Not Modified\r\n\r\n", Result.SERVED),
         (response(b"", 500), Result.FAILED),
         (response(b"<p>Sold out, sorry</p>"), Result.FAILED),
         (chunked(b"we are Sold out"), Result.FAILED),
@@ -203,6 +209,29 @@ def test_what_became_of_a_request(said: bytes, result: Result, piece: int) -> No
     assert [(one.result, one.took_ms) for one in exchange(entry, None, NOW).ended] == [(result, 250), (late, 750)]
     assert driver.sent[DOWNSTREAM] == said * 2
     assert not driver.cell().proxies
+
+
+def test_redirects_are_alike_if_only_identifiers_differ() -> None:
+    entry = explore("shop")
+    exchange(entry, deal([], [], [], []), NOW)
+    driver = connection(entry)
+    for to in ("/order/7?key=a", "/order/8?key=b", "/order/8?error=b", "/sorry"):
+        driver.client(get())
+        driver.service(redirect(to))
+    forms = [one.form for one in exchange(entry, None, NOW).ended]
+    assert [forms.index(form) for form in forms] == [0, 0, 2, 3]
+
+
+def test_the_entry_says_which_tickets_may_still_be_under_way() -> None:
+    entry = explore("shop")
+    exchange(entry, deal([0], [0]), NOW)
+    slow, quick = connection(entry), connection(entry)
+    slow.client(get())
+    quick.client(get())
+    quick.service(OK)
+    assert exchange(entry, None, NOW).open_from == 1
+    slow.service(OK)
+    assert (exchange(entry, None, NOW).open_from or 0) > 2
 
 
 @pytest.mark.parametrize("who", [UPSTREAM, DOWNSTREAM])

@@ -9,7 +9,7 @@ import pytest
 from h2.exceptions import StreamClosedError
 
 from raftchaos import limits
-from raftchaos.core.tickets import AtProxy, Deal
+from raftchaos.core.tickets import AtProxy, Deal, Injected
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.proxy_faults import DONE_BY_PROXIES, INTERNAL_FAULTS, PROXY_FAULTS
 from raftchaos.model.proxy_faults.explore import IN_TURNS, PER_REQUEST, unfit_candidate
@@ -61,7 +61,22 @@ def test_a_ticket_harms_its_own_request_and_no_other(type_: str) -> None:
     assert fault.effect.report()["touched"] == 2
     for baggage in harmless:
         assert is_whole(wire.unary(baggage=baggage), b"q")
-    assert exchange(fault, None, NOW).proxies[0].tickets == (1, 2, 5, 5, 1, 2)
+    seen = exchange(fault, None, NOW)
+    assert seen.proxies[0].tickets == (1, 2, 5, 5, 1, 2)
+    assert [(one.fault, one.changed) for one in seen.injected] == [(1, 2)]
+
+
+@pytest.mark.parametrize(
+    "idle",
+    [
+        candidate("http_modify", removeHeaders=["ETag"]),
+        candidate("http_abort", afterBytes=100, ending="stall"),
+    ],
+)
+def test_it_is_told_that_a_fault_has_left_a_request_as_it_was(idle: Any) -> None:
+    fault = explore("stock", idle)
+    assert ask(connection(fault), f"baggage: {member(1, 0)}") == OK
+    assert exchange(fault, None, NOW).injected == (Injected(0, 0, 1),)
 
 
 def test_what_is_counted() -> None:
@@ -124,6 +139,17 @@ def test_an_error_of_http_is_the_matching_status_of_grpc(status: int, code: str)
     assert wire.unary(baggage=member(1, 0)).head["grpc-status"] == code
 
 
+def test_a_late_error_is_late_over_grpc_too_and_the_service_never_sees_its_call() -> None:
+    wire = Wire(*explore("stock", candidate("http_error", statusCode=503, delayMs=2000.0)).parts(NOW))
+    late = wire.unary(baggage=member(1, 0))
+    wire.driver.advance(1.9)
+    assert is_whole(wire.unary(), b"q")
+    assert not late.head
+    wire.driver.advance(0.2)
+    assert is_whole(wire.unary(), b"q")
+    assert (late.head["grpc-status"], len(wire.got[1]), wire.driver.budget.held) == ("14", 2, 0)
+
+
 def test_a_stranger_does_not_get_the_member() -> None:
     fault = explore("stock", candidate("latency"), upstream="https://api.example.com")
     driver, wire = connection(fault), Wire(*fault.parts(NOW))
@@ -169,6 +195,7 @@ def test_a_turn_lasts_as_long_as_deals_name_it() -> None:
     assert fault.parts(NOW) == parts
     redis.client(SET)
     assert (redis.sent[UPSTREAM], redis.sent[DOWNSTREAM][:1]) == (b"", b"-")
+    assert exchange(fault, None, NOW).injected == (Injected(0, 1, 0),)
     over = NOW + limits.EXPLORE_TICKET_LIFE
     assert (fault.next_switch(NOW), fault.parts(over)) == (pytest.approx(over), parts[:1])
     assert exchange(fault, Deal(turn=0), over).turn is None, "it was interrupted"

@@ -37,7 +37,7 @@ def said(report: TaskReport) -> str:
         "1: stock down breaks GET /checkout (with it: 18 of 19 failed | without it: 0 of 19)",
         "(both: 18 of 19 failed | only prices down: 0 of 19 | only catalogue down: 0 of 19)",
         "too slow (both: 18 of 19 late or failed, median 1.4 s | only prices slow: 0 of 19, 700 ms",
-        "(all three: 18 of 19 failed | without redis down: 0 of 19 | without stock slow: 0 of 19",
+        "(all three: 18 of 19 failed | without prices down: 0 of 19 | without stock slow: 0 of 19",
         "1 failed request to stock becomes 9;",
         "stock slow: waits pile up: 14 times as many",
         "mail: not searched, as the header is dropped",
