@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import defaultdict, deque
 from itertools import pairwise
 
 import pytest
 from msgspec.structs import replace
 
 from raftchaos import limits
+from raftchaos.agent.tickets import Dealt, Tickets
 from raftchaos.core import reasons
 from raftchaos.core.exploring.search import Search
-from raftchaos.core.exploring.table import Dealt
 from raftchaos.core.history import load
 from raftchaos.core.tickets import AtEndpoint, AtProxy, Deal, Ended, Injected, Result, Seen, Ticket
 from raftchaos.model.loading import parse_submission
@@ -129,21 +129,18 @@ def test_the_next_leader_continues(moment: str) -> None:
 
 
 def test_no_ticket_is_lost_on_a_busy_machine(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A leader that has waited answers several reports at once, and a duel would wait for each ticket that is lost."""
-    closed: list[Dealt] = []
-    close = Search._close
-    monkeypatch.setattr(Search, "_close", lambda search, dealt: (closed.append(dealt), close(search, dealt)))
+    """Its nodes get several deals at once, and a duel would wait for each ticket that is lost."""
+    take, waiting = Tickets._on_dealt, defaultdict[Tickets, list[Dealt]](list)
+
+    def in_twos(node: Tickets, sender: str, message: Dealt) -> None:
+        waiting[node].append(message)
+        for one in waiting.pop(node) if len(waiting[node]) == 2 else ():
+            take(node, sender, one)
+
+    monkeypatch.setattr(Tickets, "_on_dealt", in_twos)
     world = World("a search on a busy machine")
     with Cluster(world, 3) as cluster:
         begin(cluster)
-        leader = Actions(cluster).machine("leader")
-        assert world.run(20, lambda: bool(closed)), told(world)
-        for _ in range(10):
-            leader.freeze_main()
-            world.run(0.6, lambda: False)
-            leader.thaw_main()
-            world.run(0.4, lambda: False)
-        assert world.run(100, lambda: "t" in cluster.checks.state.state.finished), told(world)
-        ended = load(cluster.checks.state.state.finished["t"])
-    assert [dealt for dealt in closed if not (dealt.ended or dealt.unused)] == []
-    assert ended.findings.seconds < 20
+        assert world.run(60, lambda: "t" in cluster.checks.state.state.finished), told(world)
+        found = load(cluster.checks.state.state.finished["t"]).findings
+    assert (found.ending, [spot.faults for spot in found.weak_spots]) == (Ending.SETTLED, [DOWN])

@@ -28,6 +28,7 @@ async def test_a_hint_leads_to_the_peer_that_was_asked(served: Served, ask: Ask)
 def test_a_hint_names_the_peer_before_it_redirects() -> None:
     told = with_peer("`raftchaos report t --experiment 1 > a.yaml`", "b:1")
     assert told == "`raftchaos report t --experiment 1 --peer b:1 > a.yaml`"
+    assert with_peer("\\`raftchaos halt\\`", "b:1") == "\\`raftchaos halt\\`", "in Markdown that is no command"
 
 
 async def test_a_fault_is_put_on_as_a_task_and_taken_back(served: Served, ask: Ask) -> None:
