@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from raftchaos.agent.pauses import wake_for, woken
@@ -22,6 +22,7 @@ from raftchaos.core.exploring.writing import WRITES_APART, is_due
 from raftchaos.model.tasks import Task
 
 _LOOK: Final = WRITES_APART / 4
+_DEALS_APART: Final = 0.1  # seconds; of reports that come at once, only the first is answered, or its deal goes unused
 
 LOGGER = logging.getLogger(__name__)
 
@@ -36,6 +37,7 @@ class _Led:
     written_at: float
     news: bool = False
     """Whether it has heard anything since its findings were written."""
+    next_deal_at: dict[str, float] = field(default_factory=dict)
 
 
 class Dealer:
@@ -77,7 +79,9 @@ class Dealer:
                 self._wake.set()
             led.search.hear(int(now * 1000), sender, report.seen)
             led.news = True
-            if may_deal(task, state.runs_of(task.id), int(self._peer.clock.wall() * 1000)):
+            due = now >= led.next_deal_at.get(sender, now)
+            if due and may_deal(task, state.runs_of(task.id), int(self._peer.clock.wall() * 1000)):
+                led.next_deal_at[sender] = now + _DEALS_APART
                 self._peer.mailbox.send(sender, Dealt(task.id, led.term, led.search.deal(int(now * 1000), sender)))
 
     def _write(self, task: Task, led: _Led) -> None:

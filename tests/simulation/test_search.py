@@ -9,7 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.agent.tickets import Dealt, Tickets
+from raftchaos.agent.dealer import Dealer
+from raftchaos.agent.tickets import Tickets
 from raftchaos.core import reasons
 from raftchaos.core.exploring.search import Search
 from raftchaos.core.history import load
@@ -128,16 +129,23 @@ def test_the_next_leader_continues(moment: str) -> None:
     assert max(at for at, ticket in used if ticket.faults == DOWN) < known_at + limits.EXPLORE_TICKET_LIFE
 
 
-def test_no_ticket_is_lost_on_a_busy_machine(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its nodes get several deals at once, and a duel would wait for each ticket that is lost."""
-    take, waiting = Tickets._on_dealt, defaultdict[Tickets, list[Dealt]](list)
+@pytest.mark.parametrize(("who", "name", "bursts"), [(Dealer, "_on_report", [2]), (Tickets, "_on_dealt", [2, 1, 1])])
+def test_it_does_not_stall_on_a_busy_machine(
+    monkeypatch: pytest.MonkeyPatch, who: type, name: str, bursts: list[int]
+) -> None:
+    """Messages come several at once, and a duel would wait for each ticket that is lost or never used."""
+    take, waiting = getattr(who, name), defaultdict[object, list[object]](list)
+    sizes = defaultdict[object, deque[int]](lambda: deque(bursts))
 
-    def in_twos(node: Tickets, sender: str, message: Dealt) -> None:
-        waiting[node].append(message)
-        for one in waiting.pop(node) if len(waiting[node]) == 2 else ():
-            take(node, sender, one)
+    def in_bursts(receiver: object, sender: str, message: object) -> None:
+        way = receiver, sender
+        waiting[way].append(message)
+        if len(waiting[way]) == sizes[way][0]:
+            sizes[way].rotate()
+            for one in waiting.pop(way):
+                take(receiver, sender, one)
 
-    monkeypatch.setattr(Tickets, "_on_dealt", in_twos)
+    monkeypatch.setattr(who, name, in_bursts)
     world = World("a search on a busy machine")
     with Cluster(world, 3) as cluster:
         begin(cluster)

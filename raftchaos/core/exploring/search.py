@@ -159,7 +159,7 @@ class Search:
     # ---- what they get
 
     def deal(self, now_ms: float, node: str) -> Deal:
-        """What this node is to do until its next report. Call it once after each `hear`."""
+        """What this node is to do until its next report. Call it at most once after each `hear`."""
         self._tick(now_ms)
         if not self._ending and self._now_ms - self._thought_ms >= _THINK_MS:
             self._thought_ms = self._now_ms
