@@ -12,6 +12,7 @@ from collections.abc import Coroutine
 from typing import Any, Final
 
 from raftchaos import limits, logs
+from raftchaos.clock import Backoff
 from raftchaos.agent import reconcile as decide
 from raftchaos.agent.halts import LocalHalts
 from raftchaos.agent.pauses import woken
@@ -293,15 +294,14 @@ class Agent:
 
     async def _keep_reverting(self, local: LocalRun) -> None:
         """Revert it, however long that takes; after a while the cluster is told that it is still active."""
-        began, pause = self._peer.clock.boot(), _REVERT_RETRY
+        began, backoff = self._peer.clock.boot(), Backoff(_REVERT_RETRY, limits.REVERT_RETRY_MAX)
         while True:
             revert = await self._try_to_revert(local, began)
             local.effects = revert.effects or local.effects
             if revert.ok:
                 break
             self._still_active(local, revert.error, began)
-            await asyncio.sleep(pause)
-            pause = min(pause * 2, limits.REVERT_RETRY_MAX)
+            await asyncio.sleep(backoff.next())
         assert local.status is not None
         self._peer.meter.reverted(self._peer.clock.boot() - began)
         if local.stuck:

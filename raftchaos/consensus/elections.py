@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable
 from typing import Any
 
+from raftchaos.clock import Backoff
 from raftchaos.consensus.doubts import Doubts
 from raftchaos.consensus.node import PeerNode
 from raftchaos.consensus.seams import CANDIDATE, FOLLOWER, LEADER, NEVER, now
@@ -27,7 +28,8 @@ class Elections:
         self._state, self._doubts, self._elected, self._deposed = state, doubts, elected, deposed
         self.lost_leader = False
         """The leader's connection broke, and no other leader was heard since."""
-        self._heard_leader_at, self._patience = NEVER, 0.0
+        self._heard_leader_at = NEVER
+        self._backoff = Backoff(0.02, state.timings.election_min)
         self._votes: set[str] = set()
         self._prevotes: set[str] = set()
         self._prevote_round = 0
@@ -49,8 +51,7 @@ class Elections:
         """
         state = self._state
         if self.lost_leader:  # its connection broke: ask again soon, then less often
-            self._patience = min(max(self._patience * 2, 0.02), state.timings.election_min)
-            state.election_at = at + self._patience * (1 + state.random.random())
+            state.election_at = at + self._backoff.next() * (1 + state.random.random())
         else:
             state.election_at = at + state.election_timeout()
         if not state.is_voter:
@@ -239,6 +240,7 @@ class Elections:
         if state.role == FOLLOWER and state.is_voter:
             rank = sorted(state.voters - {node.name}).index(state.me.name)
             wait = rank * state.timings.failover_step + state.random.random() * state.timings.failover_jitter
-            self.lost_leader, self._patience = True, 0.0
+            self.lost_leader = True
+            self._backoff.reset()
             state.election_at = now() + wait
             state.owner.wake()

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any, Final
 
 from raftchaos import limits
+from raftchaos.clock import Backoff
 from raftchaos.address import parse_address
 from raftchaos.consensus import certified, codec, handshake, messages
 from raftchaos.consensus.config import PeerTls
@@ -194,7 +195,7 @@ class TcpTransport(PeerTransport):
         """The peer with the greater name connects; the other tries, too, when that has not worked for a while (its
         address may be the one that changed).
         """
-        wait = RETRY_FIRST
+        backoff = Backoff(RETRY_FIRST, RETRY_MOST)
         lesser = self.identity.name < node.name
         if lesser:
             await asyncio.sleep(YIELD)
@@ -202,12 +203,11 @@ class TcpTransport(PeerTransport):
             connection = self._connections.get(node.name)
             if connection is not None:
                 await connection.gone.wait()
-                wait = RETRY_FIRST
+                backoff.reset()
                 await asyncio.sleep(YIELD if lesser else 0)
                 continue
             await self._attempt(node)
-            await asyncio.sleep(wait * (0.5 + self._random.random()))
-            wait = min(2 * wait, RETRY_MOST)
+            await asyncio.sleep(backoff.next() * (0.5 + self._random.random()))
 
     async def _attempt(self, node: PeerNode) -> None:
         loop = asyncio.get_running_loop()

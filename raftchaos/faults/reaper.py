@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftchaos import limits, logs
+from raftchaos.clock import Backoff
 from raftchaos.errors import RaftchaosError
 from raftchaos.faults.reaper_journal import LOCK_POLL, PATIENCE, ReaperJournal
 from raftchaos.faults.reaper_socket import Answer, ControlSocket
@@ -38,8 +39,7 @@ log = logging.getLogger("raftchaos.reaper")
 ANOTHER_RUNS: Final = 75
 _LOCK_PATIENCE: Final = 1.0  # longer than any check whether a reaper runs
 _TICK: Final = 0.2  # timers of select ignore a suspend, the lease does not: so compare it this often
-_RETRY_FIRST: Final = 0.1
-_RETRY_LAST: Final = 1.0
+RETRIES: Final = (0.1, 1.0)  # the first and the longest pause before a revert is tried again
 _REFUSED: Final = 30.0  # after main's death, how long a disk that refuses marks is tried again
 _APART: Final = 32  # how many undo steps that may hang run at once
 
@@ -66,7 +66,7 @@ class Reaper:
         """Runs of leases that have ended which could not be reverted, or not be marked, yet."""
         self._problems: dict[str, str] = {}
         self._retry_at = 0.0
-        self._retry_wait = _RETRY_FIRST
+        self._backoff = Backoff(*RETRIES)
         self._killed = False
         self._died_at = math.inf
         self._leaving = False
@@ -183,8 +183,9 @@ class Reaper:
                 log.error("not done with %s: %s; trying again", run or "what is open", problem)
             self._problems = dict(left)
         self._overdue = set(left)
-        self._retry_at = boot_clock() + self._retry_wait
-        self._retry_wait = min(self._retry_wait * 2, _RETRY_LAST) if left else _RETRY_FIRST
+        self._retry_at = boot_clock() + self._backoff.next()
+        if not left:
+            self._backoff.reset()
 
     def _take_lock(self) -> bool:
         """Take the journal's lock. If main keeps it for longer than the limit, it hangs in an injection, and is killed.

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos.clock import Clock
+from raftchaos.clock import Backoff, Clock
 from raftchaos.faults.reaper import read_process
 from raftchaos.faults.reaper_socket import NAME
 from raftchaos.faults.undo_journal import UndoJournal
@@ -191,7 +191,7 @@ class ReaperProcess:
 
     async def run(self) -> None:
         """Keep a reaper running until `stop` or cancellation. A cancelled supervisor leaves its reaper running."""
-        pause = _RESTART_FIRST
+        backoff = Backoff(_RESTART_FIRST, _RESTART_LAST)
         while not self._stopping.is_set():
             began = self._clock.boot()
             try:
@@ -202,8 +202,9 @@ class ReaperProcess:
                 return
             log.warning("the reaper is gone (%s); starting another", self._problem)
             self.restarts += 1
-            pause = _RESTART_FIRST if self._clock.boot() - began > _RESTART_LAST else min(pause * 2, _RESTART_LAST)
-            await asyncio.sleep(pause)
+            if self._clock.boot() - began > _RESTART_LAST:
+                backoff.reset()
+            await asyncio.sleep(backoff.next())
 
     async def _one_life(self) -> None:
         reader, writer = await self._find_or_start()

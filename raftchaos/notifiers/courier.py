@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.clock import Clock
+from raftchaos.clock import Backoff, Clock
 from raftchaos.core.commands import NoticesDelivered, encode
 from raftchaos.core.interfaces import ReplicatedLog
 from raftchaos.core.measures.meter import Meter
@@ -49,7 +49,7 @@ class Courier:
         self._told: list[str] = []  # the notices of the last command
         self._told_at = float("-inf")  # and when
         self._tried = (0, 0)  # the place of the notice that was tried last
-        self._failures = 0  # in a row
+        self._backoff = Backoff(limits.NOTICE_RETRY, _NOTICE_RETRY_MOST)
         replicated.on_applied(self._wake.set)
         replicated.on_change(self._wake.set)
 
@@ -87,16 +87,15 @@ class Courier:
         try:
             await self._notifier.send(notice)
         except NotSent as error:
-            self._failures += 1
             self._meter.notified(self._notifier.type, "failed")
-            wait = min(limits.NOTICE_RETRY * 2 ** min(self._failures - 1, 16), _NOTICE_RETRY_MOST)
+            wait = self._backoff.next()
             log.warning(
                 "the notifier %s did not receive %s (%s): %s; trying again in %g s",
                 self._notifier.name, notice.id, notice.kind, error, wait,
             )  # fmt: skip
             await asyncio.sleep(wait)
         else:
-            self._failures = 0
+            self._backoff.reset()
             self._delivered[notice.id] = None
             self._meter.notified(self._notifier.type, "sent")
 

@@ -14,7 +14,7 @@ from msgspec import structs
 
 from raftchaos import limits
 from raftchaos._version import VERSION
-from raftchaos.clock import Clock
+from raftchaos.clock import Backoff, Clock
 from raftchaos.core.interfaces import HasFileno
 from raftchaos.core.measures.traffic import Traffic
 from raftchaos.core.proxied import LEASES, NODE_LEASE, FaultSpec, ProxySpec
@@ -131,20 +131,19 @@ class ProxyProcess:
             group.create_task(self._send_leases())
 
     async def _supervise(self) -> None:
-        pause = 0.0
+        backoff = Backoff(limits.CONTROL_RETRY, _CONTROL_BACKOFF)
         while True:
             if self._client is not None:
                 reason = await self._watch()
                 log.warning("the proxy process is gone, another is started: %s", reason)
-                pause = 0.0
+                backoff.reset()
             await self._lose()
-            await asyncio.sleep(pause)
-            pause = min(_CONTROL_BACKOFF, 2 * pause + limits.CONTROL_RETRY)
             try:
                 await self._bring_up()
                 self.restarts += 1
             except RaftchaosError as error:
                 log.error("the proxy process could not be started again: %s", error)
+                await asyncio.sleep(backoff.next())
 
     async def _watch(self) -> str:
         """Return, with the reason, once the process has ended or does not answer."""

@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from raftchaos.clock import Backoff
 from raftchaos.records.wire import BadFrame
 from raftchaos.subprocesses import starting
 
@@ -46,7 +47,7 @@ class ChildProcess(ABC):
 
     async def run(self) -> None:
         """Start the process when there is something for it, and again when it is gone, until cancelled."""
-        pause = 0.0
+        backoff = Backoff(_PAUSE, _PAUSE_MOST)
         while True:
             await self._wanted.wait()
             try:
@@ -60,8 +61,9 @@ class ChildProcess(ABC):
             log.warning("the %s process is gone, starting another: %s", self._name, reason)
             self.restarts += 1
             self._lost(reason)
-            pause = _PAUSE if self._up else min(_PAUSE_MOST, 2 * pause + 1.0)
-            await asyncio.sleep(pause)
+            if self._up:
+                backoff.reset()
+            await asyncio.sleep(backoff.next())
 
     # ---- what each of them does in its own way
 

@@ -9,8 +9,9 @@ from concurrent.futures import Executor, Future
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raftchaos import limits
+from raftchaos.clock import Backoff
 from raftchaos.errors import RaftchaosError
-from raftchaos.faults.reaper import _RETRY_FIRST, Reaper
+from raftchaos.faults.reaper import RETRIES, Reaper
 from raftchaos.faults.reaper_journal import ReaperJournal
 from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.faults.undoer import Undoer
@@ -76,7 +77,7 @@ class ReaperProcess(Reaper):
         self._overdue: set[str] = set()
         self._problems: dict[str, str] = {}
         self._retry_at = 0.0
-        self._retry_wait = _RETRY_FIRST
+        self._backoff = Backoff(*RETRIES)
         self._killed = False
         self._died_at = math.inf
         self._leaving = False
@@ -146,7 +147,8 @@ class ReaperProcess(Reaper):
     def _later(self, left: dict[str, str]) -> None:
         super()._later(left)
         if self._blocked_since is not None:  # the product waits for the lock; here it is looked at again
-            self._retry_at, self._retry_wait = self.machine.boot(), _RETRY_FIRST
+            self._retry_at = self.machine.boot()
+            self._backoff.reset()
 
     def tell(self, end: float) -> bool:
         """Main tells a later end; whether it was taken."""
