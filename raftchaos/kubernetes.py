@@ -1,6 +1,7 @@
 """The API server of Kubernetes, asked by a process that runs in one of its pods, under the pod's service account.
 
-Blocking, and the standard library only: the reaper reverts faults with it. Each request is sent once.
+Every request of raftchaos goes through `Kubernetes.ask`, and is sent once. It blocks and uses the standard library only,
+since the reaper reverts faults with it; whoever has a loop calls it in a thread.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import json
 import os
 import ssl
 from collections.abc import Mapping
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -105,7 +107,7 @@ def may_not(user: str, namespace: str) -> str:
 
 
 def refusal(status: int, data: bytes) -> ApiServerFailed:
-    """The error for an answer that is none."""
+    """The error for an answer with a status of failure."""
     try:
         told = json.loads(data)["message"]
     except (ValueError, TypeError, KeyError):
@@ -113,14 +115,28 @@ def refusal(status: int, data: bytes) -> ApiServerFailed:
     return ApiServerFailed(f"the API server: {told}", status)
 
 
+def parsed(data: bytes) -> Json:
+    """An answer, or one event of a watch. Raises ApiServerFailed."""
+    try:
+        found = json.loads(data)
+    except ValueError:
+        found = None
+    if not isinstance(found, dict):
+        raise ApiServerFailed("the API server: it answers, but not with an object in JSON")
+    return found
+
+
 @dataclass(frozen=True, slots=True)
 class Kubernetes:
-    """One API server, and the folder of the service account that asks it."""
+    """One API server, and the service account that asks it."""
 
     url: str
-    account: Path = SERVICE_ACCOUNT
+    account: Path | None = SERVICE_ACCOUNT
+    """Its folder. None: no TLS and no token, as for `kubectl proxy`, which knows its user itself."""
     patience: float = _ANSWER
     """Seconds for an answer."""
+    largest: int = _BYTES
+    """Bytes of an answer."""
 
     def get(self, path: str) -> Json:
         """A resource or a list. Raises ApiServerFailed."""
@@ -129,23 +145,34 @@ class Kubernetes:
     def ask(self, method: str, path: str, body: object = None, kind: str = "application/json") -> Json:
         """Send one request, with a body of plain data; returns the answer. Raises ApiServerFailed."""
         try:
-            token = (self.account / "token").read_text().strip()  # each time: it is renewed every hour
-            context = ssl.create_default_context(cafile=self.account / "ca.crt")
-            where = urlsplit(self.url)
-            host, port = where.hostname or "", where.port
-            connection = http.client.HTTPSConnection(host, port, timeout=self.patience, context=context)
-            try:
-                headers = {"Authorization": f"Bearer {token}", "Content-Type": kind}
-                connection.request(method, path, None if body is None else json.dumps(body), headers)
+            headers = {**self.credentials(), "Content-Type": kind}
+            with closing(self._connection()) as connection:
+                target = urlsplit(self.url).path + path
+                connection.request(method, target, None if body is None else json.dumps(body), headers)
                 answer = connection.getresponse()
-                status, data = answer.status, answer.read(_BYTES)
-            finally:
-                connection.close()
-            if status >= 300:
-                raise refusal(status, data)
-            found = json.loads(data)
+                status, data = answer.status, answer.read(self.largest)
         except (OSError, ValueError, http.client.HTTPException) as error:
-            raise ApiServerFailed(f"the API server at {self.url}: {str(error) or type(error).__name__}") from error
-        if not isinstance(found, dict):
-            raise ApiServerFailed("the API server: it answers, but not with an object in JSON")
-        return found
+            raise self.failed(str(error) or type(error).__name__) from error
+        if status >= 300:
+            raise refusal(status, data)
+        return parsed(data)
+
+    def credentials(self) -> dict[str, str]:
+        """The headers that say who asks; read each time, as the token is renewed every hour. Raises OSError."""
+        if self.account is None:
+            return {}
+        return {"Authorization": f"Bearer {(self.account / 'token').read_text().strip()}"}
+
+    def tls(self) -> ssl.SSLContext | None:
+        """What verifies the server; None without an account. Raises OSError."""
+        return None if self.account is None else ssl.create_default_context(cafile=self.account / "ca.crt")
+
+    def failed(self, why: str) -> ApiServerFailed:
+        """The error for a request without an answer."""
+        return ApiServerFailed(f"the API server at {self.url}: {why}")
+
+    def _connection(self) -> http.client.HTTPConnection:
+        where, context = urlsplit(self.url), self.tls()
+        if context is None:
+            return http.client.HTTPConnection(where.hostname or "", where.port, timeout=self.patience)
+        return http.client.HTTPSConnection(where.hostname or "", where.port, timeout=self.patience, context=context)

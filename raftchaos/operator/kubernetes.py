@@ -1,10 +1,14 @@
-"""The API server of Kubernetes, as far as the operator needs it. Each request is sent once; whoever asks repeats it."""
+"""What the operator asks the API server of Kubernetes. Each request is sent once; whoever asks repeats it.
+
+`raftchaos.kubernetes` sends the requests, in threads. Only a watch is read on the loop: it must end when it is cancelled.
+"""
 
 from __future__ import annotations
 
+import asyncio
 import json
-import ssl
 from collections.abc import AsyncGenerator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
@@ -12,13 +16,16 @@ import aiohttp
 
 from raftchaos.errors import ApiServerFailed, MachineUnusable
 from raftchaos.http_client import http_session, words_of
-from raftchaos.kubernetes import SERVICE_ACCOUNT, Json, refusal
+from raftchaos.kubernetes import SERVICE_ACCOUNT, Json, Kubernetes, parsed, refusal
 from raftchaos.model.documents import API_VERSION
 from raftchaos.model.names import NAME_RULE, is_name
 
 _ANSWER: Final = 10.0
 _WATCH: Final = 30  # seconds: a connection that broke unseen is noticed after this long at most
 _LINE: Final = 16 * 1024 * 1024
+_LIST: Final = 256 * 1024 * 1024  # bytes: some ten thousand experiments
+_AT_ONCE: Final = 32  # requests
+_LATE: Final = "no answer in time"
 
 
 class ApiServer:
@@ -26,18 +33,20 @@ class ApiServer:
 
     def __init__(self, url: str, account: Path = SERVICE_ACCOUNT) -> None:
         """`account` is read only for HTTPS: `kubectl proxy` knows its user itself."""
-        self._url, self._account = url.rstrip("/"), account
-        self._secure = url.lower().startswith("https:")
+        secure = url.lower().startswith("https:")
+        self._server = Kubernetes(url.rstrip("/"), account if secure else None, _ANSWER, _LIST)
 
     async def __aenter__(self) -> ApiServer:
         try:
-            context = ssl.create_default_context(cafile=self._account / "ca.crt") if self._secure else False
+            context = self._server.tls()
         except OSError as error:
-            raise MachineUnusable(f"{self._account / 'ca.crt'} cannot be used: {error}") from error
-        self._session = http_session(connector=aiohttp.TCPConnector(ssl=context, limit=32))
+            raise MachineUnusable(f"ca.crt in {self._server.account} cannot be used: {error}") from error
+        self._threads = ThreadPoolExecutor(_AT_ONCE, "kubernetes")  # the loop would wait for its own before it ends
+        self._session = http_session(connector=aiohttp.TCPConnector(ssl=context or False))
         return self
 
     async def __aexit__(self, *_: object) -> None:
+        self._threads.shutdown(wait=False, cancel_futures=True)
         await self._session.close()
 
     async def list(self, kind: str, namespace: str = "") -> Json:
@@ -85,51 +94,33 @@ class ApiServer:
 
     async def watch(self, kind: str, namespace: str, version: str) -> AsyncGenerator[tuple[str, Json], None]:
         """What is ADDED, MODIFIED or DELETED after a `resourceVersion`, for half a minute. Raises ApiServerFailed."""
-        query = f"?watch=1&resourceVersion={version}&timeoutSeconds={_WATCH}"
+        url = f"{self._server.url}{_path(kind, namespace)}?watch=1&resourceVersion={version}&timeoutSeconds={_WATCH}"
         timeout = aiohttp.ClientTimeout(total=_WATCH + _ANSWER, sock_connect=_ANSWER)
         rest = b""
         try:
-            async with self._session.get(
-                self._url + _path(kind, namespace) + query, headers=self._caller(), timeout=timeout
-            ) as answer:
+            async with self._session.get(url, headers=self._server.credentials(), timeout=timeout) as answer:
                 if answer.status >= 400:
                     raise refusal(answer.status, await answer.read())
                 async for piece in answer.content.iter_any():
                     *lines, rest = (rest + piece).split(b"\n")
                     for line in lines:
-                        event = _parsed(line)
+                        event = parsed(line)
                         if event["type"] == "ERROR":
                             raise refusal(int(event["object"].get("code", 500)), json.dumps(event["object"]).encode())
                         yield event["type"], event["object"]
                     if len(rest) > _LINE:
                         raise ApiServerFailed(f"found an event of more than {_LINE} bytes")
-        except (aiohttp.ClientError, TimeoutError) as error:
-            raise _silent(error) from error
+        except (aiohttp.ClientError, OSError) as error:
+            raise self._server.failed(_LATE if isinstance(error, TimeoutError) else words_of(error)) from error
 
     async def ask(self, method: str, path: str, body: Json | None = None, kind: str = "application/json") -> Json:
         """Send one request; returns the answer. Raises ApiServerFailed."""
-        headers = self._caller() | ({"Content-Type": kind} if body is not None else {})
-        data = None if body is None else json.dumps(body).encode()
-        timeout = aiohttp.ClientTimeout(total=_ANSWER)
+        answer = asyncio.wrap_future(self._threads.submit(self._server.ask, method, path, body, kind))
         try:
-            async with self._session.request(
-                method, self._url + path, data=data, headers=headers, timeout=timeout
-            ) as answer:
-                read = await answer.read()
-                if answer.status >= 300:
-                    raise refusal(answer.status, read)
-        except (aiohttp.ClientError, TimeoutError) as error:
-            raise _silent(error) from error
-        return _parsed(read)
-
-    def _caller(self) -> dict[str, str]:
-        """Read each time: the token of a pod is renewed every hour."""
-        if not self._secure:
-            return {}
-        try:
-            return {"Authorization": f"Bearer {(self._account / 'token').read_text().strip()}"}
-        except OSError as error:
-            raise ApiServerFailed(f"{self._account / 'token'} cannot be read: {error.strerror}") from error
+            async with asyncio.timeout(_ANSWER):
+                return await answer
+        except TimeoutError:
+            raise self._server.failed(_LATE) from None
 
 
 def _path(kind: str, namespace: str) -> str:
@@ -137,18 +128,3 @@ def _path(kind: str, namespace: str) -> str:
     if namespace and not is_name(namespace):
         raise ValueError(f"found the namespace {namespace[:60]!r}, expected {NAME_RULE}")
     return f"/apis/{API_VERSION}{f'/namespaces/{namespace}' if namespace else ''}/{kind}"
-
-
-def _parsed(data: bytes) -> Json:
-    try:
-        found = json.loads(data)
-    except ValueError:
-        found = None
-    if not isinstance(found, dict):
-        raise ApiServerFailed("the API server: it answers, but not with an object in JSON")
-    return found
-
-
-def _silent(error: Exception) -> ApiServerFailed:
-    words = "no answer in time" if isinstance(error, TimeoutError) else words_of(error)
-    return ApiServerFailed(f"the API server: {words}")
