@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
+import ssl
+from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol, cast
 
@@ -12,6 +14,7 @@ from raftchaos import limits
 from raftchaos.address import format_address, parse_service
 from raftchaos.clock import Clock
 from raftchaos.core.proxied import ProxySpec
+from raftchaos.errors import RaftchaosError
 from raftchaos.identity.tls_services import ServiceTls
 from raftchaos.identity.tls_termination import Termination, wrong
 from raftchaos.proxy.acceptor import Acceptor, Greeting
@@ -24,6 +27,7 @@ from raftchaos.proxy.faults.connection_refused import ConnectionRefused
 from raftchaos.proxy.faults.http_modify import HttpModify
 from raftchaos.proxy.faults.tls_handshake import TlsHandshake
 from raftchaos.proxy.inner_tls import InnerTls, Layer
+from raftchaos.proxy.negotiating import over_tls
 from raftchaos.proxy.outgoing import Unread, greeting_of
 from raftchaos.proxy.passing import Passed
 from raftchaos.proxy.pinned import Caller, Pinned
@@ -37,7 +41,7 @@ from raftchaos.proxy.stats import Stats
 from raftchaos.proxy.table import FaultTable
 from raftchaos.proxy.timers import Timers
 from raftchaos.proxy.toxic import Fault
-from raftchaos.proxy.upstream import Check, onward, socket_to
+from raftchaos.proxy.upstream import Check, onward, pass_on, reach, socket_to
 
 _HTTPS: Final = 443
 
@@ -74,7 +78,7 @@ class Proxy:
         host, port, https = parse_service(spec.upstream)
         self._service = host, port
         self.upstream = None if spec.through else (host, port)
-        self.check: Check | None = partial(cluster.check, host) if cluster and spec.number else None
+        self._check: Check | None = partial(cluster.check, host) if cluster and spec.number else None
         self.tls = ServiceTls(spec.ca, spec.client_certificate) if https else None
         plain = https and not spec.certificate  # clients that speak TLS name the service themselves
         self._named = [_called(host if port == _HTTPS else format_address(host, port))] if plain else []
@@ -318,7 +322,7 @@ class Proxy:
             self.seat.opened(relay, now)
         self.stats.connections += 1
         self.stats.active += 1
-        return relay.engine.open(self.faults, now, relay.client_address, relay.host)
+        return relay.engine.open(self.faults, now, relay.client.address, relay.client.host)
 
     def closed(self, relay: Relay) -> None:
         if relay in self._relays:
@@ -329,15 +333,28 @@ class Proxy:
             if relay.caller and relay.spoke is not None:
                 self._learn(relay.caller, trusts=relay.spoke)
 
-    def to_service(self, side: Side) -> asyncio.Protocol:
+    async def connect(self, side: Side, protocol: str) -> bool:
+        open_, speaker = partial(self._open, side.other), partial(self._to_service, side)
+        try:
+            await (open_(speaker, None) if self.tls is None else over_tls(open_, self.tls, protocol, speaker))
+        except (OSError, TimeoutError, RaftchaosError) as error:
+            self.stats.upstream_errors += 1
+            if self.tls is not None and str(error) != self._trouble:  # not once for each of thousands of clients
+                self._trouble = str(error)
+                log.warning("the proxy %s cannot reach %s: %s", self.spec.name, self.spec.upstream, error or "no answer")
+            return False
+        return True
+
+    async def _open(self, client: Side, speaker: Callable[[], asyncio.Protocol], tls: ssl.SSLContext | None) -> None:
+        if self.upstream is not None:
+            await reach(speaker, *self.upstream, tls, self._check)
+        elif client.transport is not None:  # to where the client wanted to go
+            await pass_on(speaker, client.transport.get_extra_info("socket"), self.spec, tls)
+
+    def _to_service(self, side: Side) -> asyncio.Protocol:
         if self.cluster is None or self.upstream is None:
             return side
         return Readdressed(side, self.cluster, self.upstream[0])
-
-    def unreached(self, error: Exception) -> None:
-        if str(error) != self._trouble:  # not once for each of thousands of clients
-            self._trouble = str(error)
-            log.warning("the proxy %s cannot reach %s: %s", self.spec.name, self.spec.upstream, error or "no answer")
 
 
 def _called(name: str) -> Fault:

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Final, Protocol, cast
 
 from raftchaos import limits
+from raftchaos.identity.tls_termination import Watched
 from raftchaos.subprocesses.sandbox import USER
 
 WRITE: Final = 1  # reasons to pause reading from one side: the other side cannot be written to
@@ -64,6 +65,21 @@ class Side(asyncio.Protocol):
         self.transport: asyncio.Transport | None = None
         self.write: Callable[[bytes], None] | None = None
         """To the other side; None as long as that is not there, or if it is gone."""
+
+    @property
+    def address(self) -> str:
+        """IP address of the other end; empty if it is gone already."""
+        peer = None if self.transport is None else self.transport.get_extra_info("peername")
+        if not peer:
+            return ""
+        address = str(peer[0])  # a socket of both families names IPv4 clients as ::ffff:192.0.2.1
+        return address.removeprefix("::ffff:") if "." in address else address
+
+    @property
+    def host(self) -> str | None:
+        """What a client named in its TLS handshake with the proxy; None if the proxy does not end TLS."""
+        tls = None if self.transport is None else self.transport.get_extra_info("ssl_object")
+        return tls.host if isinstance(tls, Watched) else None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)  # uvloop's has the methods, but another class
