@@ -1,6 +1,6 @@
 """The API server of Kubernetes, asked by a process that runs in one of its pods, under the pod's service account.
 
-Every request of raftchaos goes through `Kubernetes.ask`, and is sent once. It blocks and uses the standard library only,
+Every request goes through `Kubernetes.ask`, and is sent once. It blocks and uses the standard library only,
 since the reaper reverts faults with it; whoever has a loop calls it in a thread.
 """
 

@@ -12,7 +12,6 @@ from collections.abc import Coroutine
 from typing import Any, Final
 
 from raftchaos import limits, logs
-from raftchaos.clock import Backoff
 from raftchaos.agent import reconcile as decide
 from raftchaos.agent.halts import LocalHalts
 from raftchaos.agent.pauses import woken
@@ -20,6 +19,7 @@ from raftchaos.agent.records import LocalRun, Phase
 from raftchaos.agent.run_statuses import RunStatuses
 from raftchaos.agent.this_peer import ThisPeer
 from raftchaos.agent.waiting import Waiting
+from raftchaos.clock import Backoff
 from raftchaos.core import reasons
 from raftchaos.core.commands import RunActive, RunFinished, StartRun
 from raftchaos.core.counting import types_of

@@ -15,8 +15,8 @@ from functools import partial
 from typing import Any, Final
 
 from raftchaos import limits
-from raftchaos.clock import Backoff
 from raftchaos.address import parse_address
+from raftchaos.clock import Backoff
 from raftchaos.consensus import certified, codec, handshake, messages
 from raftchaos.consensus.config import PeerTls
 from raftchaos.consensus.connection import Connection

@@ -1,6 +1,7 @@
 """What the operator asks the API server of Kubernetes. Each request is sent once; whoever asks repeats it.
 
-`raftchaos.kubernetes` sends the requests, in threads. Only a watch is read on the loop: it must end when it is cancelled.
+`raftchaos.kubernetes` sends the requests, in threads. Only a watch is read on the loop: it must end when it
+is cancelled.
 """
 
 from __future__ import annotations

@@ -341,7 +341,9 @@ class Proxy:
             self.stats.upstream_errors += 1
             if self.tls is not None and str(error) != self._trouble:  # not once for each of thousands of clients
                 self._trouble = str(error)
-                log.warning("the proxy %s cannot reach %s: %s", self.spec.name, self.spec.upstream, error or "no answer")
+                log.warning(
+                    "the proxy %s cannot reach %s: %s", self.spec.name, self.spec.upstream, error or "no answer"
+                )
             return False
         return True
 
