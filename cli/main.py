@@ -9,6 +9,10 @@ import contextlib
 import os
 import sys
 
+from raftchaos.cli import INTERRUPTED, collect_rarely
+
+if __name__ == "__main__":
+    collect_rarely()
 # The current folder may be anybody's, but modules are looked for there first: by `python -m`, and if PYTHONPATH has a
 # colon too many.
 if __name__ == "__main__" and not sys.flags.safe_path:
@@ -18,7 +22,6 @@ if "" in (os.environ.get("PYTHONPATH") or "-").split(os.pathsep):
         sys.path.remove(os.getcwd())
 
 import errno
-import gc
 import importlib
 import io
 import itertools
@@ -29,7 +32,6 @@ from typing import NoReturn
 import click
 
 from raftchaos._version import VERSION
-from raftchaos.cli import INTERRUPTED
 from raftchaos.errors import InvalidDocument, MachineUnusable, RaftchaosError, UsageError
 
 OUTPUT_CLOSED = 141  # 128 + SIGPIPE: the reader of our output has gone
@@ -154,9 +156,7 @@ def cli() -> None:
 
 
 def program() -> NoReturn:
-    """`raftchaos` as a process. Python's clean-up at the end, and looking for garbage again and again while modules are
-    loaded, would take a quarter of the time of a short command."""
-    gc.set_threshold(100_000)
+    """`raftchaos` as a process. Python's clean-up at the end is left out: it is much of the time of a short command."""
     code = main()
     for stream in (sys.stdout, sys.stderr):
         with contextlib.suppress(OSError, ValueError, AttributeError):  # closed, or nobody reads it any more

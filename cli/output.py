@@ -51,7 +51,7 @@ STYLES = {
     "revertFailed": "bold red",
 }
 
-_NUMBER = re.compile(r"[-+]?(\.\d+|\d+(\.\d*)?)([eE][-+]?\d+)?|0o[0-7]+")
+_NUMBER = r"[-+]?(\.\d+|\d+(\.\d*)?)([eE][-+]?\d+)?|0o[0-7]+"
 _COMMANDS = {
     letter: f"\\u{letter:04x}"  # as JSON has it, too
     for first, last in ((0, 8), (0x0B, 0x1F), (0x7F, 0x9F), (0x200E, 0x200F), (0x202A, 0x202E), (0x2066, 0x2069))
@@ -134,7 +134,7 @@ def as_yaml(documents: Sequence[Any]) -> str:
     Dumper.add_representer(
         str,
         lambda dumper, text: dumper.represent_scalar(
-            "tag:yaml.org,2002:str", text, style="'" if _NUMBER.fullmatch(text) else None
+            "tag:yaml.org,2002:str", text, style="'" if re.fullmatch(_NUMBER, text) else None
         ),
     )
     return str(yaml.dump_all(documents, Dumper=Dumper, sort_keys=False, allow_unicode=True, width=100))

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from raftchaos.model.checking_assertions import check_assertion
 from raftchaos.model.checking_conditions import check_conditions, named_in, with_conditions
-from raftchaos.model.checking_explore import check_either, with_search
 from raftchaos.model.checking_faults import Scenarios, Use, scenario_faults, with_values
 from raftchaos.model.checking_nested import Inner, Inners, check_number, inner_of, inner_steps, names_in, within
 from raftchaos.model.checking_pods import check_pods, rules_of, with_pods
@@ -152,7 +151,7 @@ def _orchestration(
     spec = _inner(document.data, "spec")
     whole = Use(document.origin, (*document.prefix, "spec"), problems)
     if isinstance(document.data.get("spec"), Mapping):
-        check_either(whole, spec)
+        _check_either(whole, spec)
     faults = [
         inner_steps(use, step, inners)
         if isinstance(step.get("orchestration"), str)
@@ -174,6 +173,8 @@ def _orchestration(
     called = zip(document.model.spec.hooks, hooks, strict=True)
     resolved = replace(resolved, hooks=tuple(resolved_hook(hook, said) for hook, said in called if said is not None))
     if document.model.spec.explore is not None:
+        from raftchaos.model.checking_explore import with_search  # late: commands start faster without it
+
         if (searching := with_search(whole, document.model.spec, resolved)) is None:
             return None
         resolved = searching
@@ -343,3 +344,18 @@ def _resolved(
 def _inner(data: Mapping[str, Any], key: str) -> Mapping[str, Any]:
     value = data.get(key)
     return value if isinstance(value, Mapping) else {}
+
+
+def _check_either(use: Use, spec: Mapping[str, Any]) -> None:
+    """That a spec of any form has steps or a search; `use.path` is its own."""
+    if spec.get("explore") is not None:
+        if "steps" in spec:
+            use.tell((*use.path, "steps"), "steps beside explore", "one of them: a search chooses its own faults")
+        return
+    if "steps" not in spec:
+        use.tell((*use.path, "steps"), "nothing", "this field (What is done, one after another), or explore")
+    safety = spec.get("safety")
+    for word in ("customersPercent", "failedRequestsAtMost"):
+        if isinstance(safety, Mapping) and word in safety:
+            expected = "explore; the fault of a step is limited by its `sample` or `probability`"
+            use.tell((*use.path, "safety", word), "a limit of searches, and steps", expected)

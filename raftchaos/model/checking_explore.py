@@ -34,21 +34,6 @@ _SHORTEST: Final = 20.0  # seconds; it takes half of them to know the endpoints
 _ROOM: Final = limits.CONTROL_FRAME * 3 // 4  # each proxy is told the whole search, and all of a node in one frame
 
 
-def check_either(use: Use, spec: Mapping[str, Any]) -> None:
-    """That a spec of any form has steps or a search; `use.path` is its own."""
-    if spec.get("explore") is not None:
-        if "steps" in spec:
-            use.tell((*use.path, "steps"), "steps beside explore", "one of them: a search chooses its own faults")
-        return
-    if "steps" not in spec:
-        use.tell((*use.path, "steps"), "nothing", "this field (What is done, one after another), or explore")
-    safety = spec.get("safety")
-    for word in ("customersPercent", "failedRequestsAtMost"):
-        if isinstance(safety, Mapping) and word in safety:
-            expected = "explore; the fault of a step is limited by its `sample` or `probability`"
-            use.tell((*use.path, "safety", word), "a limit of searches, and steps", expected)
-
-
 def with_search(use: Use, spec: OrchestrationSpec, wanted: ResolvedOrchestration) -> ResolvedOrchestration | None:
     """An orchestration that has no steps yet with the search of its spec, whose path `use` has. None if there is a
     problem."""

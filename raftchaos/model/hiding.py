@@ -15,8 +15,8 @@ from msgspec import Struct, structs
 from raftchaos import limits
 
 HIDDEN: Final = "(hidden)"
-_LOGIN: Final = re.compile(r"(?<=://)[^/?#\s]*@")  # of a URL
-_QUERY: Final = re.compile(r"(?<=\?).+")
+_LOGIN: Final = r"(?<=://)[^/?#\s]*@"  # of a URL
+_QUERY: Final = r"(?<=\?).+"
 
 Hide = Callable[[Any], Any]
 
@@ -30,7 +30,7 @@ class Secret(NamedTuple):
 
 def _bare_url(url: str) -> str:
     """Without login and query; no longer than a URL may be, since its reader checks that."""
-    return _QUERY.sub(HIDDEN, _LOGIN.sub(f"{HIDDEN}@", url))[: limits.PROBE_TEXT]
+    return re.sub(_QUERY, HIDDEN, re.sub(_LOGIN, f"{HIDDEN}@", url))[: limits.PROBE_TEXT]
 
 
 SECRET: Final = Secret(lambda _: HIDDEN)

@@ -35,7 +35,7 @@ __all__ = [
 
 
 _NOTHING: Final = Given()
-_READ: Final = re.compile(rf"{ENVIRONMENT}\W+(\w+)")
+_READ: Final = rf"{ENVIRONMENT}\W+(\w+)"
 
 
 def check_size(size: int, source: str) -> None:
@@ -61,7 +61,7 @@ def load_files(files: Iterable[tuple[str, str | bytes]], given: Given = _NOTHING
     if problems.found and given.environment:
         named = Problems()
         _loaded(files, Given(given.settings, {name: f"${name}" for name in given.environment}), named)
-        read = {name for _, text in files for name in _READ.findall(str(text))}
+        read = {name for _, text in files for name in re.findall(_READ, str(text))}
         told = f"a value from {', '.join(f'${name}' for name in sorted(read & given.environment.keys()))}"
         known = {(one.path, one.expected) for one in named.found}
         for place, one in enumerate(problems.found):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import difflib
 import json
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
@@ -166,6 +165,8 @@ def nearest(word: str, known: Iterable[str]) -> str | None:
     folded = {_fold(candidate): candidate for candidate in known}
     if _fold(word) in folded:
         return folded[_fold(word)]
+    import difflib  # late: commands start faster without it
+
     close = difflib.get_close_matches(_fold(word), list(folded)[:_COMPARED], n=1, cutoff=0.6)
     return folded[close[0]] if close else None
 

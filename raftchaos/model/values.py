@@ -56,7 +56,7 @@ _FAULT_BODY: Final = 4 * 1024  # characters of the answer of an injected error
 
 
 _HOST_NAME: Final = 200  # characters: files are named after it
-_CALLED = re.compile(r"(?:[a-z0-9][-a-z0-9]*\.)*[a-z](?:[-a-z0-9]*[a-z0-9])?(?::([0-9]{1,5}))?", re.I | re.A)
+_CALLED = r"(?ai)(?:[a-z0-9][-a-z0-9]*\.)*[a-z](?:[-a-z0-9]*[a-z0-9])?(?::([0-9]{1,5}))?"
 _HOST_GLOB = re.compile(r"[\w.*-]+")
 
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]{1,128}")  # RFC 9110, 5.6.2
@@ -76,7 +76,7 @@ def _is_header_value(text: str) -> bool:
 
 
 def _is_called(text: str) -> bool:
-    found = _CALLED.fullmatch(text) if len(text) <= _HOST_NAME else None
+    found = re.fullmatch(_CALLED, text) if len(text) <= _HOST_NAME else None
     return found is not None and 0 < int(found[1] or 1) < 2**16
 
 

@@ -24,7 +24,7 @@ VARIABLE_RULE: Final = "letters, digits and _, no digit first, and no word of ex
 
 SHOWN: Final = 60  # characters of an expression that a message shows
 _WORDS: Final = "and|or|not|in|is|if|else|[Tt]rue|[Ff]alse|[Nn]one|self|steps|probes"  # that mean something else
-_NAME: Final = re.compile(rf"(?!({_WORDS})$)[A-Za-z_][A-Za-z0-9_]{{0,62}}")
+_NAME: Final = rf"(?!({_WORDS})$)[A-Za-z_][A-Za-z0-9_]{{0,62}}"
 
 
 class WrongExpression(Exception):
@@ -46,7 +46,7 @@ class Given(NamedTuple):
 
 def is_variable(name: str) -> bool:
     """Whether expressions can name a variable so."""
-    return _NAME.fullmatch(name) is not None
+    return re.fullmatch(_NAME, name) is not None
 
 
 def no_value(value: Any) -> str:

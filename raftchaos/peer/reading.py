@@ -30,7 +30,7 @@ from raftchaos.patterns import problem_of
 from raftchaos.subprocesses import sandbox
 
 _MODULES: Final = (
-    "raftchaos.core.planning.preview", "raftchaos.operator.examining", "cronsim", "jinja2.debug",
+    "raftchaos.core.planning.preview", "raftchaos.operator.examining", "cronsim", "difflib", "jinja2.debug",
     "encodings.unicode_escape", "encodings.utf_8_sig", "encodings.idna", "encodings.punycode",
 )  # fmt: skip
 """What is done here, beside all that is in `model`, and what that imports late."""
