@@ -1,4 +1,4 @@
-"""Reads the files that the user names, and checks them all before using any."""
+"""Reads the files that the user names, and checks them all before using any; writes reports."""
 
 from __future__ import annotations
 
@@ -14,11 +14,13 @@ import click
 
 from raftchaos import limits
 from raftchaos.cli.options import did_you_mean
-from raftchaos.cli.output import harmless, say, typed
+from raftchaos.cli.output import harmless, leading, say, typed
 from raftchaos.errors import InvalidDocument, RaftchaosError, UsageError
 from raftchaos.files import read_bytes
+from raftchaos.report import form_of, rendered
 
 if TYPE_CHECKING:
+    from raftchaos.model.api.report import TaskReport
     from raftchaos.model.loading import Document
 
 ENDINGS = (".yaml", ".yml", ".json")
@@ -185,3 +187,27 @@ def read_file(file: Path) -> Iterator[BinaryIO]:
         raise UsageError(f"cannot read {file}: {error.strerror}", hint="correct the name of the file") from error
     with stream:
         yield stream
+
+
+def check_report(file: Path, form: str | None = None) -> None:
+    """Raises UsageError if a report cannot be written to this file: better before an experiment than after it."""
+    if form is None:
+        form_of(file)
+    if file.is_dir() or not file.parent.is_dir():
+        raise UsageError(f"{file} cannot be written: found no folder {file.parent}, or a folder in place of the file")
+
+
+def report_text(reports: Sequence[TaskReport], form: str) -> str:
+    """Reports in one of the formats; the commands in Markdown name the peer that was asked."""
+    text = rendered(*reports, form=form)
+    return leading(text) if form == "markdown" else text
+
+
+def write_reports(reports: Sequence[TaskReport], file: Path, form: str | None = None) -> None:
+    """Write reports to a file, in the format that its name asks for unless another is named; only JUnit takes more than
+    one."""
+    try:
+        text = harmless(report_text(reports, form or form_of(file)))  # shown by `cat`, too
+        file.write_text(text, encoding="utf-8")
+    except OSError as error:
+        raise UsageError(f"{file} cannot be written: {error.strerror}", hint="name another file") from None

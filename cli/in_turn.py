@@ -9,9 +9,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from raftchaos.cli.files import scenarios_of
+from raftchaos.cli.files import check_report, scenarios_of, write_reports
 from raftchaos.cli.output import plain, table, word
-from raftchaos.cli.report import check, write
 from raftchaos.errors import RaftchaosError, UsageError
 from raftchaos.model.explained import verdict_words
 
@@ -39,7 +38,7 @@ class Waiting(NamedTuple):
 def check_reports(files: Sequence[Path], experiments: int) -> None:
     """Raises UsageError if the reports of this many experiments cannot be written to these files."""
     for file in files:
-        check(file)
+        check_report(file)
         if experiments > 1 and file.suffix != _SEVERAL:
             raise UsageError(
                 f"found {experiments} experiments for the report {file}, which can hold only one",
@@ -61,7 +60,7 @@ async def run_in_turn(
     finally:
         for file in waiting.reports if reports else ():
             try:
-                write(reports, file)
+                write_reports(reports, file)
             except RaftchaosError as error:
                 if complete:
                     raise

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -10,11 +9,12 @@ from typing import TYPE_CHECKING
 import click
 
 from raftchaos.cli.connection import ask
+from raftchaos.cli.files import check_report, report_text, write_reports
 from raftchaos.cli.names import TASKS, by_id
 from raftchaos.cli.options import peer_option
-from raftchaos.cli.output import as_yaml, emit, harmless, leading, say
+from raftchaos.cli.output import as_yaml, emit, say
 from raftchaos.errors import UsageError
-from raftchaos.report import FORMATS, form_of, rendered
+from raftchaos.report import FORMATS
 
 if TYPE_CHECKING:
     from raftchaos.model.api.report import TaskReport
@@ -48,17 +48,12 @@ def command(task: str, form: str | None, files: tuple[Path, ...], number: int | 
         _experiment(ask(peers, lambda client: by_id(client, task, partial(client.report, so_far=True))), number)
         return
     for file in files:
-        check(file, form)
+        check_report(file, form)
     found = ask(peers, lambda client: by_id(client, task, client.report))
     if not files:
-        emit(_text([found], form or "markdown"))
+        emit(report_text([found], form or "markdown"))
     for file in files:
-        write([found], file, form)
-
-
-def _text(reports: Sequence[TaskReport], form: str) -> str:
-    text = rendered(*reports, form=form)
-    return leading(text) if form == "markdown" else text
+        write_reports([found], file, form)
 
 
 def _experiment(report: TaskReport, number: int) -> None:
@@ -68,21 +63,3 @@ def _experiment(report: TaskReport, number: int) -> None:
     emit("".join(f"# {line}\n" for line in made.remarks) + as_yaml([made.document]))
     if made.incomplete:
         say(f"note: {made.remarks[-1]}")
-
-
-def check(file: Path, form: str | None = None) -> None:
-    """Raises UsageError if a report cannot be written to this file: better before an experiment than after it."""
-    if form is None:
-        form_of(file)
-    if file.is_dir() or not file.parent.is_dir():
-        raise UsageError(f"{file} cannot be written: found no folder {file.parent}, or a folder in place of the file")
-
-
-def write(reports: Sequence[TaskReport], file: Path, form: str | None = None) -> None:
-    """Write reports to a file, in the format that its name asks for unless another is named; only JUnit takes more than
-    one."""
-    try:
-        text = harmless(_text(reports, form or form_of(file)))  # shown by `cat`, too
-        file.write_text(text, encoding="utf-8")
-    except OSError as error:
-        raise UsageError(f"{file} cannot be written: {error.strerror}", hint="name another file") from None

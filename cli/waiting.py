@@ -9,7 +9,6 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from raftchaos.cli.display import task_display
 from raftchaos.cli.output import say, typed
 from raftchaos.errors import ErrorSpec, RaftchaosError, RevertFailed, Unreachable
 from raftchaos.model.statuses import InterruptReason
@@ -55,6 +54,8 @@ async def wait_for(client: Client, task: str, timeout: float | None, others: Seq
     Raises `WaitedTooLong` after `timeout` seconds. The task continues when the wait is broken off, and the person is
     told so; `others` are tasks that would have been waited for next.
     """
+    from raftchaos.cli.display import task_display
+
     try:
         with task_display() as display:
             return await client.wait(task, timeout=timeout, on_update=display.update)
@@ -137,6 +138,8 @@ async def see_through(
     cancelled, or as the reader of its output is gone) they are cancelled, and this raises only when their faults are
     reverted.
     """
+    from raftchaos.cli.display import task_display
+
     views: list[TaskView] = []
     try:
         async with owning(client, submitting, tasks) as left:

@@ -6,9 +6,10 @@ import asyncio
 import contextlib
 import ssl
 import time
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from raftchaos.address import is_loopback, parse_address
 from raftchaos.client.http import Place
@@ -24,8 +25,7 @@ class NotSent(RaftchaosError):
     spec = Unreachable.spec
 
 
-@dataclass(frozen=True, slots=True)
-class Credentials:
+class Credentials(Struct, frozen=True):
     """Identify the caller, and the cluster that it expects. They are sent to that cluster only."""
 
     token: str = ""

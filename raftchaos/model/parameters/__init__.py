@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from typing import Annotated, Any, ClassVar, Final, Literal
 
-from msgspec import Meta
+from msgspec import Meta, Struct, field
 
 from raftchaos import limits
 from raftchaos.model.part import Part, words_of
@@ -108,8 +107,7 @@ Shows = Literal["slow", "down", "wrong", "overloaded", "other"]
 """What users of a service notice of a fault."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class FaultType:
+class FaultType(Struct, frozen=True, kw_only=True):
     """An entry of the catalogue.
 
     `kind` is "continuous" (has an undo, lives on a lease; its parameters have a `pulse`) or "oneShot" (no undo and no

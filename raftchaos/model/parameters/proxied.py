@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta
@@ -205,8 +204,7 @@ class EitherFaultParameters(ResponseFaultParameters):
         return "nameFault together with a matcher of HTTP, as match: {path: /*}" if named else ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProxyFaultType(FaultType):
+class ProxyFaultType(FaultType, frozen=True, kw_only=True):
     """An entry of the catalogue for a fault that proxies do."""
 
     parameters: type[ProxyParameters]

@@ -28,6 +28,7 @@ ASKING = (
 )
 """What a command that only asks a peer does without."""
 
+RUNNING = ("aiohttp", "rich", "difflib", "raftchaos.cli.report", "raftchaos.model.checking_explore")
 EXAMPLE = str(Path(__file__).parents[3] / "examples" / "minimal.yaml")
 
 
@@ -39,6 +40,7 @@ EXAMPLE = str(Path(__file__).parents[3] / "examples" / "minimal.yaml")
         (["status", "--peer", "127.0.0.1:1"], ASKING, "no peer answered: 127.0.0.1:1: none runs there"),
         (["task", "list", "--peer", "127.0.0.1:1"], ASKING, "no peer answered"),
         (["halt", "--peer", "127.0.0.1:1"], ASKING, "no peer answered"),
+        (["run", EXAMPLE, "--peer", "127.0.0.1:1"], RUNNING, "no peer answered"),
         (
             ["validate", EXAMPLE],
             ("raftchaos.model.faults.partition", "pydantic", "aiohttp", "asyncio", "http.client", "zoneinfo"),
