@@ -40,9 +40,9 @@ _BYTES: Final = 32 * 1024 * 1024  # of an answer: some thousand pods
 Json = dict[str, Any]
 
 
-def server_of_pod(environment: Mapping[str, str] = os.environ) -> str:
+def server_of_pod() -> str:
     """The URL of the API server, as a pod is told it. Raises UsageError elsewhere."""
-    host, port = environment.get("KUBERNETES_SERVICE_HOST", ""), environment.get("KUBERNETES_SERVICE_PORT", "443")
+    host, port = os.environ.get("KUBERNETES_SERVICE_HOST", ""), os.environ.get("KUBERNETES_SERVICE_PORT", "443")
     if not host:
         raise UsageError(
             "found no API server: this is not a pod of Kubernetes",

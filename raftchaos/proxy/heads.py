@@ -98,10 +98,6 @@ class RequestHead(NamedTuple):
         return b"keep-alive" in connection if self.version == "1.0" else b"close" not in connection
 
     @property
-    def has_body(self) -> bool:
-        return self.chunked or self.length > 0
-
-    @property
     def headers(self) -> Fields:
         """(name, value) of each header."""
         return _fields(self.fields)

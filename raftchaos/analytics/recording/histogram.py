@@ -30,11 +30,6 @@ def buckets_of(values: Floats) -> Ints:
     return np.clip(np.ceil(clipped), 0, BUCKETS - 1).astype(np.int64)
 
 
-def histogram(values: Floats) -> Ints:
-    """Counts by bucket."""
-    return np.bincount(buckets_of(values), minlength=BUCKETS)
-
-
 def quantile(counts: Ints, q: float) -> float:
     """The q-quantile of counts by bucket, within 1 % of the true one; NaN if nothing was counted."""
     reached = np.cumsum(counts)

@@ -9,13 +9,17 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftchaos.analytics.recording.histogram import Part, buckets_of, histogram, pack, quantile, unpack
+from raftchaos.analytics.recording.histogram import Part, buckets_of, pack, quantile, unpack
 from raftchaos.core.measures.histogram import ACCURACY, BUCKETS, HIGHEST, LOWEST, LogHistogram, bucket_of, rank_of
 from raftchaos.errors import DataCorrupt, UsageError
 
 VALUES = st.floats(min_value=LOWEST * 1.0001, max_value=HIGHEST)
 MANY = st.lists(VALUES, min_size=1, max_size=200)
 COUNTS = st.dictionaries(st.integers(0, BUCKETS - 1), st.integers(1, 2**40), max_size=50)
+
+
+def histogram(values: np.ndarray) -> np.ndarray:
+    return np.bincount(buckets_of(values), minlength=BUCKETS)
 
 
 def filled(values: list[float]) -> LogHistogram:
