@@ -95,6 +95,8 @@ class AtProxy(Record, frozen=True, array_like=True):
     """Exchanges or connections of other protocols."""
     tickets: tuple[Count, ...]
     """One for each request that had one, when it arrived: a number that repeats was retried."""
+    calls: Count = 0
+    """Those of `requests` that were of gRPC."""
 
 
 class Injected(Record, frozen=True, array_like=True):
@@ -143,7 +145,7 @@ def together(parts: Sequence[Seen]) -> Seen:
     for at in (at for part in parts for at in part.proxies):
         was = proxies.get(at.proxy, AtProxy(at.proxy, 0, 0, 0, ()))
         counts = was.requests + at.requests, was.rewritten + at.rewritten, was.other + at.other
-        proxies[at.proxy] = AtProxy(at.proxy, *counts, was.tickets + at.tickets)
+        proxies[at.proxy] = AtProxy(at.proxy, *counts, was.tickets + at.tickets, was.calls + at.calls)
     return Seen(
         ended=tuple(one for part in parts for one in part.ended),
         unused=tuple(one for part in parts for one in part.unused),

@@ -164,6 +164,8 @@ class Reach(Record, frozen=True):
     requests: Count
     marked: Count
     """Those of them with a ticket."""
+    grpc: bool = False
+    """Most of them were calls of gRPC."""
 
 
 class Strain(Record, frozen=True):

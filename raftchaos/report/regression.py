@@ -18,6 +18,7 @@ from raftchaos.model.hooks import Hook
 from raftchaos.model.load_document import Load
 from raftchaos.model.part import Part, fields_of
 from raftchaos.model.probes import declared, traffic
+from raftchaos.model.proxy_faults.explore import over_grpc
 from raftchaos.model.resolved import Askers, Phase, ResolvedOrchestration, ResolvedProbe, TargetRule
 from raftchaos.model.safety import Safety
 from raftchaos.model.steady_state import Probe
@@ -62,7 +63,9 @@ def regression(report: TaskReport, number: int) -> Regression:
         )
     spot, told = found[number - 1], weak_spots(task.exploration, task.findings)[number - 1]
     faults = [task.exploration.candidates[place] for place in spot.faults]
-    step = {"name": told.name[: limits.NAME].strip(), "durationSeconds": _SECONDS, "faults": [*map(_fault, faults)]}
+    grpc = {one.proxy for one in task.findings.reach if one.grpc}
+    written = [_fault(_for_calls(one) if one.proxy in grpc else one) for one in faults]
+    step = {"name": told.name[: limits.NAME].strip(), "durationSeconds": _SECONDS, "faults": written}
     question = f"Does the service survive {' and '.join(map(str, faults))}?"
     spec = _spec(from_plain(report.experiment, ResolvedOrchestration), task.exploration, question, step)
     name = re.sub("[^a-z0-9]+", "-", "-and-".join(map(str, faults)).lower())[: limits.NAME].strip("-")
@@ -134,6 +137,12 @@ def _asked(probe: ResolvedProbe) -> Json:
 
 def _nodes(rule: Askers | TargetRule) -> Any:
     return rule.value if isinstance(rule, Askers) else to_plain(rule)
+
+
+def _for_calls(candidate: Candidate) -> Candidate:
+    """Outside of a search, the faults of HTTP/1.1 leave gRPC alone."""
+    other = over_grpc(candidate.type, candidate.parameters) if candidate.type.startswith("http_") else None
+    return candidate if other is None else replace(candidate, type=other[0], parameters=other[1])
 
 
 def _fault(candidate: Candidate) -> Json:

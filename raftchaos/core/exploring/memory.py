@@ -29,6 +29,7 @@ class Counts(Struct, array_like=True):
     marked: int = 0
     rewritten: int = 0
     other: int = 0
+    calls: int = 0
 
 
 class _Endpoint(Struct, array_like=True):

@@ -87,6 +87,7 @@ class Search:
                 counts.marked += len(at.tickets)
                 counts.rewritten += at.rewritten
                 counts.other += at.other
+                counts.calls += at.calls
                 if turn is not None and seen.turn != turn and at.proxy == self._field.proxy[turn]:
                     self._turns.unsettle(self._now_ms)
         for one in seen.injected:

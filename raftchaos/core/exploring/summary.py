@@ -33,7 +33,7 @@ def reach(field: Field, counts: Mapping[str, Counts], endpoints: Sequence[Endpoi
             passing = Passing.REWRITTEN if at.rewritten else Passing.DROPPED
         else:
             passing = Passing.SOMETIMES if _loses(proxy, at, endpoints) else Passing.ARRIVES
-        found.append(Reach(proxy, passing, at.requests, at.marked))
+        found.append(Reach(proxy, passing, at.requests, at.marked, grpc=2 * at.calls > at.requests))
     return tuple(found)
 
 

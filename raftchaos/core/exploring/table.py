@@ -7,12 +7,13 @@ from enum import Enum, auto
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.core.tickets import Ended, Seen, Ticket
+from raftchaos.core.tickets import Ended, Result, Seen, Ticket
 from raftchaos.model.weak_spots import Faults
 
-_LATELY_MS: Final = 1_500  # nobody waits for a node that has been silent for longer
-_EXPIRED_MS: Final = 1000 * limits.EXPLORE_TICKET_LIFE + _LATELY_MS
+_LATELY_MS: Final = 5_000  # nobody waits for a node that has been silent for longer
+_EXPIRED_MS: Final = 1000 * limits.EXPLORE_TICKET_LIFE + 1_500  # with the ways of a deal and a report
 _CROSSING_MS: Final = 50  # a report that arrives sooner after another may have been written before it
+_BUSY_MS: Final = 500  # the same on a busy machine; a failure would be blamed on the faults whose notes have come
 
 
 class Purpose(Enum):
@@ -98,7 +99,9 @@ class Table:
         waiting: list[int] = []
         for number in self._ended:
             dealt = self.out[number]
-            known = all(node == dealt.node or at >= dealt.ended_ms + _CROSSING_MS for node, at in slowest)
+            served = dealt.ended is not None and dealt.ended.result is Result.SERVED
+            until_ms = dealt.ended_ms + (_CROSSING_MS if served and dealt.calls else _BUSY_MS)
+            known = all(node == dealt.node or at >= until_ms for node, at in slowest)
             (joined if known else waiting).append(number)
         self._ended = waiting
         return joined

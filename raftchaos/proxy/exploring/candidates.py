@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, ClassVar, Final, NamedTuple, get_args
 
-from raftchaos import limits
 from raftchaos.core.tickets import Injected
 from raftchaos.model.parameters.proxied import ProxyParameters
-from raftchaos.model.proxy_faults.explore import unfit_candidate
+from raftchaos.model.proxy_faults.explore import over_grpc, unfit_candidate
 from raftchaos.model.proxy_faults.grpc import StatusName
 from raftchaos.model.weak_spots import Candidate
 from raftchaos.proxy.calls import status_of
@@ -22,21 +21,6 @@ Parameters = Mapping[str, Any]
 Named = tuple[str, Parameters]
 """A type with its parameters."""
 
-_GRPC_STATUSES: Final = {
-    400: "INVALID_ARGUMENT",
-    401: "UNAUTHENTICATED",
-    403: "PERMISSION_DENIED",
-    404: "NOT_FOUND",
-    408: "DEADLINE_EXCEEDED",
-    409: "ABORTED",
-    429: "RESOURCE_EXHAUSTED",
-    499: "CANCELLED",
-    500: "INTERNAL",
-    501: "UNIMPLEMENTED",
-    502: "UNAVAILABLE",
-    503: "UNAVAILABLE",
-    504: "DEADLINE_EXCEEDED",
-}
 _ON_BYTES: Final = ("blackhole", "latency", "reset_peer")
 _OF_HTTP: Final = ("skipped_http2", "skipped_websock", "unfollowed_", "unchanged")
 
@@ -106,34 +90,11 @@ def _made(named: Named, seed: int) -> Fault:
 
 
 def _for_calls(type_: str, said: Parameters, seed: int) -> Fault | None:
-    named = _over_grpc(type_, said)
+    named = over_grpc(type_, said)
     fault = named and _made(named, seed)
     if isinstance(fault, Grpc) and type_ == "http_error" and said.get("delayMs"):
         fault.delays = True  # no document can say that of a status
     return fault
-
-
-def _over_grpc(type_: str, said: Parameters) -> Named | None:
-    """What a client of gRPC would notice of it, for one call alone: others share its connection."""
-    direction = said.get("direction", "downstream")
-    status = said.get("statusCode") or (said.get("statusCodes") or [503 * (type_ == "http_error")])[0]
-    match type_:
-        case "grpc":
-            return type_, said
-        case "http_error" | "http_modify" if status >= 400:
-            return "grpc", {"status": _GRPC_STATUSES.get(status, "UNKNOWN"), "delayMs": said.get("delayMs", 0.0)}
-        case "reset_peer":
-            return "grpc", {"status": "UNAVAILABLE"}
-        case "latency":
-            points = said.get("quantiles") or [said]
-            median = next((one for one in points if one.get("percent", 50) >= 50), points[-1])
-            delay = {"delayMs": median.get("latencyMs", 100.0), "jitterMs": said.get("jitterMs", 0.0)}
-            return "grpc", {"action": "delay", "direction": direction, **delay}
-        case "blackhole" | "http_abort" if type_ == "blackhole" or said.get("ending") == "stall":
-            return "grpc", {"action": "delay", "direction": direction, "delayMs": 1000 * limits.EXPLORE_HELD}
-        case "http_abort" | "http_modify" if type_ == "http_abort" or {"body", "keepBytes", "corruptRate"} & {*said}:
-            return "grpc", {"action": "abort", "direction": direction}
-    return None
 
 
 def _over_http(type_: str, said: Parameters) -> Named:

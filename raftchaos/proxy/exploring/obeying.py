@@ -33,6 +33,8 @@ class Obeying(Fault):
         self._faults = {b"%d" % place: one for place, one in faults.items()}
         self._tickets: deque[int] = deque(maxlen=noted)
         self._requests = self._rewritten = 0
+        self.calls = 0
+        """Of gRPC, since the last report."""
         self.other = 0
         """Calls and connections of other protocols that have ended since the last report."""
         self.other_open = 0
@@ -46,8 +48,8 @@ class Obeying(Fault):
     def report(self) -> AtProxy:
         """What has come since the last call."""
         other = self.other + self.other_open
-        told = AtProxy(self._name, self._requests, self._rewritten, other, tuple(self._tickets))
-        self._requests = self._rewritten = self.other = 0
+        told = AtProxy(self._name, self._requests, self._rewritten, other, tuple(self._tickets), self.calls)
+        self._requests = self._rewritten = self.other = self.calls = 0
         self._tickets.clear()
         return told
 
@@ -111,6 +113,7 @@ class _ObeyingToxic(Toxic):
         if not call.is_grpc:
             self._fault.other += 1
             return None
+        self._fault.calls += 1
         drawn = self._fault.drawn(call)
         toxic = None if drawn is None or drawn.grpc is None else self._toxic(drawn.grpc, call.began)
         return None if toxic is None else toxic.call(call, fresh=True)

@@ -8,7 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.core.exploring.search import Search
-from raftchaos.core.tickets import AtEndpoint, Result, Seen
+from raftchaos.core.exploring.table import Dealt, Purpose, Table
+from raftchaos.core.tickets import AtEndpoint, AtProxy, Ended, Result, Seen
 from raftchaos.model.weak_spots import Doubt, Ending, Faults, Findings, State
 from tests.unit.exploring.services import Call, Shop
 from tests.unit.exploring.stage import Answer, Stage
@@ -76,6 +77,16 @@ def test_requests_that_fail_after_their_turn_is_over_are_counted() -> None:
     stage.run(50)
     assert stage.harmed > 500
     assert stage.findings().failed >= 0.8 * stage.harmed
+
+
+def test_a_failure_waits_for_the_note_of_a_busy_node() -> None:
+    table, dealt = Table(0, 10_000), Dealt(Purpose.DRAW, (0,), node="entry")
+    number = table.put(dealt, (0,)).number
+    table.hear(0, "busy", Seen())
+    assert not table.hear(2_000, "entry", Seen(ended=(Ended(number, Result.FAILED, 5),)))
+    assert not table.hear(2_100, "busy", Seen()), "that was written before the request came"
+    assert table.hear(2_600, "busy", Seen(proxies=(AtProxy("mail", 1, 0, 0, (number,)),))) == [dealt]
+    assert dealt.calls == {"mail": 1}
 
 
 @pytest.mark.parametrize(("everybody", "share"), [((), 0.0), ((), 0.3), (("mail",), 0.0)])

@@ -62,7 +62,7 @@ def test_a_ticket_harms_its_own_request_and_no_other(type_: str) -> None:
     for baggage in harmless:
         assert is_whole(wire.unary(baggage=baggage), b"q")
     seen = exchange(fault, None, NOW)
-    assert seen.proxies[0].tickets == (1, 2, 5, 5, 1, 2)
+    assert (seen.proxies[0].tickets, seen.proxies[0].calls) == ((1, 2, 5, 5, 1, 2), 6)
     assert [(one.fault, one.changed) for one in seen.injected] == [(1, 2)]
 
 
