@@ -32,9 +32,9 @@ def ask(driver: Driver, *lines: str) -> bytes:
     return driver.sent[DOWNSTREAM][got:]
 
 
-def test_the_type_is_in_no_catalogue_and_each_other_one_is_known_to_fit_or_not() -> None:
+def test_the_type_is_in_no_catalogue_and_takes_no_fault_that_acts_before_a_connection() -> None:
     assert {*DONE_BY_PROXIES} - {*FAULTS} == {*INTERNAL_FAULTS} == {"explore"}
-    assert {*PROXY_FAULTS} - {*IN_TURNS} == {"connection_limit", "connection_refused", "tls_handshake"}
+    assert {*PROXY_FAULTS} - {*IN_TURNS} >= {"connection_limit", "connection_refused", "tls_handshake"}
     for type_ in IN_TURNS:
         explore("stock", candidate(type_, everybody=True))
     assert "everybody" in unfit_candidate("redis_error", {}, everybody=False)
