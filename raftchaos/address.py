@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
-from raftchaos import limits
 from raftchaos.errors import UsageError
 
 if TYPE_CHECKING:
     from ipaddress import IPv4Address, IPv6Address
 
+_CLUSTER_PORTS: Final = 64  # for the servers of one cluster behind a proxy; each counts as a proxy
 DEFAULT_API: Final = "127.0.0.1:7480"
 """Where a peer serves its API, and is asked, if nobody names another address."""
 HTTPS: Final = "https://"
@@ -60,9 +60,9 @@ def parse_service(text: str, *, what: str = "an address") -> tuple[str, int, boo
 def parse_ports(text: str, *, what: str = "the ports of a cluster") -> tuple[str, range]:
     """The host and ports in `HOST:FIRST-LAST`. Raises UsageError, which says `what` the text is for."""
     found = re.fullmatch(r"(.*):([0-9]{1,5})-([0-9]{1,5})", text)
-    if found is None or not 0 < int(found[2]) <= int(found[3]) <= min(int(found[2]) + limits.CLUSTER_PORTS - 1, 65_535):
+    if found is None or not 0 < int(found[2]) <= int(found[3]) <= min(int(found[2]) + _CLUSTER_PORTS - 1, 65_535):
         raise UsageError(
-            f"found {text[:80]!r} for {what}, expected HOST:FIRST-LAST with at most {limits.CLUSTER_PORTS} ports, for "
+            f"found {text[:80]!r} for {what}, expected HOST:FIRST-LAST with at most {_CLUSTER_PORTS} ports, for "
             "example 127.0.0.1:19093-19100"
         )
     host, first = parse_address(f"{found[1]}:{found[2]}", what=what)

@@ -1,5 +1,5 @@
-"""The bounds that several files share, each with its reason; one that a single file uses is in that file. Times are in
-seconds, sizes in bytes, unless a name says otherwise."""
+"""The bounds that several files or their tests share, each with its reason; others are in the file that uses them.
+Times are in seconds, sizes in bytes, unless a name says otherwise."""
 
 from __future__ import annotations
 
@@ -23,9 +23,7 @@ LEADER_TICK: Final = 0.1  # the leader looks at its nodes and plans at least thi
 PROPOSAL_PATIENCE: Final = 1.0  # the leader repeats a command of its own that has changed nothing by then
 HEALTH_SPAN: Final = 5.0  # of one reading of a node's health; a few requests a second are enough for one
 HEALTH_SPANS: Final = 12  # that are kept: a minute
-HEALTH_READINGS: Final = 3  # this many bad ones in a row abort: an oddity shorter than a span touches two
 REQUEST_LATE: Final = 5.0  # an open request without any answer for this long is late
-HEALTH_TOLD: Final = 120  # bytes of what a reading says about its score
 UNWELL_REASONS: Final = 8  # of one node
 UNWELL_REASON: Final = 120  # bytes of one of them
 TROUBLES: Final = 3  # of a node that are remembered: a verdict looks back a minute or two
@@ -35,7 +33,6 @@ CLEAN_POLL: Final = 0.1  # how often a starting peer looks whether the old reape
 TASKS_UNFINISHED: Final = 1_000
 TASKS_FINISHED: Final = 1_000
 TASK_ENCODED: Final = 4 * 1024  # a finished task in the state
-REPORTS_BYTES: Final = 64 * 1024 * 1024  # of what a node keeps of ended tasks for their reports, some 50 KiB each
 TASK_SERVICES: Final = 16  # that a finished task names
 TASK_IDS_REMEMBERED: Final = 50_000  # ids of tasks that left the history, as hashes
 REQUESTS_REMEMBERED: Final = 10_000  # request ids whose result is kept for repeats
@@ -100,7 +97,6 @@ DEADLINE: Final = 7 * 24 * 3600.0
 LABELS: Final = 64
 PROXIES: Final = 200
 PROXY_NAME: Final = 63
-CLUSTER_PORTS: Final = 64  # for the servers of one cluster behind a proxy; each counts as one of PROXIES
 TOXICS: Final = 500  # of a peer, set by the toxiproxy API: all faults of a proxy process fit into CONTROL_FRAME
 TOXIC_NAME: Final = 128
 EVENT_STREAMS: Final = 64  # open server-sent event streams of a peer
@@ -110,7 +106,6 @@ LABEL: Final = 128  # characters of a label's key or value
 STEP_RETRIES: Final = 10
 PROBLEMS_SHOWN: Final = 50  # problems of one document that a message lists; the rest is counted
 SCENARIO_FAULTS: Final = 16  # faults of one scenario
-STEP_PARAMETERS: Final = 64
 PROBES: Final = 32  # of one orchestration
 VARIABLES: Final = 16 * 1024  # of one orchestration, and what an expression of them gives
 EXPRESSION: Final = 1024
@@ -124,14 +119,11 @@ TRAFFIC_BYTES: Final = 1 << 40  # of a limit of traffic or bandwidth: a tebibyte
 DAMAGE: Final = 0.1  # part of the bytes that a fault changes: more would take the proxy's time from other streams
 HEADER_VALUE: Final = 1_024  # characters of a header that a fault sets
 HOST_LOOK_UP_WAIT: Final = 1.0  # for one of them: INJECT_TIMEOUT holds for all of an injection
-RHYTHM_SHORTEST: Final = 0.1  # of a pulse or a repetition: an injection takes the undo journal's lock each time
 FAULT_PATH: Final = 1_024  # characters of a path or an argument
 FAULT_SPACE: Final = 2**50  # of memory or of a disk: a pebibyte
 FAULT_MEMORY_FLOOR: Final = 256 * 1024 * 1024  # of memory stay available, or a twentieth of all if that is more
 FAULT_PROCESSES_LEFT: Final = 64  # processes and threads that a load leaves to the peer and the machine
 FAULT_IO_FILE: Final = 64 * 1024 * 1024  # of each process that loads a disk
-RUNTIME_ANSWER: Final = 1.0  # a container runtime answers within milliseconds
-RUNTIME_LIST: Final = 4 * 1024 * 1024  # of its answer
 
 
 # ---- consensus
@@ -180,7 +172,6 @@ CONTROL_FDS: Final = 253  # what the kernel passes in one message (SCM_MAX_FD); 
 
 # ---- HTTP API
 MEMBERSHIP_TIMEOUT: Final = 20.0  # a join or a removal: the new member must be reached, the old one handed over
-PROMOTION_TIMEOUT: Final = 5.0  # an observer has nearly all of the log, and other changes wait for its promotion
 HTTP_BODY: Final = DOCUMENT + 64 * 1024  # a document within its JSON envelope; scenarios count as part of it
 CHECKED: Final = 64 * 1024  # characters of YAML that a peer reads: a longer text could take its CPU for seconds
 HTTP_BODY_STRANGER: Final = 16 * 1024  # of who has not said who calls: a sign-in, or a peer that joins
@@ -254,7 +245,6 @@ ANALYST_SILENT: Final = 120  # seconds: it reports every second, a fit or two da
 # ---- the process that asks probes
 PROBES_IDLE: Final = 60  # seconds without a probe after which it ends
 PROBES_SILENT: Final = 15  # seconds: it says something every second, a start on a busy machine takes some
-PROBES_END: Final = 1.0
 PROBES_MESSAGE: Final = 16 * 1024 * 1024  # bytes of one: the probes of dozens of the largest documents
 PROBE_BODY: Final = 1024 * 1024  # bytes of an answer that are read
 PROBE_TEXT: Final = 1024  # characters of a pattern, a path or a query in a probe
@@ -264,9 +254,7 @@ PROBE_JUDGING: Final = 0.05  # seconds of a CPU for one answer: a regular expres
 HOOKS: Final = 10  # of one document
 LOADS: Final = 10  # of one document
 LOAD_RATE: Final = 1_000.0  # requests a second of one load: a core sends about twice as many
-LOAD_TIMEOUT: Final = 60.0  # of one request
 LEDGER_WRITES: Final = 500_000  # that one node notes for a ledger: 8 MB, and half a second to compare them
-LEDGER_ANSWER: Final = 64 * 1024 * 1024  # bytes of an answer that has records
 LOAD_OPEN: Final = 2_000  # requests of one load that wait for an answer; more are not sent, and have failed
 
 # ---- questions to other peers

@@ -34,6 +34,7 @@ from raftchaos.model.api.cluster import JoinBody, Quorum
 from raftchaos.model.roles import Role
 from raftchaos.records.record import Message
 
+_PROMOTION_TIMEOUT: Final = 5.0  # an observer has nearly all of the log, and other changes wait for its promotion
 _MEMBERSHIP_QUEUE: Final = 64  # joins and removals that wait for the leader
 _MEMBERSHIP_RETRY: Final = 1.0  # between two requests for the same change: the leader may have changed
 _REMOVAL_LEFT: Final = limits.MEMBERSHIP_TIMEOUT + 5.0  # seconds after which the leader finishes a half-done removal
@@ -220,7 +221,7 @@ class Membership:
                 f"{name} is not a member yet", hint="wait until `raftchaos node list` shows it as an observer"
             )
         async with self._turn:
-            await self._peer.log.add_voter(name, node.raft_address, timeout=limits.PROMOTION_TIMEOUT)
+            await self._peer.log.add_voter(name, node.raft_address, timeout=_PROMOTION_TIMEOUT)
 
     def _unknown(self, name: str) -> NotFound:
         known = ", ".join(sorted(self._peer.state.nodes))

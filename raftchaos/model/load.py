@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Final
 
 from msgspec import Meta
 
@@ -11,6 +11,8 @@ from raftchaos.model.ledger import Ledger, LoadUrl, protocol_of
 from raftchaos.model.part import Part
 from raftchaos.model.probes.base import Address, FilePath
 from raftchaos.model.values import SentBody, SentHeaders, Token
+
+_LOAD_TIMEOUT: Final = 60.0  # of one request
 
 
 class LoadParameters(Part):
@@ -38,7 +40,7 @@ class LoadParameters(Part):
     verify: Annotated[bool, "Whether the server's certificate is verified; default true."] = True
     timeout_seconds: Annotated[
         float,
-        Meta(gt=0, le=limits.LOAD_TIMEOUT),
+        Meta(gt=0, le=_LOAD_TIMEOUT),
         "A request without its whole answer by then has failed, in seconds after it was due, above 0, at most 60; "
         "default 5.",
     ] = 5.0

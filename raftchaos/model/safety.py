@@ -12,6 +12,7 @@ from raftchaos.model.probes import health
 from raftchaos.model.resolved import Askers, Phase, ResolvedProbe, SafetyLimits
 from raftchaos.model.values import NodeCount, SomePercent, WholePercent
 
+_HEALTH_READINGS: Final = 3  # this many bad ones in a row abort: an oddity shorter than a span touches two
 SELF_HARM: Final = "selfHarm"
 """The net that refuses faults which would cut a peer off from its own cluster or from loopback, or name nothing, or
 fill the disk of the machine or of the peer itself."""
@@ -86,6 +87,6 @@ class Safety(Part):
             during=(Phase.BEFORE, Phase.CHAOS),
             asked_by=Askers.TARGETS,
             interval_seconds=limits.HEALTH_SPAN,
-            failure_threshold=limits.HEALTH_READINGS,
+            failure_threshold=_HEALTH_READINGS,
         )
         return (probe,)

@@ -14,6 +14,7 @@ from raftchaos.model.strengths import Ramp, Search
 from raftchaos.model.targets import TargetPods, TargetService, one_way
 from raftchaos.model.values import Delay, Duration, Name, StepName
 
+_STEP_PARAMETERS: Final = 64
 _STEP_DURATION_DEFAULT: Final = 60.0
 _BACKOFF_DEFAULT: Final = 1.0
 
@@ -22,7 +23,7 @@ class ScenarioFault(Part):
     """One fault of a scenario. Its parameters are checked with the fault of this type."""
 
     type: Annotated[str, Meta(min_length=1), "A fault type, see `raftchaos fault types`."]
-    parameters: Annotated[dict[str, Any], Meta(max_length=limits.STEP_PARAMETERS), "Parameters of the fault."] = {}
+    parameters: Annotated[dict[str, Any], Meta(max_length=_STEP_PARAMETERS), "Parameters of the fault."] = {}
 
 
 class Alternative(Part):
@@ -52,7 +53,7 @@ class Alternative(Part):
     continue_on_failure: Annotated[bool, "Whether the task continues if this step fails; default false."] = False
     parameters: Annotated[
         dict[str, Any],
-        Meta(max_length=limits.STEP_PARAMETERS),
+        Meta(max_length=_STEP_PARAMETERS),
         "Parameters of the faults; they replace those of the scenario.",
     ] = {}
     retries: Annotated[

@@ -8,7 +8,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -30,6 +30,7 @@ from raftchaos.model.runs import RunId, RunStatus
 from raftchaos.model.statuses import FINAL
 from raftchaos.records.files import read_record, write_record
 
+_REPORTS_BYTES: Final = 64 * 1024 * 1024  # of what a node keeps of ended tasks for their reports, 50 KiB each
 LOGGER = logging.getLogger(__name__)
 
 
@@ -189,5 +190,5 @@ class TaskFiles:
         size = 0
         for number, (found, path) in enumerate(files):
             size += found.st_size
-            if number and (number >= limits.TASKS_FINISHED or size > limits.REPORTS_BYTES):
+            if number and (number >= limits.TASKS_FINISHED or size > _REPORTS_BYTES):
                 path.unlink(missing_ok=True)

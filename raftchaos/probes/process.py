@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence
+from typing import Final
 
 from raftchaos import limits
 from raftchaos.clock import Clock
@@ -16,6 +17,8 @@ from raftchaos.records.frames import framed, listener
 from raftchaos.records.record import Record
 from raftchaos.subprocesses import starting
 from raftchaos.subprocesses.child import ChildProcess
+
+_PROBES_END: Final = 1.0  # seconds that the process has to end by itself
 
 
 class _Process(ChildProcess):
@@ -42,7 +45,7 @@ class _Process(ChildProcess):
     # ---- its life
 
     def _patience(self) -> tuple[int, float]:
-        return limits.PROBES_SILENT, limits.PROBES_END
+        return limits.PROBES_SILENT, _PROBES_END
 
     def _second(self) -> None:
         now = self._clock.boot()

@@ -24,6 +24,7 @@ from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.records.record import Count, Text
 
+_HEALTH_TOLD: Final = 120  # bytes of what a reading says about its score
 _NAMED: Final = 3  # factors that a reading names
 _SLOW: Final = 5.0  # how many times the usual latency a request may be open before it waits
 
@@ -135,4 +136,4 @@ class HealthSpans:
 
 def _told(found: HealthScore) -> str:
     named = [f"{factor.component} {factor.impact:+.2f}" for factor in found.factors[:_NAMED] if factor.impact]
-    return clip(", ".join(named), limits.HEALTH_TOLD)
+    return clip(", ".join(named), _HEALTH_TOLD)

@@ -11,10 +11,11 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos import limits
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.processes.proc import Process
 
+_RUNTIME_ANSWER: Final = 1.0  # a container runtime answers within milliseconds
+_RUNTIME_LIST: Final = 4 * 1024 * 1024  # bytes of its answer
 ENGINES: Final = ("/run/docker.sock", "/run/podman/podman.sock")
 """Sockets that speak Docker's HTTP API."""
 _ID: Final = re.compile(r"[0-9a-f]{12,64}")
@@ -88,10 +89,10 @@ def engine_list(place: str) -> dict[str, str]:
     try:
         connection.request("GET", "/containers/json", headers={"Host": "localhost"})
         answer = connection.getresponse()
-        body = answer.read(limits.RUNTIME_LIST + 1)
+        body = answer.read(_RUNTIME_LIST + 1)
     finally:
         connection.close()
-    if answer.status != 200 or len(body) > limits.RUNTIME_LIST:
+    if answer.status != 200 or len(body) > _RUNTIME_LIST:
         raise ValueError(f"it answered {answer.status} with {len(body)} bytes")
     return of_engine(json.loads(body))
 
@@ -108,7 +109,7 @@ class _UnixConnection(http.client.HTTPConnection):
     """HTTP over a Unix socket."""
 
     def __init__(self, place: str) -> None:
-        super().__init__("localhost", timeout=limits.RUNTIME_ANSWER)
+        super().__init__("localhost", timeout=_RUNTIME_ANSWER)
         self._place = place
 
     def connect(self) -> None:

@@ -10,7 +10,8 @@ from msgspec import Meta, Struct, field
 from raftchaos import limits
 from raftchaos.model.part import Part, words_of
 
-_Span = Annotated[float, Meta(ge=limits.RHYTHM_SHORTEST, le=limits.STEP_DURATION)]
+_RHYTHM_SHORTEST: Final = 0.1  # of a pulse or a repetition: an injection takes the undo journal's lock each time
+_Span = Annotated[float, Meta(ge=_RHYTHM_SHORTEST, le=limits.STEP_DURATION)]
 
 
 class Pulse(Part):

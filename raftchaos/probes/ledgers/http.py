@@ -16,6 +16,7 @@ from raftchaos.model.load import LoadParameters
 from raftchaos.probes.asking import Means
 from raftchaos.probes.ledgers.store import CONNECTIONS, Refusal, Store
 
+_LEDGER_ANSWER: Final = 64 * 1024 * 1024  # bytes of an answer that has records
 _GOOD: Final = range(200, 300)
 _MISSING: Final = (404, 410)
 
@@ -88,8 +89,8 @@ class Http(Store):
                 raise Refusal(f"status {answer.status}", answer.status)
             rest, longest = b"", len(self._filled(RECORD, 10**9))
             async for data in answer.content.iter_any():
-                if answer.content.total_bytes > limits.LEDGER_ANSWER:
-                    raise Refusal(f"its answer has more than {limits.LEDGER_ANSWER} bytes")
+                if answer.content.total_bytes > _LEDGER_ANSWER:
+                    raise Refusal(f"its answer has more than {_LEDGER_ANSWER} bytes")
                 *parts, rest = self._names.split(rest + data)
                 named.update(one for one in map(int, parts[1::2]) if one in wanted)
                 rest = rest[-longest:]  # a name may begin in it
