@@ -233,16 +233,13 @@ async def test_a_checked_text_is_checked_again_and_submitted_once(lasting: Shop,
     await browser.until("document.querySelector('td[data-head=Touched]')?.innerText.includes(', ')")  # two units
 
 
-async def test_a_sick_node_is_told_whichever_peer_answers(lasting: Shop, browser: Browser, link: Link) -> None:
-    cluster = lasting.cluster
+async def test_a_sick_node_is_told_whichever_peer_answers(shop: Shop, browser: Browser, link: Link) -> None:
+    """Its service fails by itself: what an experiment that is under way explains is not told."""
+    shop.upstream.status = 500
+    cluster = shop.start(2).cluster
     await browser.open(link(cluster))
-    await browser.sees("Live from ")
-    here = (await browser.value("document.querySelector('.link').innerText")).split()[-1]
-    other = next(name for name in cluster.peers if name != here)
-    task = await asyncio.to_thread(cluster.submit, orchestration("parallel", [outage("down", 60)], {"names": [other]}))
-    await browser.sees(f"The health of {other} is ")
-    cluster[other].post(f"/api/v1/tasks/{task}/cancel")
-    await asyncio.to_thread(cluster.wait_task, task, 60)
+    for name in cluster.peers:
+        await browser.sees(f"The health of {name} is ")
 
 
 async def test_every_page_is_for_everybody(lasting: Shop, browser: Browser, link: Link, packages: Path) -> None:
