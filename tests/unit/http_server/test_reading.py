@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 import socket
@@ -125,5 +126,6 @@ async def test_a_process_that_was_killed_is_replaced() -> None:
     for _ in range(2):
         await reader.submission("bob", "request", ORDINARY)
         for process in psutil.Process().children(recursive=True):
-            process.kill()
-            process.wait()
+            with contextlib.suppress(psutil.NoSuchProcess):  # the one that has read the document ends by itself
+                process.kill()
+                process.wait()

@@ -14,7 +14,7 @@ import psutil
 import pytest
 
 from raftchaos.errors import InjectionFailed, NotFound, Refused
-from tests.system.faults.one_fault import OneFault
+from tests.system.faults.one_fault import KEY, OneFault
 from tests.system.faults.processes.sleepers import SLEEPER, Stage
 from tests.waiting import until
 
@@ -24,6 +24,14 @@ def command_of(folder: Path, name: str, text: str) -> None:
     script = folder / name
     script.write_text(f"#!{sys.executable}\n{text}")
     script.chmod(0o755)
+
+
+async def forgotten(fault: OneFault) -> None:
+    """Ends its use as the executor does, and waits until its command is reaped: that may outlast the restart, and
+    Python warns of a process that nobody has waited for."""
+    for target in fault.targets:
+        await fault.fault.forget(KEY, target)
+    await until(lambda: not any(each.name() == "timeout" for each in psutil.Process().children()), 60)
 
 
 async def test_a_command_restarts_and_the_processes_tell(stage: Stage, tmp_path: Path) -> None:
@@ -37,7 +45,7 @@ async def test_a_command_restarts_and_the_processes_tell(stage: Stage, tmp_path:
     await fault.inject()
     assert child.wait(5) == -signal.SIGTERM
     assert await fault.revert() == {"restarted": 1, "touched": 1}
-    await fault.fault.forget("task/1/0/here/1#0", "command:restart-it")
+    await forgotten(fault)
 
 
 async def test_a_command_that_outlives_its_run_leaves_no_zombie(stage: Stage, tmp_path: Path) -> None:
@@ -46,10 +54,8 @@ async def test_a_command_that_outlives_its_run_leaves_no_zombie(stage: Stage, tm
     fault = OneFault("process_restart", {"command": ["slow"], "commandLine": stage.pattern}, tmp_path, plugins=tmp_path)
     await fault.inject()
     (command,) = [each for each in psutil.Process().children() if each.name() == "timeout"]
-    await fault.fault.forget("task/1/0/here/1#0", "command:slow")
-    async with asyncio.timeout(20):
-        while command.is_running():  # noqa: ASYNC110 - the end of somebody else's process is looked up
-            await asyncio.sleep(0.05)
+    await forgotten(fault)
+    assert not command.is_running()
 
 
 async def test_a_command_that_does_nothing_has_touched_nothing(stage: Stage, tmp_path: Path) -> None:
@@ -110,7 +116,8 @@ async def test_a_unit_is_restarted(unit: str, tmp_path: Path) -> None:
     while (await fault.effects())["restarted"] == 0:  # noqa: ASYNC110 - the timeout of the test bounds it
         await asyncio.sleep(0.1)
     assert await fault.revert() == {"restarted": 1, "touched": 1}
-    await until(lambda: main_pid(unit) not in (before, "0"), 60)
+    await forgotten(fault)
+    assert main_pid(unit) not in (before, "0")
     with pytest.raises(NotFound, match="has no unit"):
         OneFault("process_restart", {"unit": "raftchaos-none.service"}, tmp_path).resolve()
     with pytest.raises(Refused, match="this peer itself runs in"):
