@@ -106,7 +106,7 @@ class Guest(ABC):
         with self._process.stdout as lines:
             for line in lines:
                 with self._changed:
-                    if line.startswith(_MARK):
+                    if line.startswith(_MARK) and line.endswith(b"\n"):  # a power cut may tear the last one
                         self._said.append(Said(time.monotonic(), json.loads(line.removeprefix(_MARK))))
                     else:
                         self._rest.append(line.decode(errors="replace").rstrip())

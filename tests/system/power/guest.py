@@ -26,8 +26,10 @@ from tests.system.power.virtual_machine import DISK
 from tests.system.traffic import Upstream, probe
 
 PATIENCE = 180
-CLIENTS, WRITES = 4, 200  # together fewer than the ended tasks that a cluster remembers
+WRITES = 300  # of a client; together fewer than the ended tasks that a cluster remembers
 PACE = 0.05
+LOOK = 0.5
+"""Seconds between two questions to peers that start: all share one slow processor with whoever asks."""
 NOBODY = orchestration("leaderAssigned", [outage("one", 1)], {"selector": {"no": "node"}, "onNoTargets": "skip"})
 """A task that ends at once: a write that can be looked for afterwards."""
 
@@ -59,10 +61,14 @@ class Group:
         for peer in self.peers:
             peer.start(first.api if found and peer is not first else None, ("--durability", self.durability))
             up = peer.ready if found else lambda peer=peer: _ended(peer) is not None or peer.get("/healthz")
-            wait_until(up, PATIENCE, f"{peer.name} is there")
+            wait_until(up, PATIENCE, f"{peer.name} is there", LOOK)
 
     def wait_ready(self) -> None:
         self.cluster.wait_ready(PATIENCE)
+
+    def submit(self, document: dict[str, Any], task: str) -> None:
+        """Again and again, as a client does: a peer that is busy or degraded refuses for the moment."""
+        wait_until(lambda: self.cluster.submit(document, id=task), PATIENCE, f"{task} is accepted", LOOK)
 
     def probe(self) -> int | str:
         """What the proxy of the first peer answers."""
@@ -76,24 +82,27 @@ DISKS, KERNELS = ("disk", 3, 7100), ("process", 1, 7200)
 
 
 def load() -> None:
-    """Two clusters, a fault in the first, and clients of both, who tell of each write that was answered."""
+    """Two clusters, a fault in the first, and a client of each peer, who tells of each write that was answered.
+
+    A peer reads one document of a caller at a time, in a new process, which is dear here: more clients only starve it.
+    """
     groups = [Group(*DISKS), Group(*KERNELS)]
     for group in groups:
         group.start(found=True)
     for group in groups:
         group.wait_ready()
     fault = orchestration("parallel", [outage("long", 600)], {"names": ["disk-1"]}, safety={"deadlineSeconds": 3600})
-    groups[0].cluster.submit(fault, id="fault")
+    groups[0].submit(fault, "fault")
     wait_until(lambda: groups[0].probe() == 503, PATIENCE, "the fault is on")
     say(fault="on", undo=_to_undo(groups[0].peers[0].data))
     for group in groups:
-        for number in range(CLIENTS):
+        for number in range(len(group.peers)):
             threading.Thread(target=_write, args=(group, number), daemon=True).start()
     threading.Event().wait()
 
 
 def _write(group: Group, client: int) -> None:
-    peer = group.peers[client % len(group.peers)]
+    peer = group.peers[client]
     for number in range(WRITES):
         task = f"write-{client}-{number}"
         try:
@@ -126,16 +135,16 @@ def look(answered: str) -> None:
         for peer in group.peers:
             peer.log.write_bytes(b"")
         group.start(found=False)
-    wait_until(lambda: _registered_again(synced), PATIENCE, "the peers have registered again")
+    wait_until(lambda: _registered_again(synced), PATIENCE, "the peers have registered again", LOOK)
     synced.wait_ready()
     say(undo=_to_undo(synced.peers[0].data), when="after", proxy=synced.probe())
     view = synced.cluster.wait_task("fault", PATIENCE)
     say(fault=view["steps"][0]["runs"][0]["status"], verdict=view["verdict"])
     for peer in synced.peers:
         say(peer=peer.name, missing=_missing(peer, wanted["disk"]), output=peer.output())
-    say(hashes=wait_until(lambda: _agreement(synced), PATIENCE, "the peers agree"))
+    say(hashes=wait_until(lambda: _agreement(synced), PATIENCE, "the peers agree", LOOK))
     (alone,) = loose.peers
-    wait_until(lambda: alone.ready() or _ended(alone), PATIENCE, "the peer without syncs is ready or has ended")
+    wait_until(lambda: alone.ready() or _ended(alone), PATIENCE, "the peer without syncs is ready or has ended", LOOK)
     lost = _missing(alone, wanted["process"]) if _ended(alone) is None else wanted["process"]
     say(peer=alone.name, missing=lost, output=alone.output(), ended=_ended(alone))
 
@@ -195,7 +204,7 @@ def clock() -> None:
 def _experiment(group: Group, task: str, document: dict[str, Any], step: str) -> None:
     """Sets the clock as soon as the task's fault is on everywhere, and tells how the task ended."""
     wait_until(lambda: group.probe() == 200, PATIENCE, "no fault is on")
-    group.cluster.submit(document, id=task)
+    group.submit(document, task)
     wait_until(lambda: group.probe() == 503, PATIENCE, "the fault is on", 0.01)
     before = time.time()
     subprocess.run(["date", "-s", step], check=True, stdout=subprocess.DEVNULL, timeout=10)

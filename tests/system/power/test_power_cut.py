@@ -13,7 +13,8 @@ from tests.system.power.virtual_machine import VirtualMachine, make_disk, missin
 GUEST = "tests.system.power.guest"
 PATIENCE = 400.0
 """Seconds for what takes five on a quiet machine."""
-WRITES = 150
+WRITES = {"disk": 150, "process": 50}
+"""Before the cut, by durability: fifty for each peer."""
 
 
 @pytest.mark.timeout(1_300)
@@ -22,8 +23,8 @@ def test_what_was_answered_survives_a_power_cut(require: Callable[[bool, str], N
     disk, answered = make_disk(tmp_path / "disk"), tmp_path / "answered"
     with VirtualMachine(tmp_path / "first", disk, GUEST, "load") as machine:
         fault = machine.wait(PATIENCE, fault="on").what
-        wanted = lambda: {way: machine.said(answered=..., by=way) for way in ("disk", "process")}  # noqa: E731
-        machine.until(lambda: all(len(said) >= WRITES for said in wanted().values()), PATIENCE, "enough writes")
+        wanted = lambda: {way: machine.said(answered=..., by=way) for way in WRITES}  # noqa: E731
+        machine.until(lambda: all(len(said) >= WRITES[way] for way, said in wanted().items()), PATIENCE, "writes")
     tasks = {way: [one.what["answered"] for one in said] for way, said in wanted().items()}
     answered.write_text(json.dumps(tasks))
     with VirtualMachine(tmp_path / "second", disk, GUEST, "look", str(answered)) as machine:

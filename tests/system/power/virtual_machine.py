@@ -60,5 +60,7 @@ class VirtualMachine(Guest):
         init.chmod(0o755)
         options = f"""mem={self.megabytes}M root=/dev/root rootfstype=hostfs rootflags=/ ro ubd0={self.disk}
             init={init} con=null con0=fd:0,fd:1 ssl=null quiet"""
-        # A starved machine is no subject of these tests.
-        return ["nice", "-n", "-10", KERNEL, *options.split()]
+        # A starved machine is no subject of these tests. Where Linux shares the processors among sessions (autogroup,
+        # sched(7)), only the nice value of the session counts.
+        favoured = 'echo -10 > /proc/self/autogroup; exec nice -n -10 "$@"'
+        return ["sh", "-c", favoured, "sh", KERNEL, *options.split()]
