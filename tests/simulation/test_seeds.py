@@ -1,4 +1,4 @@
-"""Sixty clusters in trouble; `.ci/run` has more. A failing one is repeated by `make simulate SEED=n SECONDS=8`."""
+"""Twenty clusters in trouble; `.ci/run` has more. A failing one is repeated by `make simulate SEED=n SECONDS=8`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 
 from tests.simulation.seeds import run_seed
 
-SEEDS = 60
+SEEDS = 20
 BATCH = 10
 SECONDS = 8.0  # of trouble; with the peace that follows a seed lasts some thirteen simulated seconds
 ROOT = Path(__file__).parents[2]

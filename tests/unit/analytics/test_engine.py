@@ -15,6 +15,8 @@ from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.errors import NotFound, UsageError
 
 START = 1_700_000_000 // 3600 * 3600
+BURSTS = np.repeat([0.0, 20.0, 40.0, 59.0], 15)
+"""When sixty requests of a minute come, for what looks at whole minutes: recording takes its time for each second."""
 
 
 def recorded(minutes: int, *, seed: int = 1, analytics: ChaosAnalytics | None = None, begin: int = 0) -> ChaosAnalytics:
@@ -166,7 +168,7 @@ def test_a_forecast_does_not_expect_the_fault_of_before() -> None:
     for minute in range(180):
         slow = 100.0 if 120 <= minute < 150 else 1.0
         latencies = 50 * slow * generator.lognormal(0, 0.2, 60)
-        analytics.record_events(START + 60 * minute + np.arange(60.0), "request", latency_ms=latencies)
+        analytics.record_events(START + 60 * minute + BURSTS, "request", latency_ms=latencies)
     engine = AdvancedAnalyticsEngine(analytics)
     engine.know_faults([KnownFault("a", START + 120 * 60, START + 150 * 60)])
     foretold = engine.forecast("latency_p95", 10)
@@ -180,7 +182,7 @@ def test_there_is_no_forecast_through_a_fault(faults: tuple[int, int | None], mi
     analytics = ChaosAnalytics()
     for minute in range(minutes):
         latency = 5000.0 if faults[0] <= minute < (faults[1] or minutes) else 50.0
-        analytics.record_events(START + 60 * minute + np.arange(60.0), "request", latency_ms=latency)
+        analytics.record_events(START + 60 * minute + BURSTS, "request", latency_ms=latency)
     engine = AdvancedAnalyticsEngine(analytics)
     start, end = (None if minute is None else START + 60.0 * minute for minute in faults)
     assert start is not None
@@ -204,7 +206,7 @@ def test_what_is_usual_is_told_from_the_time_without_faults() -> None:
     analytics = ChaosAnalytics()
     for minute in range(60):
         latency = 500.0 if 15 <= minute < 50 else 50.0
-        analytics.record_events(START + 60 * minute + np.arange(60.0), "request", latency_ms=latency)
+        analytics.record_events(START + 60 * minute + BURSTS, "request", latency_ms=latency)
     engine = AdvancedAnalyticsEngine(analytics)
     engine.know_faults([KnownFault("a", START + 900, START + 3000)])
     assert engine.usual_latency() == pytest.approx(50, rel=0.02)

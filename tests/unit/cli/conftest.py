@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.cli.main import main
+from raftchaos.core.commands import UpdateProxies
 from tests.unit.api.conftest import served  # noqa: F401 - a fixture
 from tests.unit.api.fake_peer import Served
 
@@ -54,6 +55,8 @@ spec:
 @pytest.fixture
 async def ask(served: Served, capsys: pytest.CaptureFixture[str]) -> Ask:  # noqa: F811
     """Runs the command line against the served peers, beside the loop that serves them."""
+    for name in served.log.nodes:  # `run` waits for seconds to see whether a proxy gets its first client
+        served.log.append(UpdateProxies(name, 1, ["payments"], called=["payments"]))
 
     async def run(*words: str) -> Done:
         code = await asyncio.to_thread(main, [*words, "--insecure", "--peer", ",".join(served.addresses)])

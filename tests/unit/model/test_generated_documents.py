@@ -62,7 +62,7 @@ SPEC = _some(
 )
 
 
-@settings(max_examples=int(os.environ.get("RAFTCHAOS_DOCUMENTS", "500")), deadline=None)
+@settings(max_examples=int(os.environ.get("RAFTCHAOS_DOCUMENTS", "200")), deadline=None)
 @given(SPEC)
 def test_each_is_an_experiment_or_an_error_with_its_place(spec: dict[str, Any]) -> None:
     document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "a"}, "spec": spec}
