@@ -53,9 +53,10 @@ docs: $(READY)
 test: $(READY)
 	$(PYTEST) -q -n 4 --dist worksteal tests/unit tests/simulation tests/verdicts tests/system/cluster/test_smoke.py
 
-# Two at a time, and a third process that waits for the virtual machine. A whole Kubernetes needs the machine for itself.
+# Three at a time, one of them at first the virtual machine, and a fourth process for tests that mostly wait
+# (tests/system/conftest.py). A whole Kubernetes needs the machine for itself.
 test-system: $(READY)
-	$(PYTEST) -v --timeout 300 -n 3 --dist loadfile --no-loadscope-reorder -p no:cacheprovider \
+	$(PYTEST) -v --timeout 300 -n 4 --dist loadfile --no-loadscope-reorder -p no:cacheprovider \
 	  --ignore tests/system/kubernetes/pods tests/system
 
 # Each service is played twice, with its own peer. JOBS=4 spares a busy machine, WORDS=redis chooses by name.

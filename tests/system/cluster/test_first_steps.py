@@ -96,10 +96,6 @@ def test_the_first_ten_minutes(terminal: Terminal, tmp_path: Path) -> None:
     own_service(terminal, tmp_path)
 
 
-def test_the_first_verdicts(terminal: Terminal, tmp_path: Path) -> None:
-    own_service(terminal, tmp_path)
-
-
 def own_service(terminal: Terminal, folder: Path) -> None:
     """Does what the README says for one's own service. Nobody starts a peer."""
     activate, init, start, slow = commands(section(README, "Your own service"))
