@@ -154,6 +154,7 @@ class Endpoint:
         if self._learned % 50 == 0:
             seldom = [proxy for proxy, users in baseline.users.items() if users < 0.2 * baseline.looked]
             self._stale |= self.routes.review([proxy for proxy in seldom if proxy in self.routes.to], self.history)
+            self._stale |= self.routes.prune(self.history)
         self._measure(dealt, ended)
         if self.field.broken.hit(touched):
             sets.clear()

@@ -59,8 +59,8 @@ class Proof(Struct, array_like=True, gc=False):
 
     @property
     def apart(self) -> bool:
-        """Whether no request has met it without the help of another fault."""
-        return not self.touched or (self.won and not self.alone and not self.failed)
+        """Whether requests hardly meet it without the help of another fault, once there is a `doubt`."""
+        return not self.touched or (self.won and not self.failed)
 
     @property
     def examined(self) -> float:

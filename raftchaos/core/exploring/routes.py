@@ -65,6 +65,20 @@ class Routes:
                 self._fallbacks.add(proxy)
         return found
 
+    def prune(self, history: History) -> bool:
+        """If that happens to a request with some other fault, this seems to lead to the fallback. Forgets the routes
+        that hardly ever do, beside one that mostly does; returns whether there was one."""
+        found = False
+        for proxy, routes in self.to.items():
+            shares = {}
+            for route in routes if routes[1:] else ():
+                requests = history.having(route) & history.without(one for one in routes if one != route)
+                if requests.bit_count() >= 40:
+                    shares[route] = history.reaching(requests, [proxy]) / requests.bit_count()
+            if shares and min(shares.values()) < 0.05 and max(shares.values()) > 0.4:
+                self.to[proxy], found = [route for route in routes if shares.get(route, 1) >= 0.05], True
+        return found
+
     def _likeliest(self, proxy: str, among: int, history: History) -> int | None:
         """The fault with which most of these requests reach a proxy, if many do."""
         best, most = None, 0.4

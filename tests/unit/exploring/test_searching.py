@@ -196,6 +196,17 @@ def test_a_fallback_that_is_used_once_without_any_fault_leaves_nothing_undecided
     assert cells(shop, found)["mail down + two down"][0] is State.NEVER_TOGETHER
 
 
+@pytest.mark.parametrize("seed", range(3))
+def test_a_dependency_that_now_and_then_fails_by_itself_leaves_nothing_undecided(seed: int) -> None:
+    class Flaky(Shop):
+        def answer(self, endpoint: str, faults: Faults, *, caches: bool = True) -> Answer:
+            return super().answer(endpoint, (*faults, *self.set("one slow") * (self._random.random() < 0.015)))
+
+    shop = Flaky({**CALLS, "one": Call(fallbacks=("two",))}, {"GET /": (40, ["one", "mail"])}, seed)
+    found = searched(shop)
+    assert (found.ending, {cell.state for cell in found.cells}) == (Ending.SETTLED, {State.HELD, State.NEVER_TOGETHER})
+
+
 def test_a_header_that_gets_lost_is_reported_and_nothing_behind_it_holds() -> None:
     shop = Shop(CALLS, ENDPOINTS)
     found = searched(shop, stage={"passes": {"stock": 0.0, "mail": 0.5}})
