@@ -202,8 +202,8 @@ def test_a_dependency_that_now_and_then_fails_by_itself_leaves_nothing_undecided
         def answer(self, endpoint: str, faults: Faults, *, caches: bool = True) -> Answer:
             return super().answer(endpoint, (*faults, *self.set("one slow") * (self._random.random() < 0.015)))
 
-    shop = Flaky({**CALLS, "one": Call(fallbacks=("two",))}, {"GET /": (40, ["one", "mail"])}, seed)
-    found = searched(shop)
+    shop = Flaky({**CALLS, "one": Call(fallbacks=("two",))}, {"GET /": (20, ["one", "mail"])}, seed)
+    found = searched(shop, 300, everybody=["mail"], at_once=3)
     assert (found.ending, {cell.state for cell in found.cells}) == (Ending.SETTLED, {State.HELD, State.NEVER_TOGETHER})
 
 
