@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import sys
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -42,6 +41,8 @@ def command(
       raftchaos login node-1.example:7480
     """
     import asyncio
+
+    from msgspec.structs import replace
 
     from raftchaos.client import Client, Credentials
 

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.cli.main import COMMANDS, cli
+from raftchaos.identity.tokens import new_api_token
 
 HEAVY = ("aiohttp", "pydantic", "pysyncobj", "statsmodels", "numpy", "rich", "yaml", "asyncio", "psutil", "uvloop")
 
@@ -103,6 +104,13 @@ def test_a_login_without_a_terminal_and_a_token_says_how(raftchaos, monkeypatch:
     done = raftchaos("login", "127.0.0.1:1")
     assert done.code == 2
     assert "--token-file" in done.err
+
+
+def test_a_login_with_a_token_asks_the_peer(raftchaos, monkeypatch: pytest.MonkeyPatch) -> None:  # type: ignore[no-untyped-def]
+    monkeypatch.setenv("RAFTCHAOS_TOKEN", f"{new_api_token().text}@{'0' * 64}")
+    done = raftchaos("login", "127.0.0.1:1")
+    assert done.code == 3, done.err
+    assert "127.0.0.1:1" in done.err
 
 
 @pytest.mark.parametrize("words", [["task"], ["node"], ["proxy"], ["fault"]])
