@@ -212,6 +212,8 @@ def _outlook(exploration: Exploration, findings: Findings) -> Iterator[tuple[str
 def _total(exploration: Exploration, findings: Findings) -> str:
     spent = "; that is all that `failedRequestsAtMost` allows" if findings.ending is Ending.BUDGET else ""
     spots = _count(len(findings.weak_spots), "new weak spot" if exploration.known else "weak spot")
+    if not findings.requests:
+        return f"{spots} in {length(findings.seconds)}; no request took part"
     failed = "failed" if exploration.late_ms is None else "failed or took too long"
     return (
         f"{spots} in {length(findings.seconds)}; "

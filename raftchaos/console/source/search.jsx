@@ -19,7 +19,7 @@ const STEPS = { ArrowUp: [-1, 0], ArrowDown: [1, 0], ArrowLeft: [0, -1], ArrowRi
 const FAR = { PageUp: [-10, 0], PageDown: [10, 0], Home: [0, -Infinity], End: [0, Infinity] };
 const MANY = 24; // faults: with more, the cells are smaller
 
-export function Search({ task: { id, exploration, findings }, search }) {
+export function Search({ task: { id, exploration, findings, shed }, search }) {
   const notes = [...search.warnings, ...search.others];
   return (
     <div class="side-by-side">
@@ -56,7 +56,11 @@ export function Search({ task: { id, exploration, findings }, search }) {
         {search.risk && <p class="soft">{search.risk}</p>}
       </Card>
       <Card title="Faults, alone and in pairs" class="findings">
-        <Matrix exploration={exploration} findings={findings} withoutCell={search.withoutCell} />
+        {shed?.includes("cells") ? (
+          <p class="soft">No node that answers has kept the result of each fault and pair.</p>
+        ) : (
+          <Matrix exploration={exploration} findings={findings} withoutCell={search.withoutCell} />
+        )}
       </Card>
     </div>
   );

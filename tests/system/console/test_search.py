@@ -30,14 +30,14 @@ def large() -> TaskReport:
     )
 
 
-async def shown(browser: Browser, task: str, report: TaskReport) -> None:
+async def shown(browser: Browser, task: str, report: TaskReport, part: str = ".matrix") -> None:
     """Opens the page of a task, which gets this in place of its own report."""
     text = json.dumps(msgspec.json.encode(report).decode())
     await browser.value(
         f"window.real ??= fetch; window.fetch = async (url, more) => url.includes('/report') ? new Response({text})"
         f" : real(url, more); location.hash = '#/tasks/{task}'"
     )
-    await browser.until("document.querySelector('.matrix')")
+    await browser.until(f"document.querySelector('{part}')")
 
 
 async def test_a_matrix_of_80_faults(lasting: Shop, browser: Browser, link: Link, packages: Path) -> None:
@@ -78,3 +78,9 @@ async def test_a_matrix_of_80_faults(lasting: Shop, browser: Browser, link: Link
         await browser.dark(dark)
         axe = "axe.run('.findings').then((found) => found.violations.map((one) => [one.id, one.nodes[0].html]))"
         assert await browser.value(axe) == []
+
+    await browser.value("location.hash = '#/'")
+    await browser.until("!document.querySelector('.matrix')")
+    summed = searched(replace(FINDINGS, cells=()))
+    await shown(browser, task, replace(summed, task=replace(summed.task, shed=("cells",))), ".spots")
+    assert not await browser.value("document.querySelector('.matrix') !== null"), "what is forgotten is not open"

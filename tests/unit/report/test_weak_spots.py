@@ -108,6 +108,10 @@ def test_a_look_says_what_a_search_would_meet() -> None:
     assert "no request came to the entry" in said(searched(Findings(seconds=60.0), look))
 
 
+def test_a_search_without_requests_says_so() -> None:
+    assert said(searched(Findings(seconds=5.0))).startswith("no new weak spot in 5 s; no request took part\n")
+
+
 def test_what_the_cluster_has_forgotten_is_not_called_open() -> None:
     task = searched(replace(FINDINGS, cells=())).task
     assert "not settled" in str(Task.of(task).findings)
