@@ -154,15 +154,38 @@ def test_the_ports_of_the_peer_are_closed_by_a_second_address_of_an_interface() 
                 except Closed:
                     print("closed")
     """
-    begin = 'ip link set lo up; for i in 1 2; do ip address add 192.0.2.$i/24 dev lo; done; exec "$@"'
+    assert printed_with_addresses(code, "192.0.2.1", "192.0.2.2").split() == 3 * ["closed"]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a machine another address")
+def test_a_link_local_address_is_closed_unless_the_operator_allows_it() -> None:
+    code = """if True:
+        import socket
+        from raftchaos.probes.asking import Allowed
+        from raftchaos.probes.opening import Closed, connecting
+        with socket.create_server(("", 7480)):
+            connecting("169.254.169.254", 7480, Allowed(link_local=True)).close()
+            try:
+                connecting("169.254.169.254", 7480, Allowed())
+            except Closed as error:
+                print(error)
+    """
+    assert "only a peer with probe-link-local asks" in printed_with_addresses(code, "169.254.169.254")
+
+
+def printed_with_addresses(code: str, *addresses: str) -> str:
+    """What Python prints in a network namespace of its own, whose loopback interface has these addresses."""
+    added = "".join(f"ip address add {address}/24 dev lo; " for address in addresses)
     done = subprocess.run(
-        ["unshare", "--net", "sh", "-ec", begin, "sh", *starting.python("-c", code)],
+        ["unshare", "--net", "sh", "-ec", f'ip link set lo up; {added}exec "$@"', "sh", *starting.python("-c", code)],
         env=starting.inherited(),
         capture_output=True,
+        text=True,
         timeout=60,
         check=False,
     )
-    assert done.stdout.split() == 3 * [b"closed"], done.stderr.decode()
+    assert done.returncode == 0, done.stderr
+    return done.stdout
 
 
 def test_the_same_port_of_another_machine_is_open() -> None:
