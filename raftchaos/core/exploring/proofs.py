@@ -60,7 +60,7 @@ class Proof(Struct, array_like=True, gc=False):
     @property
     def apart(self) -> bool:
         """Whether requests hardly meet it without the help of another fault, once there is a `doubt`."""
-        return not self.touched or (self.won and not self.failed)
+        return not self.touched or (self.won and not self.failed and not self.odd)
 
     @property
     def examined(self) -> float:

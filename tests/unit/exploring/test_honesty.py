@@ -7,6 +7,7 @@ from collections import deque
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.core.exploring.proofs import Proof
 from raftchaos.core.exploring.search import Search
 from raftchaos.core.exploring.table import Dealt, Purpose, Table
 from raftchaos.core.tickets import AtEndpoint, AtProxy, Ended, Result, Seen
@@ -116,6 +117,11 @@ def test_a_pair_that_only_a_third_fault_brings_together_does_not_hold() -> None:
     found = Stage(shop.exploration(), shop).finish(90, every=5)
     assert (found.ending, state(shop, found, "a down + b down")) == (Ending.SETTLED, State.NEVER_TOGETHER)
     assert state(shop, found, "a slow + b down") is State.HELD
+
+
+def test_a_pair_that_gave_error_pages_is_not_called_never_together() -> None:
+    assert Proof(drawn=60, touched=50, won=True).apart
+    assert not Proof(drawn=60, touched=50, won=True, odd=2).apart
 
 
 @pytest.mark.parametrize(("usual", "with_fault"), [(0, 7), (5, 7), (5, 0), (5, 5)])
