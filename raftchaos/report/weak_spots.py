@@ -304,7 +304,8 @@ def _others(exploration: Exploration, cells: Sequence[Cell]) -> Iterator[SearchN
         yield SearchNote(NoteKind.HELD, "held", text)
     for doubt, (why, advice) in _DOUBTS.items():
         if unsure := [cell for cell in cells if cell.state is State.UNDECIDED and cell.doubt is doubt]:
-            unsure.sort(key=lambda cell: (-cell.failed, cell.touched))
+            # single faults first: all pairs with one share its doubt, and would hide it
+            unsure.sort(key=lambda cell: (len(cell.faults), -cell.failed, cell.touched))
             worst = [f"{name_of(exploration, one.faults)} ({_seen(one)})" for one in unsure]
             yield SearchNote(NoteKind.UNDECIDED, "undecided", f"{_sets(unsure)}, as {why}: {few(worst)}", advice)
     if left := [cell for cell in cells if cell.state in _UNSETTLED]:

@@ -71,6 +71,12 @@ def test_what_is_undecided_comes_with_advice(doubt: Doubt) -> None:
     assert search.others[0].advice
 
 
+def test_an_undecided_fault_is_named_before_the_pairs_that_it_leaves_undecided() -> None:
+    pairs = [Cell((other, STOCK_DOWN), State.UNDECIDED, 0, 0, Doubt.ERROR_TEXT) for other in range(STOCK_DOWN)]
+    cells = (*pairs, Cell((STOCK_DOWN,), State.UNDECIDED, 40, 0, Doubt.ERROR_TEXT))
+    assert "looks like an error: stock down (40 requests), " in said(searched(Findings(cells=cells)))
+
+
 def test_of_many_strains_the_worst_are_named() -> None:
     text = said(searched(Findings(strains=tuple(Strain(place, 1.0, 1.0, 3.0 + place) for place in range(6)))))
     assert text.count("waits pile up") == 4
