@@ -25,7 +25,9 @@ _WeakSpot = Annotated[
 
 
 def _no_identity(header: str) -> str:
-    if header.lower() in ("traceparent", *_OF_HTTP):
+    if header.lower() == "traceparent":
+        return "tracestate, which W3C Trace Context passes on with it: traceparent has no room for one more member"
+    if header.lower() in _OF_HTTP:
         return "a header that may get one more member, such as baggage"
     return ""
 

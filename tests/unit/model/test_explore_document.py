@@ -127,6 +127,7 @@ def test_people_see_no_secret_of_a_fault_and_what_has_none_can_run_again() -> No
         ({"identity": "none", "proxies": ["a"], "known": [["a.down"], ["a.slow"]]}, {}, "explore", "at least one"),
         ({"durationSeconds": 20}, {}, "explore.durationSeconds", "identity: none"),
         ({"identity": "Content-Length"}, {}, "explore.identity", "baggage"),
+        ({"identity": "traceparent"}, {}, "explore.identity", "tracestate"),
         ({"atOnce": 4}, {}, "explore.atOnce", "at most 3"),
         ({"faults": [fault("latency", match={"path": "/a"})]}, {}, "explore.faults[0]", "without match"),
         ({"faults": [fault("latency", probability=0.5)]}, {}, "explore.faults[0]", "without probability"),
