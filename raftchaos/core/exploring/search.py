@@ -289,7 +289,8 @@ class Search:
         if self._last is not None:
             return self._last
         field, endpoints = self._field, list(self._endpoints.values())
-        looked = self._ending or any(one.baseline.looked >= LOOK for one in endpoints)
+        # requests that fail before any proxy, as in an overloaded service, do not show that the header is dropped
+        looked = self._ending or any(one.usable or (one.baseline.looked >= LOOK and one.routes.to) for one in endpoints)
         reach = summary.reach(field, self._memory.proxies, endpoints) if looked else ()
         suspected = {
             one.faults: (one.standing.tallies[0].requests, one.standing.tallies[0].failed)

@@ -52,6 +52,18 @@ def test_a_proxy_that_few_requests_reach_is_not_called_unused() -> None:
     assert (found.ending, state(shop, found, "stock down")) == (Ending.SETTLED, State.UNDECIDED)
 
 
+@pytest.mark.parametrize("result", [Result.SERVED, Result.FAILED])
+def test_only_requests_that_get_through_show_that_the_header_is_dropped(result: Result) -> None:
+    class Unreached(Shop):
+        def answer(self, endpoint: str, faults: Faults, *, caches: bool = True) -> Answer:
+            return Answer(result, 20, {"mail": 1})
+
+    shop = Unreached({"mail": Call()}, {"GET /": (40, ["mail"])})
+    stage = Stage(shop.exploration(), shop, passes={"mail": 0})
+    stage.run(5)
+    assert stage.findings().arrives_nowhere == (result is Result.SERVED)
+
+
 def test_a_new_leader_keeps_the_findings_of_a_search_that_has_ended() -> None:
     shop = Shop(CALLS, {"GET /": (60, ["mail"])})
     stage = Stage(shop.exploration(), shop)
