@@ -58,7 +58,8 @@ def peers_or_own(peers: str, files: Sequence[Path], *, why_not: str = "") -> str
         if _answers(settings.listen):
             if config is not None and socket_of(settings.listen) and not is_locked(settings.data_dir / "lock"):
                 raise Conflict(
-                    f"the peer at {settings.listen} is not the one of {config}, but that of another project",
+                    f"the peer at {settings.listen} is not the one of {config}: it belongs to another project, "
+                    "or was started with another --name or --data-dir",
                     hint=f"end that one, or write other ports for listen and raft-listen into {config}; "
                     f"--peer {settings.listen} uses it all the same",
                 )
