@@ -359,4 +359,4 @@ def no_quorum_message(status: ReplicaStatus) -> str:
             f"caught up with a leader; {missing} for that: start {away} (if its data is lost for good, see "
             "'The majority is lost for good' in docs/operations.md)"
         )
-    return f"no quorum: {missing} for a majority of {voters}, found {reachable} (not reachable: {away})"
+    return f"no quorum: {missing} for a majority of the {voters} voters (not reachable: {away})"

@@ -51,7 +51,12 @@ export function Schedules() {
             label="Schedules"
             keyOf={(one) => one.name}
             rows={data.schedules}
-            none='No schedules. To add one, write schedule: "0 2 * * *" in the spec of an experiment.'
+            none={
+              <>
+                No schedules. To add one, write <code class="short">schedule: "0 2 * * *"</code> in the spec of an
+                experiment.
+              </>
+            }
             columns={[
               ["Schedule", (one) => one.name],
               [

@@ -191,7 +191,9 @@ function Suffered({ task: { brokeIn, steps }, seen: { traffic, probes } }) {
 
 const stateNow = (probe) => probe.states.findLast((one) => one) ?? "unknown";
 const answers = ({ type, asked, bad }) =>
-  `${count(asked, type === "traffic" ? "request" : "answer")}, ${bad ? many(bad) : "none"} wrong`;
+  asked
+    ? `${count(asked, type === "traffic" ? "request" : "answer")}, ${bad ? many(bad) : "none"} wrong`
+    : "nothing is known";
 
 const Probes = ({ probes, ended }) => (
   <Card title="The steady state">

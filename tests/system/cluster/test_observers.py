@@ -58,7 +58,7 @@ def test_an_observer_runs_experiments_and_follows_the_next_leader(cluster: Clust
     with pytest.raises(ApiError) as refused:
         cluster.submit(orchestration("parallel", [outage("three", 1)]), observer)
     assert refused.value.status == 503
-    assert "2 more" in str(refused.value.body) or "1 peer is missing for a majority of 3" in str(refused.value.body)
+    assert "2 more" in str(refused.value.body) or "1 peer is missing for a majority" in str(refused.value.body)
     wait_until(lambda: not observer.ready(), 10, "it is not ready without a leader")
 
 

@@ -89,7 +89,7 @@ async def test_without_a_quorum_reads_answer_and_say_that_they_may_be_stale(serv
     served.peers[0].quorum = False
     status = await served.client.status(peer=served.addresses[0])
     assert status.stale
-    assert "1 peer is missing for a majority of 3" in status.stale_reason
+    assert "1 peer is missing for a majority of the 3 voters" in status.stale_reason
     assert status.ready is False
     with pytest.raises(NoQuorum):
         await served.client.status(peer=served.addresses[0], strong=True)

@@ -41,7 +41,7 @@ async def test_a_write_goes_to_a_peer_that_has_a_quorum(served: Served, document
 async def test_without_any_quorum_a_write_says_who_is_missing(served: Served, document: Document) -> None:
     for peer in served.peers:
         peer.quorum = False
-    with pytest.raises(NoQuorum, match="1 peer is missing for a majority of 3") as caught:
+    with pytest.raises(NoQuorum, match="1 peer is missing for a majority of the 3 voters") as caught:
         await served.client.submit(document)
     assert caught.value.details["quorum"]["missing"] == 1
     assert caught.value.spec.definite
