@@ -23,7 +23,6 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from raftchaos.address import DEFAULT_API, is_loopback, parse_address, parse_ports
-from raftchaos.cli.output import say, typed
 from raftchaos.errors import Conflict, MachineUnusable, Refused, Unreachable
 from raftchaos.subprocesses import starting
 
@@ -48,20 +47,20 @@ def peers_or_own(peers: str, files: Sequence[Path], *, why_not: str = "") -> str
         return peers
     from raftchaos.config import peer_settings, read_config
     from raftchaos.files import is_locked
-    from raftchaos.identity.local import socket_of, was_killed
+    from raftchaos.identity.local import pid_of, socket_of, was_killed
 
     config = _config_for(files)
     said = read_config(config) if config is not None else {}
     settings = peer_settings({}, said)
-    by_hand = f"raftchaos peer{f' --config {shlex.quote(str(config))}' if config is not None else ''}"
+    by_hand = f"`raftchaos peer{f' --config {shlex.quote(str(config))}' if config is not None else ''}`"
     with _alone():
         if _answers(settings.listen):
             if config is not None and socket_of(settings.listen) and not is_locked(settings.data_dir / "lock"):
                 raise Conflict(
                     f"the peer at {settings.listen} is not the one of {config}: it belongs to another project, "
                     "or was started with another --name or --data-dir",
-                    hint=f"end that one, or write other ports for listen and raft-listen into {config}; "
-                    f"--peer {settings.listen} uses it all the same",
+                    hint=f"use it all the same with --peer {settings.listen}, write other ports for listen and "
+                    f"raft-listen into {config}, or end it: `kill {pid_of(settings.listen) or 'PID'}`",
                 )
             if config is not None and socket_of(settings.listen):
                 _check_proxies(settings, config)
@@ -71,7 +70,7 @@ def peers_or_own(peers: str, files: Sequence[Path], *, why_not: str = "") -> str
         if why_not:
             raise Unreachable(f"no peer runs, and {why_not}", hint=f"start one: {by_hand}")
         if why := why_by_hand(settings, said):
-            raise Refused(f"no peer runs, and {settings.name} {why}, so you have to start it yourself", hint=by_hand)
+            raise Refused(f"no peer runs, and {settings.name} {why}", hint=f"start it yourself: {by_hand}")
         _start(settings, config)
     return settings.listen
 
@@ -88,7 +87,7 @@ def _check_proxies(settings: PeerSettings, config: Path) -> None:
     if not wanted <= there:
         raise Conflict(
             f"the peer at {settings.listen} runs with other proxies than {config}",
-            hint=f"end it, and run this again: kill {pid_of(settings.listen) or 'PID'}",
+            hint=f"end it before you run this again: `kill {pid_of(settings.listen) or 'PID'}`",
         )
 
 
@@ -178,17 +177,15 @@ def _start(settings: PeerSettings, config: Path | None) -> None:
             if process.poll() is not None or time.monotonic() > end:
                 raise _failure(settings.name, file)
             time.sleep(_POLL)
-    except BaseException as error:  # also Ctrl-C: nobody was told of it yet
+    except BaseException:  # also Ctrl-C: nobody was told of it yet
         process.terminate()
-        if isinstance(error, KeyboardInterrupt):
-            say(f"interrupted before anything began; to run it again: {typed()}")
         with contextlib.suppress(TimeoutExpired):
             process.wait(STOP_TIMEOUT)  # else the next command finds its ports taken
         raise
     ways = ", ".join(f"{name} is at {listen}" for name, listen, *_ in settings.proxies)
     told = f"started a peer in the background{ways and f': {ways}'}. It keeps running; to end it: kill {process.pid}"
     if ways:
-        told += "\nYour service needs it while it connects to a proxy: change the address back before you end the peer"
+        told += "\nthe proxies end with it, so connect your service directly again first"
     if settings.listen != DEFAULT_API:
         told += f"\nother commands, such as `raftchaos halt`, find it with --peer {settings.listen}"
     with contextlib.suppress(OSError):
@@ -196,8 +193,8 @@ def _start(settings: PeerSettings, config: Path | None) -> None:
 
 
 def _failure(name: str, log: Path) -> MachineUnusable:
-    """Why a peer did not start: its own error and hint, else the end of its log."""
+    """Why a peer did not start: its own sentence, else the end of its log."""
     told = log.read_text(errors="replace")[-_SAID:].strip()
-    own = re.search(r"^error: (.+)\nhint: (.+)\Z", told, re.MULTILINE)
-    why, hint = own.groups() if own else (told, f"its log is {log}")
+    own = re.search(r"^error: (.+)\Z", told, re.MULTILINE)
+    why, hint = (own[1], "") if own else (told, f"to see its log: `cat {shlex.quote(str(log))}`")
     return MachineUnusable(f"the peer {name} did not start: {why}", hint=hint)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import sys
 import threading
@@ -12,7 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from raftchaos.address import DEFAULT_API
-from raftchaos.cli.output import ASKED, leading
+from raftchaos.cli.output import ASKED, leading, typed
 from raftchaos.errors import RaftchaosError
 
 if TYPE_CHECKING:
@@ -54,5 +55,13 @@ def ask(
     try:
         return asyncio.run(asking())
     except RaftchaosError as error:
-        error.hint = leading(error.hint)
+        meant = error.details.get("meant")
+        error.hint = f"{error.hint}: {_asking(meant, peers)}" if meant and context else leading(error.hint)
         raise
+
+
+def _asking(meant: str, wrong: str) -> str:
+    """This command in backticks, with `meant` as its peer in place of `wrong`, or of none."""
+    command = click.get_current_context().command_path
+    others = re.sub(f" --peer[ =]'?{re.escape(wrong)}'?(?=[ `])", "", typed())
+    return others.replace(command, f"{command} --peer {meant}", 1)

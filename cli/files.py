@@ -158,9 +158,14 @@ def _read(path: Path) -> tuple[str, bytes]:
 
 
 def _meant(missing: Path) -> str:
-    """The hint for a file that does not exist: a similar one beside it, or where `init` writes them."""
+    """The hint for a file that does not exist: the folder from which it does, else a similar one beside it, or where
+    `init` writes them."""
     import difflib
 
+    with contextlib.suppress(OSError):
+        for folder in (*Path.cwd().parents[:-1], *sorted(Path().iterdir())):
+            if os.path.exists(folder / missing):
+                return f"it is in another folder: `cd {shlex.quote(str(folder))} && {typed().strip('`')}`"
     there: dict[str, Path] = {}
     for folder in (Path("chaos/experiments"), missing.parent):
         with contextlib.suppress(OSError, ValueError):  # ValueError: a null character in the name
@@ -170,7 +175,7 @@ def _meant(missing: Path) -> str:
         return f"correct the path, or {_FIRST}"
     meant = str(there[near[0]])
     again = typed(str(missing), meant)
-    return f"you may mean {again}" if meant in again else f"did you mean {meant}?"  # typed as ./name, it is not found
+    return f"you may mean {again}" if meant in again else f"you may mean {meant}"  # typed as ./name, it is not found
 
 
 @contextlib.contextmanager

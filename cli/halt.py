@@ -26,7 +26,7 @@ def command(reason: str, peers: str, output: str) -> None:
     try:
         answer = ask(peers, lambda client: client.halt(reason))
     except Unreachable as error:
-        error.hint += "; without any, `raftchaos fault revert --all` reverts the faults of a machine"
+        error.hint += "; to revert the faults of a machine without its peer: `raftchaos fault revert --all`"
         raise
     told = ", ".join(answer.told)
     logged = (

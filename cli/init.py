@@ -85,7 +85,7 @@ def command(
     if any(missing.values()) and (sys.stdin is None or not sys.stdin.isatty()):
         lacking = ", ".join(name for name, lacks in missing.items() if lacks)
         raise UsageError(
-            f"missing: {lacking}", hint="there is no terminal to ask questions; `raftchaos init --help` has an example"
+            f"there is no terminal to ask for {lacking}", hint="for an example with options: `raftchaos init --help`"
         )
     config = folder / "peer.yaml"
     _check_room([config], force)  # before anybody answers questions

@@ -32,7 +32,8 @@ from typing import NoReturn
 import click
 
 from raftchaos._version import VERSION
-from raftchaos.errors import InvalidDocument, MachineUnusable, RaftchaosError, UsageError
+from raftchaos.cli.sentence import of_usage, sentence
+from raftchaos.errors import InvalidDocument, MachineUnusable, NotFound, RaftchaosError, UsageError
 
 OUTPUT_CLOSED = 141  # 128 + SIGPIPE: the reader of our output has gone
 
@@ -109,10 +110,14 @@ class LazyGroup(click.Group):
         return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> object:
-        from raftchaos.cli.output import typed
+        from raftchaos.cli.output import say, typed
 
         try:
             return super().invoke(ctx)
+        except KeyboardInterrupt:  # while an experiment runs, `run` has a handler of its own
+            if ctx.obj and ctx.obj[0] == "run":
+                say(f"interrupted; to run it again: {typed()}")
+            raise
         except InvalidDocument as error:
             if error.hint == error.spec.hint:
                 error.hint = f"correct the file, then run it again: {typed()}"
@@ -191,8 +196,8 @@ def _code(args: list[str]) -> int:
         except OutputFailed:
             raise
         except RaftchaosError as error:
-            if isinstance(error, UsageError) and not error.hint:
-                error.hint = f"`{_command_in(args)[0]} --help` shows its options"
+            if isinstance(error, UsageError | NotFound):
+                error.message, error.hint = of_usage(error.message, error.hint, args, _command_in(args)[0])
             return report(error, output=wanted_output(args))
     except (OutputClosed, BrokenPipeError):
         _forget_output()
@@ -248,7 +253,8 @@ def _forget_output() -> None:
 
 def usage_error(error: click.ClickException) -> UsageError:
     """What click found wrong with the words of a command, as an error of ours."""
-    return UsageError(error.format_message().rstrip("."))
+    said = error.format_message().rstrip(".")
+    return UsageError(said[:1].lower() + said[1:] if said[1:2].islower() else said)
 
 
 def _command_in(args: Sequence[str]) -> tuple[str, click.Command]:
@@ -280,9 +286,8 @@ def report(error: RaftchaosError, *, output: str) -> int:
     """Tells an error: words on stderr and, for programs, a problem document on stdout. Returns the exit code."""
     from raftchaos.cli.output import show
 
-    told = [f"error: {error.message}", *([f"hint: {error.hint}"] if error.hint else [])]
     with contextlib.suppress(OSError):  # the exit code and stdout still tell, where nobody takes stderr
-        print("\n".join(told), file=sys.stderr, flush=True)
+        print(f"error: {sentence(error.message, error.hint)}", file=sys.stderr, flush=True)
     if output != "table":
         show(output, {**error.problem(), "exitCode": error.spec.exit_code})
     return error.spec.exit_code

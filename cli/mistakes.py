@@ -7,6 +7,7 @@ import contextlib
 from collections.abc import Awaitable, Sequence
 from typing import TYPE_CHECKING
 
+from raftchaos.address import instead
 from raftchaos.cli.output import harmless
 from raftchaos.cli.unused import unused
 from raftchaos.errors import RaftchaosError
@@ -35,15 +36,27 @@ async def _corrections(client: Client, view: TaskView, before: Awaitable[_Failur
     reason = view.reason.partition(":")[0] if view.verdict == Verdict.INCONCLUSIVE else ""
     if reason == NO_EVIDENCE:
         with contextlib.suppress(RaftchaosError):
-            if idle := await unused(client, view):
+            if idle := await unused(client, view) or await _bypassed(client, view):
                 return idle
-        return ["let your service use what the fault hits (for a proxy, see `raftchaos proxy list`)"]
+        return ["the fault touched nothing: let your service use what it hits (see `raftchaos proxy list`)"]
     if reason == InterruptReason.NOT_WELL:
         earlier = await before
         down = [proxy for proxy, count in (await _failures(client)).items() if count > earlier.get(proxy, count)]
         named = [f"the proxy {name} cannot reach {upstream}: start {name} there" for name, upstream in down]
-        return named or ["start your service and its dependencies, or correct the probes in `steadyState`"]
+        return named or ["your service was not healthy: start it and its dependencies, or correct `steadyState`"]
     return []
+
+
+async def _bypassed(client: Client, view: TaskView) -> list[str]:
+    """A clause for each proxy at which a fault touched nothing and that has no client, though it had one lately."""
+    idle = (step for step in view.steps if not any(one.get("touched") for run in step.runs for one in run.effects))
+    named = [fault.parameters.get("proxy") for step in idle for fault in step.faults]
+    return [
+        f"the fault at the proxy {one.name} touched nothing: let your service connect to "
+        f"{instead(one.listen, one.upstream)}, and probe a page that needs it"
+        for one in await client.proxies()
+        if one.name in named and not one.stats.get("active") and not one.own_certificate
+    ]
 
 
 async def _failures(client: Client) -> _Failures:

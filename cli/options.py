@@ -51,7 +51,7 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
 
     known = list(known)
     if not known:
-        return ", and there is none"
+        return " (there are none)"
     near = nearest(word, known)
     return f", did you mean {near!r}?" if near else f", expected one of {', '.join(known)}"
 

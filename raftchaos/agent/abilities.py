@@ -82,10 +82,13 @@ class Abilities:
             if lacking and (every or len(lacking) == len(nodes)):
                 said = {node: problem.partition("\n") for node, problem in lacking.items()}
                 shown = listing([f"{node}: {problem}" for node, (problem, _, _) in said.items()])
-                what = "not every target" if every else "no target"
+                what = "not every target can" if every else "no target can"
+                if len(nodes) == 1:
+                    ((node, (shown, _, _)),) = said.items()
+                    what = f"{node} cannot"
                 hints = [hint for _, _, hint in said.values() if hint]
                 raise Refused(
-                    f"{what} can run the step {step.name!r}: {shown}",
+                    f"{what} run the step {step.name!r}: {shown}",
                     hint=hints[0] if hints else "choose other targets, or add what is missing on those nodes",
                 )
         told = [

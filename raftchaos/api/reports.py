@@ -62,7 +62,7 @@ async def _made(context: Context, request: web.Request) -> TaskReport:
             return replace(await _so_far(context, view), **found.envelope)
         raise Refused(
             f"the task {task} is {view.status}: its report is made when it has ended",
-            hint=f"`raftchaos task watch {task}` waits for that",
+            hint=f"to wait for that: `raftchaos task watch {task}`",
         )
     own = await services.records.read(task)
     query = {"atLeast": str(services.applied_index), "asked": str(own is None).lower()}

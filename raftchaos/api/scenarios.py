@@ -35,7 +35,7 @@ async def scenario(context: Context, request: web.Request) -> web.StreamResponse
     """Return the document of a scenario."""
     seen, name, wanted = await look(context, request), request.match_info["name"], request.query.get("version")
     if name not in seen.state.scenarios:
-        raise NotFound(f"there is no scenario {name[:100]!r}", hint="`raftchaos scenario list` shows them")
+        raise NotFound(f"there is no scenario {name[:100]!r}", hint="`raftchaos scenario list` shows all")
     versions = seen.state.scenarios[name].versions
     version = next((one for one in versions if str(one.number) == wanted), None) if wanted else versions[-1]
     if version is None:

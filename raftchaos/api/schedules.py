@@ -119,7 +119,7 @@ async def _rest(context: Context, request: web.Request, suspended: bool) -> web.
 def _known(known: dict[str, Schedule], request: web.Request) -> Schedule:
     name = request.match_info["name"]
     if name not in known:
-        raise NotFound(f"there is no schedule {name[:100]!r}", hint="`raftchaos schedule list` shows them")
+        raise NotFound(f"there is no schedule {name[:100]!r}", hint="`raftchaos schedule list` shows all")
     return known[name]
 
 

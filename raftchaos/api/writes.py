@@ -223,7 +223,7 @@ async def _halfway(
         status = find_task(context.services.state, task, context.now_ms()).status
         raise Conflict(
             f"the task {task} has ended ({status}), so it cannot be {what}",
-            hint=f"`raftchaos task rerun {task}` runs its experiment again",
+            hint=f"to run its experiment again: `raftchaos task rerun {task}`",
         )
     await written(context, context.services.decide(command(task)))
     return _task(context, task)

@@ -276,5 +276,6 @@ def _verdict(failures: Mapping[str, RaftchaosError], *, unsure: bool) -> Raftcha
         for error in failures.values():
             if isinstance(error, kind):
                 return error
-    hint = next((error.hint for error in failures.values() if isinstance(error, NotSent)), None)
-    return Unreachable(f"no peer answered: {told}", hint=hint, details={"peers": list(failures)})
+    unsent = next((error for error in failures.values() if isinstance(error, NotSent)), None)
+    hint, details = (unsent.hint, unsent.details) if unsent else (None, {})
+    return Unreachable(f"no peer answered: {told}", hint=hint, details={**details, "peers": list(failures)})

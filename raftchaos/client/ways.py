@@ -82,12 +82,15 @@ class Ways:
                 raise NotSent(f"{address}: your peer was killed; start it again: `raftchaos peer`, with its --config")
             local = is_loopback(parse_address(address)[0])
             here = peers_here() if local else []  # often the port of its Raft was typed
-            meant = f"your peer is at {here[0]}: repeat the command with --peer {here[0]}" if here else None
+            near = min(here, key=lambda one: abs(parse_address(one)[1] - parse_address(address)[1]), default="")
+            meant = f"your peer is at {near}" if near else None
+            details = {"meant": near} if near else {}
             if local and not await _listens(address):
-                raise NotSent(f"{address}: none runs there", hint=meant)
+                raise NotSent(f"{address}: none runs there", hint=meant, details=details)
             raise NotSent(
                 f"{address} is not a peer of this user, and there is no login for it",
                 hint=meant or f"write http://{address} if it runs with --insecure, or use `raftchaos login {address}`",
+                details=details,
             )
         return Place(address, unix=socket), {}
 

@@ -84,7 +84,7 @@ def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestratio
             answers.refuse(
                 answers.REFUSED,
                 f"no node matches: {_rule_text(state.nodes, orchestration)}",
-                hint="`raftchaos node list` shows the nodes, their status and their labels; correct targetNodes",
+                hint="correct targetNodes; `raftchaos node list` shows the nodes, their status and their labels",
             )
         )
     if orchestration.explore is not None and targets.names:
@@ -252,7 +252,7 @@ def _unavailable(targets: targeting.Targets) -> list[Answer]:
     if targets.unknown:
         names = answers.listing(list(targets.unknown))
         problems.append(
-            answers.refuse(answers.REFUSED, f"no such node: {names}", hint="`raftchaos node list` shows them")
+            answers.refuse(answers.REFUSED, f"no such node: {names}", hint="`raftchaos node list` shows all")
         )
     if targets.unavailable:
         shown = answers.listing([f"{name} is {reason}" for name, reason in targets.unavailable])

@@ -88,7 +88,7 @@ def revoke_token(draft: Draft, command: commands.RevokeToken) -> Answer:
         draft.tell(EventType.TOKEN_REVOKED, {"id": wanted, "name": ""})
         return answers.ok(id=wanted)
     return answers.refuse(
-        answers.NOT_FOUND, f"there is no token {answers.quoted(wanted)}", hint="`raftchaos token list` shows them"
+        answers.NOT_FOUND, f"there is no token {answers.quoted(wanted)}", hint="`raftchaos token list` shows all"
     )
 
 

@@ -40,7 +40,7 @@ def drop(draft: Draft, command: commands.DropScenario) -> Answer:
         return answers.refuse(
             answers.NOT_FOUND,
             f"there is no scenario {answers.quoted(command.name)}",
-            hint="`raftchaos scenario list` shows them",
+            hint="`raftchaos scenario list` shows all",
         )
     draft.scenarios.drop(command.name)
     return answers.ok(scenario=command.name)

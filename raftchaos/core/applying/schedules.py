@@ -149,5 +149,5 @@ def drop_freeze(draft: Draft, command: commands.DropFreeze) -> Answer:
 
 def _unknown(name: str) -> Answer:
     return answers.refuse(
-        answers.NOT_FOUND, f"there is no schedule {answers.quoted(name)}", hint="`raftchaos schedule list` shows them"
+        answers.NOT_FOUND, f"there is no schedule {answers.quoted(name)}", hint="`raftchaos schedule list` shows all"
     )

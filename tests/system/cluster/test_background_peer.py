@@ -69,7 +69,7 @@ def test_a_peer_starts_once_stays_and_ends_as_it_is_told(laptop: Laptop) -> None
     laptop.type(f"raftchaos status {peer}")
     assert laptop.type("raftchaos peer --config chaos/peer.yaml 2>&1", code=5).rstrip().endswith(f"`{ending}`")
     wrong = laptop.type(f"raftchaos status --peer {laptop.settings['raft-listen']} 2>&1", code=3)
-    assert "repeat the command with --peer 127.0.0.1:" in wrong
+    assert re.search(r"your peer is at (\S+): `raftchaos status --peer \1`$", wrong), wrong
     assert "started" not in laptop.type(f"{RUN} --wait 2>&1", code=4)
     assert call(laptop.api, "GET", "/api/v1/faults/active")["faults"] == []
     laptop.write(proxies=[{**laptop.settings["proxies"][0], "upstream": "127.0.0.1:2"}])  # a project of the same name
@@ -114,9 +114,9 @@ def test_a_port_that_is_taken_and_a_dependency_that_is_down_are_named(laptop: La
     listen = laptop.settings["proxies"][0]["listen"]
     host, port = parse_address(listen)
     with socket.create_server((host, port)):
-        error, hint = laptop.type(f"{RUN} 2>&1", code=5).splitlines()
-    assert error == f"error: the peer shop did not start: cannot listen on {listen}: Address already in use"
-    assert hint.endswith(f"`ss -ltnp sport = :{port}`")
+        (error,) = laptop.type(f"{RUN} 2>&1", code=5).splitlines()
+    assert error.startswith(f"error: the peer shop did not start: cannot listen on {listen}: Address already in use; ")
+    assert error.endswith(f"`ss -ltnp sport = :{port}`")
     laptop.experiment["spec"]["steadyState"] = [
         {"name": "page", "type": "http", "parameters": {"url": f"http://{listen}/"}}
     ]
@@ -140,7 +140,7 @@ def test_none_starts_where_a_cluster_was_named(laptop: Laptop) -> None:
 
 def test_none_starts_with_more_than_this_machine_may_have_unasked(laptop: Laptop) -> None:
     laptop.write(plugins=".")
-    laptop.refused("has the setting `plugins`, so you have to start it yourself", code=5)
+    laptop.refused("has the setting `plugins`; start it yourself: `raftchaos peer --config chaos/peer.yaml`", code=5)
     laptop.write(proxies=[{"name": "redis", "listen": "0.0.0.0:0", "upstream": "127.0.0.1:1"}])
     laptop.refused("which other machines may reach", code=5)
     mine = {"upstream": "https://pay.example", "clientCertificate": "/my.pem"}
@@ -162,5 +162,5 @@ def test_none_takes_the_place_of_one_that_was_killed(laptop: Laptop) -> None:
         f"unshare --net bash -c {shlex.quote(script)}"
     )  # there it has the address that is never tidied up
     assert "was killed" in said
-    assert "start it again: raftchaos peer --config chaos/peer.yaml" in said
+    assert "start it again: `raftchaos peer --config chaos/peer.yaml`" in said
     assert "exit code 3" in said

@@ -20,7 +20,7 @@ from tests.unit.cli.conftest import EXPERIMENT, Ask
 async def test_a_hint_leads_to_the_peer_that_was_asked(served: Served, ask: Ask) -> None:
     done = await ask("node", "show", "none")
     peers = f"--peer http://{','.join(served.addresses)}"
-    assert f"hint: `raftchaos node list {peers}` shows the nodes" in done.err
+    assert done.err.endswith(f"; to see the nodes: `raftchaos node list {peers}`\n")
     await ask("halt")
     assert f"`raftchaos resume {peers}` lifts the halt" in (await ask("status")).out
 
@@ -66,7 +66,7 @@ async def test_a_parameter_that_is_none_is_refused_with_where_to_look(served: Se
 
 async def test_a_problem_of_typed_words_is_told_in_these_words(served: Served, ask: Ask) -> None:
     done = await ask("fault", "inject", "latency", "--node", "node-2", "--set", "latencyMs=fast")
-    assert done.err.startswith('error: latencyMs: found the text "fast", expected a number\n')
+    assert done.err.startswith('error: latencyMs: found the text "fast", expected a number; ')
 
 
 async def test_a_fault_by_hand_is_looked_at_before_it_is_put_on(served: Served, ask: Ask) -> None:

@@ -49,7 +49,7 @@ def test_without_a_terminal_every_missing_option_is_named(
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO())
     done = raftchaos("init", "--below-ms", "5")
-    assert (done.code, "missing: --service, --depends-on\n" in done.err) == (2, True), done.err
+    assert (done.code, "to ask for --service, --depends-on;" in done.err) == (2, True), done.err
 
 
 def test_what_is_written_can_be_used_and_is_not_replaced(raftchaos: Callable[..., Done], tmp_path: Path) -> None:
@@ -61,12 +61,7 @@ def test_what_is_written_can_be_used_and_is_not_replaced(raftchaos: Callable[...
     assert told["proxies"] == [{"name": "port-2", "listen": "127.0.0.1:10002", "upstream": "127.0.0.1:2"}]
     assert read_config(Path("chaos/peer.yaml"))["proxies"] == told["proxies"]
     assert raftchaos("validate", *told["files"][1:]).code == 0
-    wrong = raftchaos("run", "chaos/peer.yaml")
-    assert (wrong.code, "settings of a peer" in wrong.err) == (2, True)
-    assert wrong.err.endswith("`raftchaos run chaos/experiments`\n")
-    meant = "`raftchaos run chaos/experiments/port-2-slow.yaml --wait`\n"
-    assert raftchaos("run", "port2-slow.yml", "--wait").err.endswith(meant)
-    assert raftchaos("run", "nowhere/x.yaml").err.endswith("`raftchaos init`\n")
+    assert raftchaos("run", "chaos/peer.yaml").code == 2
     before = {file: Path(file).read_text() for file in told["files"]}
     again = raftchaos("init", *GIVEN[:-1], "700")
     assert (again.code, "--force" in again.err) == (5, True)
@@ -81,7 +76,7 @@ def test_what_is_written_can_be_used_and_is_not_replaced(raftchaos: Callable[...
         ("durationSeconds", "2m", "seconds: write 120"),
         ("durationSeconds", "500ms", "seconds: write 0.5"),
         ("durationSeconds", "2 days", "seconds, without the unit"),
-        ("scenario", "lateny", "of the same files; did you mean latency?"),
+        ("scenario", "lateny", "of the same files (did you mean latency?)"),
     ],
 )
 def test_one_wrong_value_is_one_line_and_the_command_to_repeat(
@@ -91,10 +86,56 @@ def test_one_wrong_value_is_one_line_and_the_command_to_repeat(
     text = re.sub(f'"{field}": [^,}}]+', f'"{field}": "{written}"', json.dumps({"steps": [step]}))
     head = "apiVersion: raftchaos.io/v1\nkind: ChaosOrchestration\nmetadata: {name: slow}"
     Path("my file.yaml").write_text(f"{head}\nspec: {text}")
-    error, hint = raftchaos("run", "my file.yaml", "--wait").err.splitlines()
+    (error,) = raftchaos("run", "my file.yaml", "--wait").err.splitlines()
     assert error.startswith("error: my file.yaml:4: ")
-    assert error.endswith(told)
-    assert hint == "hint: correct the file, then run it again: `raftchaos run 'my file.yaml' --wait`"
+    assert error.endswith(f"{told}; correct the file, then run it again: `raftchaos run 'my file.yaml' --wait`")
+
+
+SLOW = "chaos/experiments/port-2-slow.yaml"
+AGAIN = f"raftchaos run {SLOW}"
+
+
+@pytest.mark.parametrize(
+    ("words", "edit", "found", "command"),
+    [
+        (f"run {SLOW}", ("latencyMs", "latencyMS"), "of latency (did you mean latencyMs?)", AGAIN),
+        (f"run {SLOW}", ("io/v1", "io/v1alpha1"), "expected raftchaos.io/v1", AGAIN),
+        (f"run {SLOW}", ("    type: ", "   type: "), "check the indentation", AGAIN),
+        (f"run {SLOW} --wiat", None, "no such option", f"{AGAIN} --wait"),
+        (f"run {SLOW} --report a.pdf", None, "'a.pdf'", "raftchaos run --help"),
+        (f"run {SLOW} --set region", None, "NAME=VALUE", "raftchaos run --help"),
+        (f"rnu {SLOW}", None, "no command 'rnu'", AGAIN),
+        ("run port2-slow.yml", None, "cannot be read", AGAIN),
+        ("run experiments", None, "another folder", "cd chaos && raftchaos run experiments"),
+        ("run nowhere/x.yaml", None, "cannot be read", "raftchaos init"),
+        ("run chaos/peer.yaml", None, "settings of a peer", "raftchaos run chaos/experiments"),
+        ("run", None, "missing argument", "raftchaos run --help"),
+        ("init", None, "no terminal", "raftchaos init --help"),
+        ("stop", None, "no command 'stop'", "raftchaos halt"),
+        ("inject latency", None, "no command 'inject'", "raftchaos fault inject latency"),
+        ("fault injct latency", None, "no command 'injct'", "raftchaos fault inject latency"),
+        ("halt --peer 127.0.0.1:1", None, "no peer answered", "raftchaos fault revert --all"),
+        ("peer --config chaos/peer.yaml", ("name: ", "nmae: "), "unknown setting", "raftchaos peer --help"),
+    ],
+)
+def test_a_mistake_is_one_sentence_that_ends_in_the_command_to_type(
+    raftchaos: Callable[..., Done], words: str, edit: tuple[str, str] | None, found: str, command: str
+) -> None:
+    assert raftchaos("init", *GIVEN).code == 0
+    if edit:
+        file = Path(words.split()[-1])
+        file.write_text(file.read_text().replace(*edit, 1))
+    (said,) = raftchaos(*words.split()).err.splitlines()
+    assert re.fullmatch(f"error: .*{re.escape(found)}.*`{re.escape(command)}`", said)
+    assert not re.search(r"[.?!][ ;]", said), "it is one sentence"
+
+
+def test_several_problems_keep_a_line_each(raftchaos: Callable[..., Done]) -> None:
+    assert raftchaos("init", *GIVEN).code == 0
+    Path(SLOW).write_text(Path(SLOW).read_text().replace(": 200\n", ": 200ms\n").replace(": 30\n", ": 30s\n"))
+    head, *problems, hint = raftchaos("run", SLOW).err.splitlines()
+    assert (head, len(problems)) == (f"error: 2 problems in {SLOW}", 2)
+    assert hint == f"hint: correct the file, then run it again: `{AGAIN}`"
 
 
 def test_a_further_dependency_leaves_the_peer_as_it_is(raftchaos: Callable[..., Done]) -> None:

@@ -71,7 +71,7 @@ def test_a_variable_of_a_file_that_has_none(raftchaos, tmp_path: Path) -> None: 
     file = tmp_path / "good.yaml"
     file.write_text(GOOD)
     done = raftchaos("validate", str(file), "--set", "proxy=payments")
-    assert (done.code, "no variable of the files, and there is none" in done.err) == (2, True)
+    assert (done.code, "no variable of the files (there are none)" in done.err) == (2, True)
 
 
 def test_variables_are_set_by_whoever_calls(raftchaos, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:  # type: ignore[no-untyped-def]
@@ -177,11 +177,9 @@ def test_addresses_that_are_none(raftchaos, peer: str) -> None:  # type: ignore[
 @pytest.mark.parametrize(
     ("words", "meant"),
     [
-        (["inject", "latency"], "did you mean `fault inject`?"),
         (["ls"], "`task ls` or `fault ls`"),
         (["stop"], "to revert every fault at once: `raftchaos halt`"),
-        (["tsk"], "did you mean 'task'?"),
-        (["fault", "injct"], "did you mean 'inject'?"),
+        (["tsk"], "you may mean `raftchaos task`"),
         (["audit", "zzz"], "expected one of show"),
         (["peer", "--join"], "`raftchaos peer --help`"),
     ],

@@ -131,9 +131,7 @@ def test_help_is_also_a_command(raftchaos) -> None:  # type: ignore[no-untyped-d
 def test_a_typo_is_told_with_the_word_that_was_meant(raftchaos) -> None:  # type: ignore[no-untyped-def]
     done = raftchaos("staus")
     assert done.code == 2
-    assert "error: " in done.err
-    assert "'status'" in done.err
-    assert "hint: " in done.err
+    assert done.err == "error: there is no command 'staus'; you may mean `raftchaos status`\n"
 
 
 @pytest.mark.parametrize(
