@@ -25,6 +25,12 @@ PROBE_HEADER: Final = "Raftchaos-Probe"
 """The requests of probes have it, so that they never take part in a search."""
 NO_HEADER: Final = "none"
 """The identity of a search whose services pass nothing on."""
+NOWHERE: Final = (
+    "the header `{header}` arrives at no proxy",
+    "check that {entry} is the proxy in front of the service (`explore.entry`), and let each service copy the header "
+    "into its own requests",
+)
+"""What to say of `Findings.arrives_nowhere`, and what to advise."""
 
 Place = Annotated[int, Meta(ge=0, lt=limits.EXPLORE_FAULTS)]
 Faults = Annotated[tuple[Place, ...], Meta(max_length=limits.EXPLORE_DRAWN)]
@@ -164,8 +170,8 @@ class Reach(Record, frozen=True):
     requests: Count
     marked: Count
     """Those of them with a ticket."""
-    grpc: bool = False
-    """Most of them were calls of gRPC."""
+    calls: Count = 0
+    """Those of them that were calls of gRPC."""
 
 
 class Strain(Record, frozen=True):
@@ -177,6 +183,13 @@ class Strain(Record, frozen=True):
     """Requests that reach its proxy for each request of a customer that does."""
     open_factor: Finite
     """How many times as many requests would be open at the entry if everybody had it."""
+    wait_ms: Finite = 0.0
+    """How much longer a request would take on average, at the endpoint where that is most."""
+
+    @property
+    def piles_up(self) -> bool:
+        """Whether pools may fill. A busy machine lowers the factor, but leaves the wait as it is."""
+        return self.open_factor >= 3 or self.wait_ms >= 300
 
 
 class Ending(StrEnum):
@@ -186,6 +199,8 @@ class Ending(StrEnum):
     SETTLED = "settled"
     BUDGET = "budget"
     """`failures_at_most` is used up."""
+    FULL = "full"
+    """The log has no room for more weak spots."""
     NOTHING_REACHED = "nothingReached"
     """No request with a ticket reaches a proxy."""
     LOOKED = "looked"

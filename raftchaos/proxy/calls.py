@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftchaos.model.proxy_faults.grpc import HTTP_STATUSES
 from raftchaos.proxy.commands import DOWNSTREAM
 from raftchaos.proxy.delayline import NEVER, DelayLine
 from raftchaos.proxy.heads import RequestHead
@@ -12,16 +13,14 @@ from raftchaos.proxy.http2 import Fields
 
 _PREFIX: Final = 5  # of a gRPC message: whether it is compressed, and its length
 _GRPC: Final = b"application/grpc"
-_STATUSES: Final = (200, 499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 501, 500, 503, 500, 401)
 
 
 def status_of(fields: Fields) -> int | None:
-    """The status of a gRPC call that ends with these fields, as that of HTTP (google/rpc/code.proto); None if they have
-    none."""
+    """The status of a gRPC call that ends with these fields, as that of HTTP; None if they have none."""
     code = dict(fields).get(b"grpc-status")
     if code is None:
         return None
-    return _STATUSES[int(code)] if code.isdigit() and int(code) < len(_STATUSES) else 500  # as UNKNOWN
+    return HTTP_STATUSES[int(code)] if code.isdigit() and int(code) < len(HTTP_STATUSES) else 500  # as UNKNOWN
 
 
 class MessageCounter:

@@ -18,12 +18,12 @@ from raftchaos.model.hooks import Hook
 from raftchaos.model.load_document import Load
 from raftchaos.model.part import Part, fields_of
 from raftchaos.model.probes import declared, traffic
-from raftchaos.model.proxy_faults.explore import over_grpc
+from raftchaos.model.proxy_faults.explore import ON_BYTES, Named, over_grpc, over_http
 from raftchaos.model.resolved import Askers, Phase, ResolvedOrchestration, ResolvedProbe, TargetRule
 from raftchaos.model.safety import Safety
 from raftchaos.model.steady_state import Probe
 from raftchaos.model.targets import TargetNodes
-from raftchaos.model.weak_spots import Candidate, Exploration, WeakSpot
+from raftchaos.model.weak_spots import Candidate, Exploration, Reach, WeakSpot
 from raftchaos.records.record import from_plain, to_plain
 from raftchaos.report.weak_spots import weak_spots
 
@@ -63,8 +63,8 @@ def regression(report: TaskReport, number: int) -> Regression:
         )
     spot, told = found[number - 1], weak_spots(task.exploration, task.findings)[number - 1]
     faults = [task.exploration.candidates[place] for place in spot.faults]
-    grpc = {one.proxy for one in task.findings.reach if one.grpc}
-    written = [_fault(_for_calls(one) if one.proxy in grpc else one) for one in faults]
+    reach = {one.proxy: one for one in task.findings.reach}
+    written = [_fault(one.proxy, *named) for one in faults for named in _as_injected(one, reach.get(one.proxy))]
     step = {"name": told.name[: limits.NAME].strip(), "durationSeconds": _SECONDS, "faults": written}
     question = f"Does the service survive {' and '.join(map(str, faults))}?"
     spec = _spec(from_plain(report.experiment, ResolvedOrchestration), task.exploration, question, step)
@@ -139,17 +139,19 @@ def _nodes(rule: Askers | TargetRule) -> Any:
     return rule.value if isinstance(rule, Askers) else to_plain(rule)
 
 
-def _for_calls(candidate: Candidate) -> Candidate:
-    """Outside of a search, the faults of HTTP/1.1 leave gRPC alone."""
-    other = over_grpc(candidate.type, candidate.parameters) if candidate.type.startswith("http_") else None
-    return candidate if other is None else replace(candidate, type=other[0], parameters=other[1])
+def _as_injected(candidate: Candidate, reach: Reach | None) -> list[Named]:
+    """A fault for each protocol that its proxy has carried: outside of a search, none stands for another."""
+    if reach is None or not reach.requests:
+        return [(candidate.type, candidate.parameters)]
+    grpc = over_grpc(candidate) if reach.calls and candidate.type not in ON_BYTES else None
+    return [over_http(candidate)] * (grpc is None or reach.calls < reach.requests) + ([grpc] if grpc else [])
 
 
-def _fault(candidate: Candidate) -> Json:
+def _fault(proxy: str, type_: str, parameters: Mapping[str, Any]) -> Json:
     """Its times and its status stay, also if they are the default."""
-    said = _said(FAULTS[candidate.type].parameters, candidate.parameters)
-    strong = {name: value for name, value in candidate.parameters.items() if value and name.endswith(("Ms", "Code"))}
-    return {"type": candidate.type, "parameters": {"proxy": candidate.proxy, **strong, **said}}
+    said = _said(FAULTS[type_].parameters, parameters)
+    strong = {name: value for name, value in parameters.items() if value and name.endswith(("Ms", "Code"))}
+    return {"type": type_, "parameters": {"proxy": proxy, **strong, **said}}
 
 
 def _said(part: type[Part], values: Mapping[str, Any]) -> Json:

@@ -13,6 +13,7 @@ from raftchaos.model.api.tasks import TaskView
 from raftchaos.model.statuses import FINAL
 from raftchaos.model.weak_spots import (
     HELD,
+    NOWHERE,
     RISK,
     Arm,
     Cell,
@@ -30,7 +31,7 @@ from raftchaos.model.weak_spots import (
 from raftchaos.report.words import few, length, many
 
 _CELLS: Final = "cells"  # in `shed`
-_NOTABLE: Final = {NoteKind.RETRIES: 1.5, NoteKind.WAITS: 3.0}  # times as many requests: less is noise
+_RETRIED: Final = 1.5  # times as many requests: less is noise
 _WORST: Final = 3  # strains of a kind that get a line of their own
 _UNSETTLED: Final = (State.OPEN, State.SUSPECTED)
 _MARKED: Final = (Passing.ARRIVES, Passing.SOMETIMES)
@@ -52,10 +53,11 @@ _PASSING: Final = {
         "let your service connect to each proxy, and send requests that need it",
     ),
 }
-_NOWHERE: Final = (
-    "not searched, as the header arrives at no proxy",
-    f"check that {{entry}} is the proxy in front of the service (`explore.entry`), and {_PASS_ON}",
-)
+_NOWHERE: Final = (f"not searched, as {NOWHERE[0]}", NOWHERE[1])
+_CUT_SHORT: Final = {
+    Ending.BUDGET: "; that is all that `failedRequestsAtMost` allows",
+    Ending.FULL: "; the log has no room for more weak spots",
+}
 _WHILE_LOOKING: Final = _PASSING | {
     Passing.UNUSED: (
         "no request came while nothing failed",
@@ -210,7 +212,7 @@ def _outlook(exploration: Exploration, findings: Findings) -> Iterator[tuple[str
 
 
 def _total(exploration: Exploration, findings: Findings) -> str:
-    spent = "; that is all that `failedRequestsAtMost` allows" if findings.ending is Ending.BUDGET else ""
+    spent = _CUT_SHORT.get(findings.ending, "")
     spots = _count(len(findings.weak_spots), "new weak spot" if exploration.known else "weak spot")
     if not findings.requests:
         return f"{spots} in {length(findings.seconds)}; no request took part"
@@ -255,11 +257,11 @@ def _arm(exploration: Exploration, spot: WeakSpot, arm: Arm) -> str:
 def _strains(exploration: Exploration, findings: Findings) -> Iterator[SearchNote]:
     """The worst of each kind: nearly every slow dependency makes requests wait."""
     retries = {one.fault: one.calls_with / one.calls_without for one in findings.strains if one.calls_without}
-    waits = {one.fault: one.open_factor for one in findings.strains}
+    retries = {place: factor for place, factor in retries.items() if factor >= _RETRIED}
+    waits = {one.fault: one.open_factor for one in findings.strains if one.piles_up}
     for kind, factors in ((NoteKind.RETRIES, retries), (NoteKind.WAITS, waits)):
         what, how, advice = _STRAINS[kind]
-        notable = [place for place in factors if factors[place] >= _NOTABLE[kind]]
-        notable.sort(key=lambda place: -factors[place])
+        notable = sorted(factors, key=lambda place: -factors[place])
         for place in notable[:_WORST]:
             fault = exploration.candidates[place]
             told = how.format(proxy=fault.proxy, times=_times(factors[place]))
@@ -280,7 +282,7 @@ def _not_searched(exploration: Exploration, findings: Findings) -> Iterator[Sear
             one.proxy for one in findings.reach if one.passing is passing and not _in_turns(exploration, one)
         ]:
             text, advice = _NOWHERE if passing is Passing.DROPPED and findings.arrives_nowhere else (text, advice)
-            advice = advice.format(header=exploration.header, entry=exploration.entry)
+            text, advice = (one.format(header=exploration.header, entry=exploration.entry) for one in (text, advice))
             yield SearchNote(NoteKind.NOT_SEARCHED, ", ".join(proxies), text, advice)
     if turns := ", ".join(exploration.never_at_once):
         text = "not tried together, as their faults take turns"
@@ -300,6 +302,8 @@ def _others(exploration: Exploration, cells: Sequence[Cell]) -> Iterator[SearchN
 
     if held := [cell for cell in cells if cell.state is State.HELD]:
         text = f"{_sets(held)}: less than {_percent(HELD)} of the requests that meet one of them fail"
+        if turns := sorted({one.proxy for one in exploration.candidates if one.everybody}):
+            text += f"; every request counts as one that meets {few(turns)}"
         text = f"{_sets(held)}: the steady state held while all requests had it" if exploration.one_by_one else text
         yield SearchNote(NoteKind.HELD, "held", text)
     for doubt, (why, advice) in _DOUBTS.items():

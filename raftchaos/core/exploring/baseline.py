@@ -87,6 +87,11 @@ class Baseline(Struct, array_like=True):
         return max(0.0, median(ms for ms, _ in self.alone[fault])) if fault in self.alone else 0.0
 
     @property
+    def usually_odd(self) -> float:
+        """`odd`, but too low at first: what is too high lets a set hold that should not."""
+        return self.odd * self.looked / (self.looked + LOOK) if self.odd < 0.5 else 0.0
+
+    @property
     def sick(self) -> bool:
         """Whether so many requests fail anyway that it gets no faults."""
         return self.failing >= 0.5

@@ -48,6 +48,7 @@ class Endpoint:
         self.noisy = baseline.noisy
         self._stale = True
         self._learned = 0
+        self._seldom: set[int] = set()
         self._drawn: deque[tuple[Dealt, list[tuple[Faults, Proof]]]] = deque()
         self._proofs_of: dict[Dealt, list[tuple[Faults, Proof]]] = {}
         self._failures: deque[Faults] = deque(maxlen=64)
@@ -89,7 +90,10 @@ class Endpoint:
         """Bring the sets up to date with the routes."""
         if self._stale and self.baseline.looked >= LOOK:
             self._stale = False
-            self.proofs = {one: self.proofs.get(one) or Proof() for one in islice(self.routes.sets(), MOST_SETS)}
+            self.proofs = {
+                one: self.proofs.get(one) or Proof(unseen=self.field.turn_of(one) is not None)
+                for one in islice(self.routes.sets(), MOST_SETS)
+            }
             self.plans += 1
 
     def include(self, proxy: str) -> None:
@@ -140,21 +144,20 @@ class Endpoint:
         while self._drawn and self._drawn[0][0] not in self._proofs_of:
             first, sets = self._drawn.popleft()
             for _, proof in () if first.ill else sets:
-                proof.bet(first.bad, self.field.goal)
+                proof.bet(first.bad, self.field.goal, first.usual)
 
     def _learn(self, dealt: Dealt, ended: Ended, sets: list[tuple[Faults, Proof]]) -> None:
         """Leaves in `sets` those that the request is a bet on."""
         baseline, touched = self.baseline, dealt.touched
         failed = ended.result in (Result.FAILED, Result.LATE)
         odd = ended.result is Result.LOOKS_WRONG and baseline.odd < 0.5 and not self.field.odd.hit(touched)
-        dealt.bad = failed or (odd and baseline.odd < 0.03)
+        usual = baseline.usually_odd
+        dealt.bad, dealt.usual = failed or odd, usual * odd
         self.history.add(touched, dealt.calls, failed or odd)
         self._stale |= self.routes.learn(dealt, self.history)
         self._learned += 1
-        if self._learned % 50 == 0:
-            seldom = [proxy for proxy, users in baseline.users.items() if users < 0.2 * baseline.looked]
-            self._stale |= self.routes.review([proxy for proxy in seldom if proxy in self.routes.to], self.history)
-            self._stale |= self.routes.prune(self.history)
+        if self._learned % 25 == 0:
+            self._review()
         self._measure(dealt, ended)
         if self.field.broken.hit(touched):
             sets.clear()
@@ -163,6 +166,7 @@ class Endpoint:
             self.suspects.see(touched, failed, odd, baseline.failing)
         for faults, proof in sets:
             proof.drawn += 1
+            proof.seldom = proof.seldom or not self._seldom.isdisjoint(faults)
             if faults == touched and not dealt.bad:
                 proof.alone += 1
             elif faults == dealt.faults:
@@ -172,10 +176,19 @@ class Endpoint:
         for _, proof in sets:
             proof.touched += 1
             proof.failed += failed
-            proof.odd += dealt.bad and not failed
-            proof.streak = 0 if dealt.bad else proof.streak + 1
+            proof.odd += odd
+            proof.usual += usual
+            proof.streak = 0 if dealt.bad and not dealt.usual else proof.streak + 1
         if failed and sets:
             self._failures.append(touched)
+
+    def _review(self) -> None:
+        """Correct what chance has made of the routes."""
+        field, routes, history = self.field, self.routes, self.history
+        self._stale |= routes.widen(history)
+        self._stale |= routes.review(routes.seldom(history), history)
+        self._stale |= routes.prune(history)
+        self._seldom = {fault for proxy in routes.seldom(history) for fault in field.at[proxy]}
 
     def _measure(self, dealt: Dealt, ended: Ended) -> None:
         baseline = self.baseline

@@ -34,33 +34,43 @@ class Proof(Struct, array_like=True, gc=False):
     out: int = 0
     """Tickets with it that are not closed."""
     out_alone: int = 0
+    usual: float = 0.0
+    """How many would have looked like errors without faults."""
+    seldom: bool = False
+    """Few requests reach one of its proxies, whatever they have drawn, as behind a cache."""
+    unseen: bool = False
+    """It has a fault for everybody: nobody sees whether the others of a ticket keep a request from that."""
 
-    def bet(self, bad: bool, goal: float) -> None:
+    def bet(self, bad: bool, goal: float, usual: float = 0.0) -> None:
         """Count a request that it touched. They must come in the order in which they were dealt: failures that end
         late would be counted too late."""
         if self.won:
             return
         if bad:
             self.falls += 1
-            self.money = after_failure(self.money, self.falls)
+            self.money = after_failure(self.money, self.falls, usual)
         else:
             self.money *= GOOD
             self.won = self.money >= goal
 
     @property
+    def _lacking(self) -> int:
+        return _ALONE * (4 if self.unseen else 1) - self.alone
+
+    @property
     def held(self) -> bool:
         """Whether the bet is won, and not only thanks to other faults."""
-        return self.won and self.alone >= _ALONE
+        return self.won and self._lacking <= 0
 
     @property
     def wanted_alone(self) -> bool:
         """Whether its next ticket is to have no other faults. Not at first: full tickets find weak spots sooner."""
-        return self.touched >= 4 * SWEPT and self.alone + self.out_alone < _ALONE
+        return self.touched >= 4 * SWEPT and self.out_alone < self._lacking
 
     @property
     def apart(self) -> bool:
         """Whether requests hardly meet it without the help of another fault, once there is a `doubt`."""
-        return not self.touched or (self.won and not self.failed and not self.odd)
+        return not self.touched or (self.won and not self.failed and self.odd <= 2 * self.usual)
 
     @property
     def examined(self) -> float:
@@ -75,9 +85,11 @@ class Proof(Struct, array_like=True, gc=False):
 
     def doubt(self, noisy: bool) -> Doubt:
         """Why more tickets are not worth it, if so. `noisy`: too many requests fail without any fault."""
+        patience = 4 if self.seldom else 1
         if self.won:
-            return Doubt.RARE if self.missed > 40 * (1 + self.alone) else Doubt.NONE
-        bad = self.failed + self.odd
-        if self.touched >= (30 if noisy else 500) or (bad >= 20 and bad >= 0.07 * self.touched and self.money < 1):
+            return Doubt.RARE if self.missed > patience * 40 * (1 + self.alone) else Doubt.NONE
+        bad = self.failed + max(0.0, self.odd - self.usual)
+        most = 30 if noisy else 500 + min(1000, 30 * self.usual)
+        if self.touched >= most or (bad >= 20 and bad >= 0.07 * self.touched and self.money < 1):
             return Doubt.ERROR_TEXT if self.odd > self.failed else Doubt.FAILS_SOMETIMES
-        return Doubt.RARE if self.drawn > min(1000, 40 + 7 * self.touched) else Doubt.NONE
+        return Doubt.RARE if self.drawn > patience * min(1000, 40 + 7 * self.touched) else Doubt.NONE

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 
 from raftchaos.core.exploring.history import History
-from raftchaos.core.exploring.sets import Field, parts, plus, within
+from raftchaos.core.exploring.sets import Field, minus, parts, plus, within
 from raftchaos.core.exploring.table import Dealt
 from raftchaos.model.weak_spots import Faults
 
-_ASKED: Final = 12  # times that a set is tried alone, to see whether it leads to a proxy; a cache may answer many
+_ASKED: Final = 12  # times that a set is tried alone, to see whether it leads to a proxy
+_MISSED: Final = 100  # tries of a set that do not count, as it did not touch the request: a cache may answer most
+_SELDOM: Final = 0.25  # of the requests
 
 
 class Routes:
@@ -24,12 +26,28 @@ class Routes:
         """Sets that may lead somewhere."""
         self._asked: Counter[tuple[str, Faults]] = Counter()
         self._asking: set[Faults] = set()
+        self._missed: Counter[Faults] = Counter()
         self._fallbacks: set[str] = set()
+        self._latest: dict[str, Faults] = {}  # what touched the last request that reached a proxy by no known route
 
     def lead(self, faults: Faults, fault: int) -> bool:
         """Whether a request with these faults can be touched by that one."""
         routes = self.to.get(self._field.proxy[fault], ())
         return () in routes or any(within(route, faults) for route in routes)
+
+    def possible(self, faults: Faults) -> bool:
+        """Whether all of these can touch a request that has no others."""
+        return all(self.lead(minus(faults, fault), fault) for fault in faults)
+
+    def _before(self, proxy: str, faults: Iterable[int]) -> Faults:
+        """Those that may lead to a proxy: not its own, nor those of its fallbacks."""
+        field = self._field
+
+        def behind(other: str) -> bool:
+            routes = self.to.get(other) or [()]
+            return other == proxy or all(any(field.proxy[one] == proxy for one in route) for route in routes)
+
+        return tuple(fault for fault in faults if not behind(field.proxy[fault]))
 
     def learn(self, dealt: Dealt, history: History) -> bool:
         """Note where a request came; returns whether there is a new route."""
@@ -39,9 +57,10 @@ class Routes:
             if () in routes or proxy not in self._field.at or any(within(one, dealt.touched) for one in routes):
                 continue
             # by what it had drawn: the note of another proxy may have been lost
-            route = tuple(fault for fault in dealt.faults if self._field.proxy[fault] != proxy)
+            route = self._before(proxy, dealt.faults)
             if not route and proxy in self._fallbacks:
                 continue
+            self._latest[proxy] = dealt.touched
             if len(route) <= longest and within(route, dealt.touched):
                 self.to[proxy] = [*(one for one in routes if not within(route, one)), route]
                 new = True
@@ -49,13 +68,35 @@ class Routes:
                 self._ask(proxy, tuple(fault for fault in route if fault in dealt.touched), history)
         return new
 
+    def widen(self, history: History) -> bool:
+        """Behind a cache a proxy is reached now and then, and the faults that such a request happened to have seem to
+        lead there. If none of them often does, it needs no fault; returns whether there was such a proxy."""
+        found = False
+        for proxy, touched in self._latest.items():
+            routes = self.to.get(proxy, [])
+            if () in routes or proxy in self._fallbacks:
+                continue
+            others = self._before(proxy, touched)
+            causes = map(history.having, (*routes, *parts(others, max(2, self._field.exploration.at_once))))
+            if others and all(history.reaching(one, [proxy]) + 1 < _SELDOM * one.bit_count() for one in causes):
+                self.to[proxy], found = [()], True
+        return found
+
+    def seldom(self, history: History) -> list[str]:
+        """The proxies that need no fault, and that few requests reach."""
+        requests, everybody = history.having(()), self._field.everybody
+        told = (
+            proxy for proxy, routes in self.to.items() if () in routes and self._field.at[proxy][0] not in everybody
+        )
+        return [proxy for proxy in told if history.reaching(requests, [proxy]) < _SELDOM * requests.bit_count()]
+
     def review(self, seldom: Collection[str], history: History) -> bool:
         """A fallback is reached now and then without any fault, when what it stands in for fails by itself. Takes such
         a proxy of `seldom` for a fallback again, or its sets would stay undecided; returns whether there was one."""
         found = False
         for proxy in seldom:
             rest, leading = history.having(()), []
-            if () not in self.to[proxy] or self._field.exploration.at_once == 1:
+            if self._field.exploration.at_once == 1:
                 continue
             while (fault := self._likeliest(proxy, rest, history)) is not None:
                 leading.append((fault,))
@@ -82,7 +123,7 @@ class Routes:
     def _likeliest(self, proxy: str, among: int, history: History) -> int | None:
         """The fault with which most of these requests reach a proxy, if many do."""
         best, most = None, 0.4
-        for fault in (fault for other in self.to if other != proxy for fault in self._field.at[other]):
+        for fault in self._before(proxy, (fault for other in self.to for fault in self._field.at[other])):
             requests = history.having((fault,)) & among
             if (share := history.reaching(requests, [proxy]) / (requests.bit_count() + 3)) > most:
                 best, most = fault, share
@@ -93,7 +134,7 @@ class Routes:
         for part in ((), *parts(touched, self._field.exploration.at_once - 1)):
             requests = history.having(part)
             share = history.reaching(requests, [proxy]) / (requests.bit_count() + 1)
-            if share > most and self._asked[proxy, part] < _ASKED:
+            if share > most and self._asked[proxy, part] < _ASKED and self.possible(part):
                 best, most = part, share
         if best is not None and best not in self.questions:
             self._asked[proxy, best] += 1
@@ -111,7 +152,9 @@ class Routes:
         """The ticket of a question is closed."""
         self._asking.discard(dealt.faults)
         if dealt.ended is not None and dealt.faults in self.questions:
-            self.questions.remove(dealt.faults)
+            self._missed[dealt.faults] += not dealt.touched
+            if dealt.touched or not dealt.faults or self._missed[dealt.faults] > _MISSED:
+                self.questions.remove(dealt.faults)
 
     def sets(self) -> Iterator[Faults]:
         """All sets that can touch one request and contain no broken one, the smaller ones first."""

@@ -184,12 +184,13 @@ class Search:
         drawing, tickets = self._agenda.prepare(endpoint), []
         active = steady and endpoint.usable and not ill and not self._exploration.look_only
         asked = self._asked(endpoint, min(size, int(self._allowance())))[::-1] if active else []
+        # Tickets without faults show how many responses look wrong anyway; if nearly all take part, how many fail, too.
+        blank_every = 4 if endpoint.baseline.usually_odd > 0.01 else 10 if share > 0.5 else 30
         for _ in range(size):
             if asked:
                 dealt = asked.pop()
             elif active and self._allowance() >= 1:
-                # where nearly all take part, these are the only ones that show how the service does without faults
-                dealt = Dealt(Purpose.DRAW, drawing.draw(turn, 10 if share > 0.5 else 30))
+                dealt = Dealt(Purpose.DRAW, drawing.draw(turn, blank_every))
             else:
                 dealt = Dealt(Purpose.DRAW if steady else Purpose.WATCH, nothing)
             dealt.endpoint, dealt.node, dealt.dealt_ms, dealt.ill = endpoint.name, node, self._now_ms, ill
@@ -267,7 +268,9 @@ class Search:
         if self._exploration.look_only:
             clear = bool(endpoints) and age_ms >= _LEAST_MS and all(one.baseline.looked >= 40 for one in endpoints)
             return Ending.LOOKED if clear or self._now_ms >= _LOOKING_MS else Ending.NONE
-        if self._allowance() + self._table.harmful < 1 or self._referee.full:
+        if self._referee.full:
+            return Ending.FULL
+        if self._allowance() + self._table.harmful < 1:
             return Ending.BUDGET
         if not any(one.routes.to for one in endpoints):
             clear = age_ms >= _LEAST_MS and bool(endpoints) and all(one.baseline.looked >= 100 for one in endpoints)

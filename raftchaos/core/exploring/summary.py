@@ -33,7 +33,7 @@ def reach(field: Field, counts: Mapping[str, Counts], endpoints: Sequence[Endpoi
             passing = Passing.REWRITTEN if at.rewritten else Passing.DROPPED
         else:
             passing = Passing.SOMETIMES if _loses(proxy, at, endpoints) else Passing.ARRIVES
-        found.append(Reach(proxy, passing, at.requests, at.marked, grpc=2 * at.calls > at.requests))
+        found.append(Reach(proxy, passing, at.requests, at.marked, at.calls))
     return tuple(found)
 
 
@@ -136,12 +136,13 @@ def used_together(field: Field, endpoints: Sequence[Endpoint], cell: Cell) -> Ce
 
 
 def strains(field: Field, endpoints: Sequence[Endpoint]) -> Iterator[Strain]:
-    """The faults that bring half as many calls again to their proxy, or keep twice as many requests open."""
+    """The faults that bring half as many calls again to their proxy, keep twice as many requests open, or make them
+    wait long."""
     weights = [(one.baseline, one.baseline.others + one.baseline.looked) for one in endpoints]
     usual_ms = sum(weight * baseline.usual_ms for baseline, weight in weights)
     for fault, proxy in enumerate(field.proxy):
         without = calls = 1.0
-        extra_ms = 0.0
+        extra_ms = wait_ms = 0.0
         for baseline, weight in weights:
             samples, users = baseline.alone.get(fault, ()), baseline.users.get(proxy, 0)
             if len(samples) < 2:
@@ -149,14 +150,17 @@ def strains(field: Field, endpoints: Sequence[Endpoint]) -> Iterator[Strain]:
             before, now = baseline.calls[proxy] / users if users else 1.0, median(count for _, count in samples)
             if now / before > calls / without or calls == without:
                 without, calls = before, max(before, now)
-            # the least of them: on a busy machine any request may take long
-            least_ms = min(ms for ms, _ in samples)
+            # on a busy machine any request may take long, also those without faults that a sample was compared with
+            least_ms = sorted(ms for ms, _ in samples)[len(samples) // 4]
             if least_ms >= 20:
                 share = 1.0 if fault in field.everybody else users / baseline.looked
                 extra_ms += weight * share * baseline.extra_ms(fault)
+                if 2 * share * least_ms >= baseline.usual_ms:
+                    wait_ms = max(wait_ms, share * least_ms)
         factor = 1 + extra_ms / usual_ms if usual_ms else 1.0
-        if calls >= 1.5 * without or factor >= 2:
-            yield Strain(fault, round(without, 1), round(float(calls), 1), round(factor, 1))
+        strain = Strain(fault, round(without, 1), round(float(calls), 1), round(factor, 1), round(wait_ms, 1))
+        if calls >= 1.5 * without or factor >= 2 or strain.piles_up:
+            yield strain
 
 
 def unsearched(endpoints: Sequence[Endpoint]) -> tuple[str, ...]:

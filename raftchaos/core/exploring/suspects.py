@@ -10,7 +10,7 @@ from typing import Final
 from raftchaos import limits
 from raftchaos.core.exploring.history import History
 from raftchaos.core.exploring.routes import Routes
-from raftchaos.core.exploring.sets import Bans, Field, minus, parts, within
+from raftchaos.core.exploring.sets import Bans, Field, parts, within
 from raftchaos.core.exploring.table import Dealt
 from raftchaos.core.tickets import Result
 from raftchaos.model.weak_spots import Faults
@@ -102,7 +102,7 @@ class Suspects:
             if cleared >= _MOST_DUELS:
                 continue
             odds = min(1e4, self._history.odds(part, among, usual)) * 0.05**cleared * 0.3 ** failure.passed[part]
-            if odds > best[0] and (part == touched or all(self._routes.lead(minus(part, one), one) for one in part)):
+            if odds > best[0] and (part == touched or self._routes.possible(part)):
                 best = odds, part
         return best
 

@@ -51,6 +51,8 @@ class Dealt:
     """Many requests without a ticket failed when it was dealt."""
     touched: Faults = ()
     bad: bool = False
+    usual: float = 0.0
+    """If it only looks wrong: the share of requests without faults that do."""
 
 
 class Table:

@@ -49,8 +49,8 @@ class Schedule(Struct, array_like=True):
     """What outlives a leader of the turns."""
 
     active_ms: dict[int, float] = {}
-    acquitted: dict[int, int] = {}
-    """How many trials each fault has lost."""
+    acquitted: dict[int, float] = {}
+    """How many trials each fault has lost; one beside failures without any fault counts a quarter."""
     trial: Trial | None = None
 
 
@@ -168,6 +168,8 @@ class Turns:
     def close(self, now_ms: float, trial: Trial) -> None:
         """The trial is won or lost."""
         if trial.lost:
-            self.schedule.acquitted[trial.fault] = self.schedule.acquitted.get(trial.fault, 0) + 1
+            # where requests fail anyway, as on a busy machine, an alarm says little against the fault
+            lost = 0.25 if trial.tallies[1].failed else 1.0
+            self.schedule.acquitted[trial.fault] = self.schedule.acquitted.get(trial.fault, 0) + lost
         self.schedule.trial = None
         self._change(now_ms, None)

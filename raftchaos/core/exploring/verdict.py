@@ -20,6 +20,7 @@ from raftchaos.model.judged import Judged
 from raftchaos.model.runs import RunStatus
 from raftchaos.model.statuses import ASSERTION, UNDECIDED, TaskStatus, Verdict
 from raftchaos.model.weak_spots import (
+    NOWHERE,
     Cell,
     Doubt,
     Ending,
@@ -43,10 +44,8 @@ _PASSING: Final = {
     Passing.NOT_HTTP: "no HTTP is spoken at {proxies}: use `everybody`",
     Passing.UNUSED: "no request used {proxies}: send some that do, or shorten `proxies`",
 }
-_NOWHERE: Final = {
-    Passing.DROPPED: "the header {header} arrives at no proxy: check that {entry} is the one in front of the service "
-    "(`entry`), and let services pass the header on"
-}
+_NOWHERE: Final = {Passing.DROPPED: ": ".join(NOWHERE)}
+_CUT_SHORT: Final = (Ending.NONE, Ending.BUDGET, Ending.FULL)
 _DOUBTS: Final = {
     Doubt.NO_EFFECT: "a fault left most requests as they were: choose one that fits its proxy, or give it `proxies`",
     Doubt.ERROR_TEXT: "responses look like errors, by their text, status or redirect: name their text in `errorTexts`",
@@ -72,6 +71,9 @@ def conclude_search(progress: Progress, judged: Judged) -> Conclusion:
         return Conclusion(status, Verdict.FAILED, _joined(f"{reasons.STEADY_STATE}: {suffered}", found))
     if found:
         early = task.reason if task.reason != reasons.CANCELLED else ""  # its status says that
+        if task.final is None and not exploration.one_by_one:
+            missing = _joined(*_unsettled(progress, exploration, to_settle(exploration, findings)))
+            early = _joined(early, missing and f"there may be more, as {missing}")
         return Conclusion(status, Verdict.FAILED, _joined(found, _cost(findings), early))
     if task.final is not None:
         return usual
@@ -215,7 +217,7 @@ def _unsettled(progress: Progress, exploration: Exploration, cells: list[Cell]) 
         first, why = _why(progress, exploration, left)
         are = "are undecided, such as" if left[1:] else "is undecided,"
         yield f"{many(len(left))} of {_sets(exploration, cells)} {are} {_name(exploration, first.faults)}: {why}"
-    elif findings.ending is Ending.BUDGET or (not findings.ending and exploration.at_once > 2):
+    elif findings.ending in _CUT_SHORT and (findings.ending or exploration.at_once > 2):
         yield f"it was not finished: {_joined(*_lost(progress)) or _ended_by_time(findings)}"
     elif not unreached and cells and all(cell.state is State.NEVER_TOGETHER for cell in cells):
         yield "no fault has reached a request: send some that need these proxies"
@@ -231,10 +233,7 @@ def _why(progress: Progress, exploration: Exploration, left: list[Cell]) -> tupl
             return cell, f"no node with the proxy {gone[0]} took part until the end: run it again"
     doubt = next((doubt for doubt in _DOUBTS if any(cell.doubt is doubt for cell in left)), Doubt.RARE)
     first = next((cell for cell in left if cell.doubt is doubt), left[0])
-    cut_short = doubt in (Doubt.RARE, Doubt.FAILS_SOMETIMES) and searched.findings.ending in (
-        Ending.BUDGET,
-        Ending.NONE,
-    )
+    cut_short = doubt in (Doubt.RARE, Doubt.FAILS_SOMETIMES) and searched.findings.ending in _CUT_SHORT
     return first, _ended_by_time(searched.findings) if cut_short else _DOUBTS[doubt]
 
 
@@ -243,6 +242,8 @@ def _proxies(exploration: Exploration, faults: Faults) -> set[str]:
 
 
 def _ended_by_time(findings: Findings) -> str:
+    if findings.ending is Ending.FULL:
+        return "the log has no room for more weak spots: mend these, or list them in `known`"
     if findings.ending is Ending.BUDGET:
         return f"{_count(findings.failed, 'request')} failed, and no more may: raise `failedRequestsAtMost`"
     more = f" by about {_length(findings.remaining_seconds)}" if findings.remaining_seconds else ""

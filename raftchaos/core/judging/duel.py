@@ -18,10 +18,9 @@ STAKES: Final = (0.35, 0.95)
 _SPREAD: Final = 8  # the first this many duels share half of the risk
 _MOST_HOPE: Final = 5.0
 _MOST_BLOCKS: Final = 300
-_HOLDING_STAKE: Final = 0.9
 FIRST_MONEY: Final = 0.5
 """What the bet that a set holds begins with. The other half is paid in after failures."""
-GOOD: Final = 1 + _HOLDING_STAKE * HELD / (1 - HELD)
+GOOD: Final = 1 + 0.9 * HELD / (1 - HELD)
 """What a good request multiplies that money by."""
 
 
@@ -101,10 +100,11 @@ def lineup(shares: Sequence[float], drawn: int) -> float:
     return 1 - STAKES[-1] + STAKES[-1] * len(shares) * shares[drawn] / total if total else 1.0
 
 
-def after_failure(money: float, failures: int) -> float:
+def after_failure(money: float, failures: int, usual: float = 0.0) -> float:
     """The money of the bet that a set holds after its failure with this number, from 1. Another fault may have been
-    the cause, so a new bet begins beside the old one; all of them together cost 1."""
-    return money * (1 - _HOLDING_STAKE) + (1 - FIRST_MONEY) / (failures * (failures + 1))
+    the cause, so a new bet begins beside the old one; all of them together cost 1. `usual`: the share of requests
+    that end like this one without faults; the bet is fair if `HELD` more do."""
+    return money * (GOOD - (GOOD - 1) / (HELD + usual)) + (1 - FIRST_MONEY) / (failures * (failures + 1))
 
 
 def good_needed(money: float, goal: float) -> int:

@@ -10,8 +10,12 @@ from typing import Annotated, Any, Final
 
 from raftchaos import limits
 from raftchaos.model.parameters.proxied import ProxyFaultType, ProxyParameters
-from raftchaos.model.weak_spots import Exploration
+from raftchaos.model.proxy_faults.grpc import DELAY_MS, HTTP_STATUSES, code_of
+from raftchaos.model.weak_spots import Candidate, Exploration
 from raftchaos.records.record import from_plain
+
+Named = tuple[str, Mapping[str, Any]]
+"""A type of fault with its parameters."""
 
 PER_REQUEST: Final = ("blackhole", "grpc", "http_abort", "http_error", "http_modify", "latency", "reset_peer")
 """The types that a ticket can name: they are injected into one request or call."""
@@ -21,6 +25,8 @@ IN_TURNS: Final = (
     *("postgresql_error", "rate_limit", "redis_error", "slicer", "slow_close", "websocket"),
 )
 """The types that everybody can get. Missing are those that act before a connection is there."""
+ON_BYTES: Final = ("blackhole", "latency", "reset_peer")
+"""If all requests get one of these, calls of gRPC do, too."""
 _CHOOSING: Final = ("proxy", "calls", "match", "sample", "pulse")
 _GRPC_STATUSES: Final = {
     400: "INVALID_ARGUMENT",
@@ -54,8 +60,26 @@ def unfit_candidate(type_: str, parameters: Mapping[str, Any], *, everybody: boo
     return f"a fault without {chosen[0]}: the search chooses the requests that get it" if chosen else ""
 
 
-def over_grpc(type_: str, said: Mapping[str, Any]) -> tuple[str, Mapping[str, Any]] | None:
-    """The fault that does to one call of gRPC what this one does to a request; None if a client would not notice."""
+def over_http(candidate: Candidate) -> Named:
+    """The fault that injects it into a request of HTTP/1.1. One of gRPC that did nothing there would seem to hold."""
+    type_, said = candidate.type, candidate.parameters
+    match type_, said.get("action", "status"):
+        case "reset_peer", _ if not candidate.everybody:  # by the clock it would hit another request, or none
+            return type_, {**said, "since": "firstByte"}
+        case "grpc", "status":
+            status = HTTP_STATUSES[code_of(said.get("status", "UNAVAILABLE"))]
+            return "http_error", {"statusCode": status, "delayMs": said.get("delayMs", 0.0)}
+        case "grpc", "abort":
+            return "http_abort", {}
+        case "grpc", "delay":
+            delay = {"latencyMs": said.get("delayMs", DELAY_MS), "jitterMs": said.get("jitterMs", 0.0)}
+            return "latency", {"direction": said.get("direction", "downstream"), "match": {"path": ["*"]}, **delay}
+    return type_, said
+
+
+def over_grpc(candidate: Candidate) -> Named | None:
+    """The fault that injects it into one call of gRPC; None if a client would not notice."""
+    type_, said = candidate.type, candidate.parameters
     direction = said.get("direction", "downstream")
     status = said.get("statusCode") or (said.get("statusCodes") or [503 * (type_ == "http_error")])[0]
     match type_:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Final, Literal, get_args
 
 from msgspec import Meta
 
@@ -30,7 +30,15 @@ StatusName = Literal[
     "UNAUTHENTICATED",
 ]
 """The status codes of gRPC from 1 on, in the order of their numbers; OK, 0, is no error."""
+HTTP_STATUSES: Final = (200, 499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 501, 500, 503, 500, 401)
+"""What each code, from 0, is in HTTP (google/rpc/code.proto)."""
+DELAY_MS: Final = 1000.0
 _CODE = Expected("a status code of gRPC that is an error, as UNAVAILABLE or 14")
+
+
+def code_of(status: str | int) -> int:
+    """The number of a status that is given by its name or number."""
+    return status if isinstance(status, int) else 1 + get_args(StatusName).index(status)
 
 
 class CallMatch(ConnectionMatch):
@@ -76,9 +84,10 @@ class GrpcParameters(ProxyParameters):
         Meta(ge=1, le=limits.TRAFFIC_BYTES),
         "Messages of a call that arrive before it is cut (abort), at least 1; default 1.",
     ] = 1
-    delay_ms: Annotated[Milliseconds, "Delay of a message (delay), in milliseconds, 0 to 600000; default 1000."] = (
-        1000.0
-    )
+    delay_ms: Annotated[
+        Milliseconds | None,
+        "Delay of a message (delay; absent: 1000) or of the error (status; absent: 0), in milliseconds, 0 to 600000.",
+    ] = None
     jitter_ms: Annotated[
         Milliseconds, "Delays are drawn evenly from delayMs - jitterMs to delayMs + jitterMs, none below 0; default 0."
     ] = 0.0

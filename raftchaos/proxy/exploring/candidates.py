@@ -2,26 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, ClassVar, Final, NamedTuple, get_args
+from typing import ClassVar, Final, NamedTuple
 
 from raftchaos.core.tickets import Injected
 from raftchaos.model.parameters.proxied import ProxyParameters
-from raftchaos.model.proxy_faults.explore import over_grpc, unfit_candidate
-from raftchaos.model.proxy_faults.grpc import StatusName
+from raftchaos.model.proxy_faults.explore import ON_BYTES, Named, over_grpc, over_http, unfit_candidate
 from raftchaos.model.weak_spots import Candidate
-from raftchaos.proxy.calls import status_of
 from raftchaos.proxy.commands import UPSTREAM, Ending
 from raftchaos.proxy.delayline import NEVER
-from raftchaos.proxy.faults.grpc import Grpc
 from raftchaos.proxy.http1_messages import Exchange, Watcher
 from raftchaos.proxy.toxic import FAULTS, Chunks, Client, Effect, Fault, Toxic
 
-Parameters = Mapping[str, Any]
-Named = tuple[str, Parameters]
-"""A type with its parameters."""
-
-_ON_BYTES: Final = ("blackhole", "latency", "reset_peer")
 _OF_HTTP: Final = ("skipped_http2", "skipped_websock", "unfollowed_", "unchanged")
 
 
@@ -65,50 +56,26 @@ class PerRequest(NamedTuple):
 
 def per_request(candidate: Candidate, seed: int, tally: Tally) -> PerRequest:
     """The faults for a ticket that names this candidate. Raises ValueError."""
-    type_, parameters = _checked(candidate)
-    if type_ == "reset_peer":  # by the clock alone it would hit the next request of the connection
-        parameters = {**parameters, "since": "firstByte"}
-    return PerRequest(_made(_over_http(type_, parameters), seed), _for_calls(type_, parameters, seed), tally)
+    _check(candidate)
+    grpc = over_grpc(candidate)
+    return PerRequest(_made(over_http(candidate), seed), grpc and _made(grpc, seed), tally)
 
 
 def for_everybody(candidate: Candidate, seed: int) -> list[Fault]:
     """The faults for a turn of this candidate. Raises ValueError."""
-    type_, parameters = _checked(candidate)
-    grpc = None if type_ in _ON_BYTES else _for_calls(type_, parameters, seed)
-    faults = [one for one in (_made(_over_http(type_, parameters), seed), grpc) if one is not None]
-    return [*faults, _ResetOthers(ProxyParameters(), seed)] if type_ == "http_error" else faults
+    _check(candidate)
+    grpc = None if candidate.type in ON_BYTES else over_grpc(candidate)
+    faults = [_made(one, seed) for one in (over_http(candidate), grpc) if one is not None]
+    return [*faults, _ResetOthers(ProxyParameters(), seed)] if candidate.type == "http_error" else faults
 
 
-def _checked(candidate: Candidate) -> Named:
+def _check(candidate: Candidate) -> None:
     if expected := unfit_candidate(candidate.type, candidate.parameters, everybody=candidate.everybody):
         raise ValueError(f"found {candidate.type} as {candidate}, expected {expected}")
-    return candidate.type, candidate.parameters
 
 
 def _made(named: Named, seed: int) -> Fault:
     return FAULTS[named[0]].read(named[1], seed)
-
-
-def _for_calls(type_: str, said: Parameters, seed: int) -> Fault | None:
-    named = over_grpc(type_, said)
-    fault = named and _made(named, seed)
-    if isinstance(fault, Grpc) and type_ == "http_error" and said.get("delayMs"):
-        fault.delays = True  # no document can say that of a status
-    return fault
-
-
-def _over_http(type_: str, said: Parameters) -> Named:
-    """A fault of gRPC that did nothing to HTTP/1.1 would seem to hold."""
-    if type_ != "grpc":
-        return type_, said
-    if said.get("action") == "abort":
-        return "http_abort", {}
-    if said.get("action") == "delay":
-        delay = {"latencyMs": said.get("delayMs", 1000.0), "jitterMs": said.get("jitterMs", 0.0)}
-        return "latency", {"direction": said.get("direction", "downstream"), "match": {"path": ["*"]}, **delay}
-    status = said.get("status", "UNAVAILABLE")
-    code = status if isinstance(status, int) else 1 + get_args(StatusName).index(status)
-    return "http_error", {"statusCode": status_of([(b"grpc-status", b"%d" % code)])}
 
 
 class _ResetOthers(Fault):

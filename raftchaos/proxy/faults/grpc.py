@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import ClassVar, get_args
+from typing import ClassVar
 
-from raftchaos.model.proxy_faults.grpc import GrpcParameters, StatusName
+from raftchaos.model.proxy_faults.grpc import DELAY_MS, GrpcParameters, code_of
 from raftchaos.proxy.calls import Call, Touch
 from raftchaos.proxy.chance import draw
 from raftchaos.proxy.editing import NAME_HEADER
@@ -89,9 +89,9 @@ class Grpc(HttpFault):
     def __init__(self, parameters: GrpcParameters, seed: int) -> None:
         super().__init__(parameters, seed)
         self.action = parameters.action
-        self.delays = self.action == "delay"
+        self.delays = self.action == "delay" or (self.action == "status" and bool(parameters.delay_ms))
         self.after = parameters.after_messages
-        self._delay = parameters.delay_ms / 1000
+        self._delay = (DELAY_MS if parameters.delay_ms is None else parameters.delay_ms) / 1000
         self._jitter = parameters.jitter_ms / 1000
         self.directions = DIRECTIONS[parameters.direction]
         self.name: Fields = [(NAME_HEADER.lower(), self.type.encode())] if self.names_itself else []
@@ -99,8 +99,7 @@ class Grpc(HttpFault):
         self.trailers = None if status is None else self._trailers(status, parameters.message)
 
     def _trailers(self, status: str | int, message: str) -> Fields:
-        code = status if isinstance(status, int) else 1 + get_args(StatusName).index(status)
-        return [(b"grpc-status", b"%d" % code), (b"grpc-message", percent_encoded(message)), *self.name]
+        return [(b"grpc-status", b"%d" % code_of(status)), (b"grpc-message", percent_encoded(message)), *self.name]
 
     def delay(self, *position: int) -> float:
         """Seconds by which the message at this position is delayed, never below 0."""

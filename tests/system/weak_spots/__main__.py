@@ -18,7 +18,7 @@ def main() -> int:
     parser.add_argument("--pages", nargs="+", choices=tuple(PAGES), default=tuple(PAGES))
     parser.add_argument("--times", type=int, default=1, help="how often each is searched")
     parser.add_argument("--jobs", type=int, default=3, help="how many are searched side by side")
-    parser.add_argument("--seconds", type=float, default=600, help="the deadline of a search")
+    parser.add_argument("--seconds", type=float, default=3600, help="the deadline; a search takes about 200")
     said = parser.parse_args()
 
     def right(build: str) -> bool:

@@ -12,7 +12,7 @@ from raftchaos.core.exploring.search import Search
 from raftchaos.core.exploring.table import Dealt, Purpose, Table
 from raftchaos.core.tickets import AtEndpoint, AtProxy, Ended, Result, Seen
 from raftchaos.model.weak_spots import Doubt, Ending, Faults, Findings, State
-from tests.unit.exploring.services import Call, Shop
+from tests.unit.exploring.services import KINDS, Call, Shop
 from tests.unit.exploring.stage import Answer, Stage
 
 CALLS = {"mail": Call(), "stock": Call(needed=True)}
@@ -129,6 +129,37 @@ def test_a_pair_that_only_a_third_fault_brings_together_does_not_hold() -> None:
     found = Stage(shop.exploration(), shop).finish(90, every=5)
     assert (found.ending, state(shop, found, "a down + b down")) == (Ending.SETTLED, State.NEVER_TOGETHER)
     assert state(shop, found, "a slow + b down") is State.HELD
+
+
+@pytest.mark.parametrize(("rise", "expected"), [(0.05, State.HELD), (0.2, State.UNDECIDED)])
+@pytest.mark.parametrize("seed", range(2))
+def test_more_responses_of_4xx_than_usual_do_not_hold(seed: int, rise: float, expected: State) -> None:
+    class Strict(Shop):
+        def answer(self, endpoint: str, faults: Faults, *, caches: bool = True) -> Answer:
+            odd = self._random.random() < (rise if faults == self.set("mail down") else 0.05)
+            return Answer(Result.LOOKS_WRONG if odd else Result.SERVED, 20, {"mail": 1}, odd)
+
+    shop = Strict({"mail": Call()}, {"GET /": (100, ["mail"])}, seed)
+    found = Stage(shop.exploration(), shop, seed).finish(60, every=5)
+    assert (state(shop, found, "mail down"), state(shop, found, "mail slow")) == (expected, State.HELD)
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_weak_spots_behind_a_cache_are_found_and_not_called_never_together(seed: int) -> None:
+    calls = {"db": Call(needed=True, cached=0.93, fallbacks=("copy",)), "copy": Call(), "mail": Call()}
+    shop = Shop(calls, {"GET /": (100, ["mail", "db"])}, seed)
+    found = Stage(shop.exploration(), shop, seed).finish(40, every=10)
+    assert {state(shop, found, f"db {one} + copy {two}") for one in KINDS for two in KINDS} == {State.BROKEN}
+    assert state(shop, found, "db down") in (State.OPEN, State.HELD)
+
+
+@pytest.mark.parametrize("usual_ms", [10, 400])
+def test_waits_pile_up_however_slow_the_machine_is(usual_ms: float) -> None:
+    calls = {"front": Call(ms=usual_ms, timeout_ms=usual_ms), "stock": Call(timeout_ms=400)}
+    shop = Shop(calls, {"GET /": (20, ["front"]), "POST /buy": (20, ["front", "stock"])})
+    stage = Stage(shop.exploration(), shop)
+    stage.run(10)
+    assert [shop.named((one.fault,)) for one in stage.findings().strains if one.piles_up] == ["stock slow"]
 
 
 def test_a_pair_that_gave_error_pages_is_not_called_never_together() -> None:

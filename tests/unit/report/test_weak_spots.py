@@ -171,13 +171,6 @@ def test_the_experiment_of_a_weak_spot_has_its_faults_and_watches_customers(numb
     assert (probe.expect["errorShareBelow"], probe.expect["latency"]["belowMs"]) == (0.01, 1000)
 
 
-def test_the_experiment_of_a_weak_spot_behind_grpc_has_a_fault_of_grpc() -> None:
-    made = regression(searched(replace(FINDINGS, reach=(Reach("prices", Passing.ARRIVES, 9, 9, grpc=True),))), 2)
-    (wanted,) = resolve(load_documents(as_yaml([made.document]), "again.yaml"))
-    faults = [(one.type, one.parameters.get("status")) for one in wanted.steps[0].faults]
-    assert faults == [("grpc", "UNAVAILABLE"), ("http_error", None)]
-
-
 def test_the_experiment_keeps_what_the_search_said_beside_its_faults() -> None:
     document = SEARCH.replace(
         "  explore:",

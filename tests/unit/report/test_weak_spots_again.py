@@ -1,0 +1,84 @@
+"""The experiment of a weak spot does to a request what the search did, whatever the fault and the protocol."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import pytest
+from h2.exceptions import ProtocolError
+
+from raftchaos.cli.output import as_yaml
+from raftchaos.model.loading import load_documents, resolve
+from raftchaos.model.proxy_faults.explore import PER_REQUEST
+from raftchaos.model.weak_spots import Findings, Passing, Reach
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.toxic import FAULTS, Fault
+from raftchaos.report.regression import regression
+from tests.unit.proxy.engine_driver import Driver
+from tests.unit.proxy.explored import NOW, OK, explore, get, member
+from tests.unit.proxy.grpc_wire import Wire
+from tests.unit.report.searches import SEARCH, searched, spot
+
+KINDS: list[tuple[str, dict[str, Any]]] = [
+    ("blackhole", {}),
+    ("grpc", {}),
+    ("grpc", {"status": "RESOURCE_EXHAUSTED", "delayMs": 1500}),
+    ("grpc", {"action": "delay"}),
+    ("grpc", {"action": "abort"}),
+    ("http_abort", {"afterBytes": 1}),
+    ("http_abort", {"afterBytes": 0, "ending": "stall"}),
+    ("http_error", {"statusCode": 429}),
+    ("http_error", {"statusCode": 504, "delayMs": 1500}),
+    ("http_modify", {"statusCode": 500}),
+    ("latency", {"latencyMs": 1500}),
+    ("reset_peer", {"afterMs": 200}),
+]
+Met = list[object]
+"""What a client has got after each second."""
+
+
+def request(faults: Sequence[Fault]) -> Met:
+    driver, met = Driver(list(faults), NOW), Met()
+    driver.client(get(f"baggage: {member(1, 0)}"))
+    if driver.sent[UPSTREAM] and driver.over is None:
+        driver.service(OK)
+    for _ in range(3):
+        met.append((driver.sent[DOWNSTREAM], driver.over))
+        driver.advance(1)
+    return met
+
+
+def call(faults: Sequence[Fault]) -> Met:
+    wire, met = Wire(), Met()
+    wire.driver.set_faults(*faults)
+    with contextlib.suppress(ProtocolError):  # the service is told that the call was cut
+        wire.unary(baggage=member(1, 0))
+    for _ in range(3):
+        got = wire.got[0][1]
+        status = "14" if wire.driver.over else (got.head | got.trailers).get("grpc-status")
+        met.append((status, got.reset))
+        wire.driver.advance(1)
+        wire.pump()
+    return met
+
+
+@pytest.mark.parametrize(("client", "calls"), [(request, 0), (call, 9), (request, 5), (call, 4)])
+@pytest.mark.parametrize(("type_", "parameters"), KINDS)
+def test_a_client_meets_the_same(
+    type_: str, parameters: dict[str, Any], client: Callable[[Sequence[Fault]], Met], calls: int
+) -> None:
+    assert {type_ for type_, _ in KINDS} == {*PER_REQUEST}
+    kinds = json.dumps([{"name": "it", "type": type_, "parameters": parameters}])
+    findings = Findings(weak_spots=(spot(0),), reach=(Reach("prices", Passing.ARRIVES, 9, 9, calls),))
+    report = searched(findings, SEARCH.replace("known: [[mail.slow]]", f"faults: {kinds}"))
+    assert report.task.exploration is not None
+    in_the_search = client(explore("prices", report.task.exploration.candidates[0]).parts(NOW))
+    (wanted,) = resolve(load_documents(as_yaml([regression(report, 1).document]), "again.yaml"))
+    again = client([FAULTS[one.type].read(one.parameters, 1) for one in wanted.steps[0].faults])
+    assert in_the_search != client([])
+    if (type_, client) == ("reset_peer", call):  # one call has no connection of its own that could be reset later
+        del again[0], in_the_search[0]
+    assert again == in_the_search
