@@ -218,5 +218,12 @@ KNOWN: dict[str, tuple[Situation, *tuple[str, ...]]] = {
 OPEN: tuple[str, ...] = ()
 OPEN_SEEDS: set[int] = set()
 """Of those that the tests play."""
-BY_CHANCE = {"one of three requests fails": 6007853, "a request fails in the second in which a fault begins": 5010765}
-"""Errors that depend on which requests fail, so that only their seed shows them."""
+BY_CHANCE = {
+    "one of three requests fails": (6007853, "it broke"),
+    "a request fails in the second in which a fault begins": (5010765, "it broke"),
+    "good answers after a burst do not make up for the next one": (7016549, "it broke"),
+    "the node that asks is lost after the first second of five": (7020462, "nobody saw it survive"),
+    "the node that asks is back for the last two seconds": (6234839, "nobody saw it survive"),
+    "an outage as long as a hiccup touches one second more": (7002417, "nobody saw it survive"),
+}
+"""Errors that depend on which requests fail, and when, so that only their seed shows them; and the truth of each."""

@@ -27,9 +27,10 @@ def test_the_oracle_knows_what_is_right(name: str) -> None:
 
 @pytest.mark.parametrize("name", BY_CHANCE)
 def test_known_by_its_seed(name: str) -> None:
-    found = judged(BY_CHANCE[name])
+    seed, truth = BY_CHANCE[name]
+    found = judged(seed)
     assert found is not None
-    assert found.right.truth.startswith("it broke"), "the seed draws another situation now"
+    assert found.right.truth.startswith(truth), "the seed draws another situation now"
     assert not found.wrong, found.reason
 
 

@@ -30,7 +30,7 @@ _STEADY: Final = 7_000  # ms without a bad answer until a service counts as heal
 _ROOM: Final = 0.1  # how far above its bound a throughput still counts, and so makes up for a slow second
 _TOGETHER: Final = 5  # seconds of which the throughput is summed up: few requests come unevenly
 _SPEAKS: Final = 10_000  # ms for which a second with requests speaks at most, if none come after it
-_SOME: Final = 1 / 3  # part of the time in which somebody must have seen a service answer well
+_MOSTLY: Final = 0.5  # part of the time in which somebody must have seen a service answer well
 
 
 class Standing(NamedTuple):
@@ -112,7 +112,8 @@ class Promise:
         seen_ms = self.seen.seen_ms(until_ms)
         if self.seen.first_ms is None:
             return self.counted.never_good() if self.seen.answers else self.counted.unanswered()
-        if seen_ms <= _SOME * whole_ms and whole_ms and whole_ms - seen_ms >= self.hiccup_ms * once:
+        needed = min(_MOSTLY, (1 - self.share) ** 2)  # with this share wrong, so much lies between two good answers
+        if seen_ms < needed * whole_ms and whole_ms - seen_ms >= self.hiccup_ms * once:
             return self.counted.hardly_seen(seen_ms, whole_ms)
         lost = not self._past[0] and self.seen.gap_ms > self.hiccup_ms + _HANDOVER  # with the node that had asked
         if lost or (self.seen.gap_ms and self.seen.bad):
@@ -123,7 +124,7 @@ class Promise:
     def maybe_too_many(self, *, ended: bool = True) -> str:
         """The same of the share alone. The worst burst is tolerated if it has `ended`, among several good answers."""
         asked, bad = self.seen.asked, self.seen.bad
-        asked, bad = self._beside if ended and asked - bad > _ENDED else (asked, bad)
+        asked, bad = self._beside(self.seen.burst) if ended and asked - bad > _ENDED else (asked, bad)
         return "" if self._kept(asked, bad) else self.counted.too_many()
 
     def maybe_away(self, until_ms: int, *, once: bool = True) -> str:
@@ -166,16 +167,14 @@ class Promise:
 
     def _too_many(self, *, over: bool) -> bool:
         """Whether certainly more answers were wrong than may be, beside one burst, and than were before."""
-        (asked, bad), (past, ill) = self._beside, self._past
+        (asked, bad), (past, ill) = self._beside(self.seen.widest), self._past
         if not over or chance(self.share, asked, bad) >= _BESIDE * self._risk:
             return False
         return not ill or chance(1 - bad / asked, past, past - ill) < _ALIKE
 
-    @property
-    def _beside(self) -> tuple[float, float]:
+    def _beside(self, burst: tuple[float, float]) -> tuple[float, float]:
         """How many answers there were beside the worst burst, which is tolerated, and how many of them were bad."""
-        bad, asked = self.seen.burst
-        return self.seen.asked - asked, self.seen.bad - bad
+        return self.seen.asked - burst[1], self.seen.bad - burst[0]
 
 
 class OfAnswers(Promise):
@@ -202,15 +201,16 @@ class OfRequests(Promise):
     def __init__(self, probe: ResolvedProbe, share: float, risk: float, below_ms: float = 0) -> None:
         """Requests that take `below_ms` or longer are bad, too; 0: only failed ones are."""
         super().__init__(probe, share, _SPEAKS // 2, risk)
-        self._below_ms = below_ms
+        self._below_ms, self.seen.grain_ms = below_ms, 1000
         self._breach = Breach(share, risk, max(1, probe.hiccup_seconds))
 
     def compare(self, before: Sequence[Answer]) -> None:
         super().compare(before)
         busy = [one.begin_ms for one in before if one.asked]
         if len(busy) > 1:
-            self.seen.speaks_ms = min(_SPEAKS, 2 * (busy[-1] - busy[0]) // (len(busy) - 1))
             self.seen.rate = 1000 * self._past[0] / (busy[-1] + 1000 - busy[0])
+            due_ms = int(1000 + 2000 / self.seen.rate) if self.seen.rate else _SPEAKS  # two more were due
+            self.seen.speaks_ms = min(_SPEAKS, 2 * (busy[-1] - busy[0]) // (len(busy) - 1), due_ms)
 
     def take(self, one: Answer, window: tuple[int, int] = ALWAYS) -> None:
         self._breach.see(one.asked, one.bad)

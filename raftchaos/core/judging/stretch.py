@@ -84,8 +84,10 @@ class Stretch:
         self.asked = self.bad = self.failed = 0.0
         self.answers = self._ill = self._good_ill = 0  # those of which more were bad than may be, and in the last row
         self._rows = 1  # of good answers
-        self.burst = 0.0, 0.0
-        """How many answers were bad in the worst burst, and how many it had."""
+        self.burst = self.widest = 0.0, 0.0
+        """How many answers were bad in the worst burst, and how many it had: for certain, and at most."""
+        self.grain_ms = 0
+        """Answers of so much time are counted together. A burst may begin within it, and end within another."""
         self.first_ms: int | None = None
         """How long after the begin of its window the first good answer was asked; None: there was none."""
         self.good = 0
@@ -216,13 +218,24 @@ class Stretch:
             self._failing_ms = self._failing_ms + 1000 * min(late, max(1, self.rate)) / self.rate if most else 0
             self.failing_ms = max(self.failing_ms, self._failing_ms)
         beyond = max(0.0, late - (self._burst_ms / 1000 + _UNEVEN) * self.asked / (self.answers + 1))
+        while self._recent and self._recent[-1].begin_ms > one.begin_ms:  # a new leader hears an earlier asker later
+            self._recent.pop()
         if self._burst_ms:
             self._recent.append(one._replace(asked=one.asked - beyond, bad=one.bad - beyond))
-        while self._recent and self._recent[0].begin_ms <= one.begin_ms - self._burst_ms:
+        while self._recent and self._recent[0].begin_ms <= one.begin_ms - self._burst_ms - self.grain_ms:
             self._recent.popleft()
-        if one.bad:
-            bad, asked = (sum(getattr(recent, of) for recent in self._recent) for of in ("bad", "asked"))
-            self.burst, self.bad_ms = max(self.burst, (bad, asked)), one.begin_ms
+        self.bad_ms = one.begin_ms if one.bad else self.bad_ms
+        if any(recent.bad for recent in self._recent):
+            self._see_burst(one)
+
+    def _see_burst(self, last: Answer) -> None:
+        within = [one for one in self._recent if one.begin_ms > last.begin_ms - self._burst_ms]
+        bad, asked = sum(one.bad for one in within), sum(one.asked for one in within)
+        self.burst = max(self.burst, (bad, asked))
+        if last.bad:  # its first and its last second together have no more requests than a whole one
+            room = max(one.asked for one in self._recent) - self._recent[-1].bad
+            first = min(room, sum(one.bad for one in self._recent) - bad)
+            self.widest = max(self.widest, (bad + first, asked + first))
 
     def _close(self, at_ms: int) -> None:
         self._most_ms, self._longest, self._outage = self.most_ms(at_ms), self.outage(at_ms), Outage()

@@ -245,7 +245,8 @@ def test_a_request_that_ends_after_a_fault_counts_for_it(hang: range, end: str, 
 
 def test_a_second_in_which_requests_only_wait_is_no_request() -> None:
     result = play(World(), 20.0, lambda second: (0, 0, True) if second % 4 and second < 20 else (20, 0, False))
-    assert "none of 80 requests" in result.reason
+    (seen,) = result.judged.probes
+    assert (seen.under.asked, seen.under.bad) == (80, 0)
 
 
 _NOBODY = Waiting()
