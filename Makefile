@@ -17,11 +17,11 @@ help:
 	@echo "make test         unit tests, simulation and one smoke test of real peers (about three minutes on two cores)"
 	@echo "make simulate     whole clusters on virtual time: SEEDS=1000 of them, or SEED=17 once more with its trace"
 	@echo "make truths       experiments on services whose truth is known, and which verdicts are wrong: N=1000 FIRST=1"
-	@echo "make test-system  real processes, kills, pauses, and two minutes of torture (under half an hour)"
+	@echo "make test-system  real processes, kills, pauses, and two minutes of torture (under 25 minutes)"
 	@echo "make verdicts     services of every kind with known truths, and whether the verdicts are right (as root)"
 	@echo "make weak-spots   a real shop is searched twenty times, and what is found is compared with what is true"
 	@echo "make test-pods    experiments and faults in the pods of a Kubernetes with nodes (seven minutes; nothing else beside it)"
-	@echo "make test-vm      the part of it that needs netem, cgroup v2 and systemd, in a virtual machine (under 10 minutes)"
+	@echo "make test-vm      the faults that need netem, cgroup v2 and systemd, in a virtual machine (under 10 minutes)"
 	@echo "make docs         the documentation as a site with a search, in build/docs; a dead link is an error"
 	@echo "make lint         ruff, mypy and the directions of the imports"
 	@echo "make mutants      each protecting mechanism switched off, and which test notices"
@@ -53,11 +53,11 @@ docs: $(READY)
 test: $(READY)
 	$(PYTEST) -q -n 4 --dist worksteal tests/unit tests/simulation tests/verdicts tests/system/cluster/test_smoke.py
 
-# Three at a time, one of them at first the virtual machine, and a fourth process for tests that mostly wait
-# (tests/system/conftest.py). A whole Kubernetes needs the machine for itself.
+# Three at a time, and a fourth process for tests that mostly wait (tests/system/conftest.py). A whole Kubernetes needs
+# the machine for itself, and an emulated one a processor: those are `test-pods` and `test-vm`.
 test-system: $(READY)
 	$(PYTEST) -v --timeout 300 -n 4 --dist loadfile --no-loadscope-reorder -p no:cacheprovider \
-	  --ignore tests/system/kubernetes/pods tests/system
+	  --ignore tests/system/kubernetes/pods --ignore tests/system/debian tests/system
 
 # Each service is played twice, with its own peer. JOBS=4 spares a busy machine, WORDS=redis chooses by name.
 JOBS ?= 10
@@ -73,7 +73,7 @@ weak-spots: $(READY)
 test-pods: $(READY)
 	$(PYTEST) -v --timeout 600 -p no:cacheprovider tests/system/kubernetes/pods
 
-# Debian's kernel, emulated, with this machine's files: as root, on x86-64. `make test-system` does it too.
+# Debian's kernel, emulated, with this machine's files: as root, on x86-64.
 test-vm: $(READY)
 	$(PYTEST) -v -p no:cacheprovider tests/system/debian
 

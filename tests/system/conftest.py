@@ -16,7 +16,7 @@ from tests.system.harness import Cluster, Shop
 from tests.system.traffic import Upstream
 
 FIRST = (
-    *("test_on_debian", "test_torture", "test_panels"),
+    *("test_torture", "test_panels"),
     *("/faults/network/", "/faults/processes/", "/faults/proxy/"),
     *("test_power_cut", "test_clock", "test_the_first_ten_minutes"),
 )
