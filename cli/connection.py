@@ -14,12 +14,13 @@ import click
 
 from raftchaos.address import DEFAULT_API
 from raftchaos.cli.output import ASKED, leading, typed
-from raftchaos.errors import RaftchaosError
+from raftchaos.errors import RaftchaosError, Unreachable
 
 if TYPE_CHECKING:
     from raftchaos.client import Client
 
 PEER_VARIABLE = "RAFTCHAOS_PEER"
+_OF_INIT = "chaos/peer.yaml"
 
 T = TypeVar("T")
 
@@ -56,7 +57,12 @@ def ask(
         return asyncio.run(asking())
     except RaftchaosError as error:
         meant = error.details.get("meant")
-        error.hint = f"{error.hint}: {_asking(meant, peers)}" if meant and context else leading(error.hint)
+        if meant and context:
+            error.hint = f"{error.hint}: {_asking(meant, peers)}"
+        elif error.hint == Unreachable.spec.hint and os.path.isfile(_OF_INIT):  # without it a peer has no proxies
+            error.hint = error.hint.replace("`raftchaos peer`", f"`raftchaos peer --config {_OF_INIT}`")
+        else:
+            error.hint = leading(error.hint)
         raise
 
 

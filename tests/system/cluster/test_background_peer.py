@@ -104,6 +104,9 @@ def test_a_service_that_does_not_use_its_proxy_is_told_before_the_first_fault(la
                 assert (f"{told} {proxy['upstream']}, then run it again: `{RUN} --wait" in said) is missing, said
                 for when in ("before", "during"):
                     assert re.search(rf"page +{when} the faults +\d+ ms +\d+ ms", said), said
+        with running(laptop.folder, port, sys.executable, "-c", SERVICE, str(port), str(database)):  # it has left again
+            last = laptop.type(f"{RUN} --wait 2>&1", code=4).splitlines()[-1]
+        assert f"let your service connect to {proxy['listen']} instead of" in last
         laptop.type(f"kill {pid_of(laptop.settings['listen'])}")
         log = laptop.folder / "state" / "raftchaos" / "shop" / "peer.log"
         wait_until(lambda: "shop has ended" in log.read_text(), 30, "the peer has ended")

@@ -130,6 +130,15 @@ def test_a_mistake_is_one_sentence_that_ends_in_the_command_to_type(
     assert not re.search(r"[.?!][ ;]", said), "it is one sentence"
 
 
+def test_the_peer_to_start_is_that_of_the_project(
+    raftchaos: Callable[..., Done], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftchaos.client.ways.peers_here", list)  # those of other tests
+    assert raftchaos("status", "--peer", "127.0.0.1:1").err.endswith("`raftchaos peer`\n")
+    assert raftchaos("init", *GIVEN).code == 0
+    assert raftchaos("status", "--peer", "127.0.0.1:1").err.endswith("`raftchaos peer --config chaos/peer.yaml`\n")
+
+
 def test_several_problems_keep_a_line_each(raftchaos: Callable[..., Done]) -> None:
     assert raftchaos("init", *GIVEN).code == 0
     Path(SLOW).write_text(Path(SLOW).read_text().replace(": 200\n", ": 200ms\n").replace(": 30\n", ": 30s\n"))
