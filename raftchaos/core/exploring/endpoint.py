@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from itertools import islice
+from math import prod
 from typing import Final
 
 from raftchaos.core.exploring.baseline import LOOK, Baseline
@@ -48,7 +49,7 @@ class Endpoint:
         self.noisy = baseline.noisy
         self._stale = True
         self._learned = 0
-        self._seldom: set[int] = set()
+        self._seldom: dict[int, float] = {}  # by fault, which share of the requests reaches its proxy
         self._drawn: deque[tuple[Dealt, list[tuple[Faults, Proof]]]] = deque()
         self._proofs_of: dict[Dealt, list[tuple[Faults, Proof]]] = {}
         self._failures: deque[Faults] = deque(maxlen=64)
@@ -166,7 +167,8 @@ class Endpoint:
             self.suspects.see(touched, failed, odd, baseline.failing)
         for faults, proof in sets:
             proof.drawn += 1
-            proof.seldom = proof.seldom or not self._seldom.isdisjoint(faults)
+            if not self._seldom.keys().isdisjoint(faults):
+                proof.reach = prod(self._seldom.get(fault, 1.0) for fault in faults)
             if faults == touched and not dealt.bad:
                 proof.alone += 1
             elif faults == dealt.faults:
@@ -188,7 +190,7 @@ class Endpoint:
         self._stale |= routes.widen(history)
         self._stale |= routes.review(routes.seldom(history), history)
         self._stale |= routes.prune(history)
-        self._seldom = {fault for proxy in routes.seldom(history) for fault in field.at[proxy]}
+        self._seldom = {fault: share for proxy, share in routes.seldom(history).items() for fault in field.at[proxy]}
 
     def _measure(self, dealt: Dealt, ended: Ended) -> None:
         baseline = self.baseline

@@ -12,6 +12,7 @@ from raftchaos.model.weak_spots import Doubt
 SWEPT: Final = 8
 """After this many good requests a set is unlikely to be a weak spot."""
 _ALONE: Final = 3  # good requests
+_DUE: Final = 5  # requests that would have met a set by chance: if none has, none does
 
 
 class Proof(Struct, array_like=True, gc=False):
@@ -36,8 +37,9 @@ class Proof(Struct, array_like=True, gc=False):
     out_alone: int = 0
     usual: float = 0.0
     """How many would have looked like errors without faults."""
-    seldom: bool = False
-    """Few requests reach one of its proxies, whatever they have drawn, as behind a cache."""
+    reach: float = 1.0
+    """Below 1 if few requests reach some of its proxies, whatever they have drawn, as behind caches: the share that
+    would reach them all, if they had nothing to do with each other."""
     unseen: bool = False
     """It has a fault for everybody: nobody sees whether the others of a ticket keep a request from that."""
 
@@ -70,7 +72,9 @@ class Proof(Struct, array_like=True, gc=False):
     @property
     def apart(self) -> bool:
         """Whether requests hardly meet it without the help of another fault, once there is a `doubt`."""
-        return not self.touched or (self.won and not self.failed and self.odd <= 2 * self.usual)
+        if not self.touched:
+            return self.drawn * self.reach >= _DUE
+        return self.won and not self.failed and self.odd <= 2 * self.usual
 
     @property
     def examined(self) -> float:
@@ -85,11 +89,13 @@ class Proof(Struct, array_like=True, gc=False):
 
     def doubt(self, noisy: bool) -> Doubt:
         """Why more tickets are not worth it, if so. `noisy`: too many requests fail without any fault."""
-        patience = 4 if self.seldom else 1
+        patience = 4 if self.reach < 1 else 1
         if self.won:
             return Doubt.RARE if self.missed > patience * 40 * (1 + self.alone) else Doubt.NONE
         bad = self.failed + max(0.0, self.odd - self.usual)
         most = 30 if noisy else 500 + min(1000, 30 * self.usual)
         if self.touched >= most or (bad >= 20 and bad >= 0.07 * self.touched and self.money < 1):
             return Doubt.ERROR_TEXT if self.odd > self.failed else Doubt.FAILS_SOMETIMES
+        if not self.touched and self.drawn * self.reach < _DUE <= patience * 1000 * self.reach:
+            return Doubt.NONE
         return Doubt.RARE if self.drawn > patience * min(1000, 40 + 7 * self.touched) else Doubt.NONE

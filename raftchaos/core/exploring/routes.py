@@ -82,13 +82,14 @@ class Routes:
                 self.to[proxy], found = [()], True
         return found
 
-    def seldom(self, history: History) -> list[str]:
-        """The proxies that need no fault, and that few requests reach."""
+    def seldom(self, history: History) -> dict[str, float]:
+        """The proxies that need no fault, and that few requests reach; and which share does."""
         requests, everybody = history.having(()), self._field.everybody
         told = (
             proxy for proxy, routes in self.to.items() if () in routes and self._field.at[proxy][0] not in everybody
         )
-        return [proxy for proxy in told if history.reaching(requests, [proxy]) < _SELDOM * requests.bit_count()]
+        reaching, count = {proxy: history.reaching(requests, [proxy]) for proxy in told}, requests.bit_count()
+        return {proxy: some / count for proxy, some in reaching.items() if some < _SELDOM * count}
 
     def review(self, seldom: Collection[str], history: History) -> bool:
         """A fallback is reached now and then without any fault, when what it stands in for fails by itself. Takes such

@@ -153,6 +153,12 @@ def test_weak_spots_behind_a_cache_are_found_and_not_called_never_together(seed:
     assert state(shop, found, "db down") in (State.OPEN, State.HELD)
 
 
+def test_a_pair_behind_two_caches_is_not_called_never_together() -> None:
+    shop = Shop({"a": Call(cached=0.95), "b": Call(cached=0.95)}, {"GET /": (100, ["a", "b"])}, 13)
+    found = Stage(shop.exploration(), shop, 13).finish(60, every=10)
+    assert State.NEVER_TOGETHER not in {cell.state for cell in found.cells}
+
+
 @pytest.mark.parametrize("usual_ms", [10, 400])
 def test_waits_pile_up_however_slow_the_machine_is(usual_ms: float) -> None:
     calls = {"front": Call(ms=usual_ms, timeout_ms=usual_ms), "stock": Call(timeout_ms=400)}
