@@ -162,9 +162,10 @@ def _meant(missing: Path) -> str:
     `init` writes them."""
     import difflib
 
+    here = [Path(word) for word in shlex.split(typed().strip("`")) if word.endswith(ENDINGS) and os.path.exists(word)]
     with contextlib.suppress(OSError):
         for folder in (*Path.cwd().parents[:-1], *sorted(Path().iterdir())):
-            if os.path.exists(folder / missing):
+            if all(os.path.exists(folder / file) for file in (missing, *here)):
                 return f"it is in another folder: `cd {shlex.quote(str(folder))} && {typed().strip('`')}`"
     there: dict[str, Path] = {}
     for folder in (Path("chaos/experiments"), missing.parent):
