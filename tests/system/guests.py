@@ -18,6 +18,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
 PROJECT: Final = Path(__file__).parents[2]
+WITH_US: Final = ("setpriv", "--pdeathsig", "KILL")
+"""Before a command: it ends with the tests, also if those are killed."""
 _MARK: Final = b"--> "
 
 
@@ -51,7 +53,7 @@ class Guest(ABC):
 
     def __enter__(self) -> Self:
         self.folder.mkdir(parents=True, exist_ok=True)
-        command = self.command()
+        command = [*WITH_US, *self.command()]
         with self.log.open("wb") as log:
             self._process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log, start_new_session=True

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from tests.system.debian.kernel import SHARER, SYSTEMD, Kernel
-from tests.system.guests import PROJECT, Guest
+from tests.system.guests import PROJECT, WITH_US, Guest
 
 _MEGABYTES: Final = 1536
 _SHARED_WITHIN: Final = 20.0
@@ -108,7 +108,7 @@ class DebianMachine(Guest):
         socket = self.folder / "host.sock"
         with (self.folder / "sharer.log").open("wb") as log:
             self._sharer = subprocess.Popen(
-                [SHARER, f"--socket-path={socket}", *_SHARING],
+                [*WITH_US, SHARER, f"--socket-path={socket}", *_SHARING],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
