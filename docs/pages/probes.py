@@ -32,8 +32,9 @@ A verdict covers the time that was observed. An experiment has three parts, and 
 - **A step** breaks the service if it had no good answer for longer than `hiccupSeconds`, or was bad for a larger share
   of the time than `expect.errorShareBelow` allows; one burst of up to `hiccupSeconds` is not counted. The task then
   ends, and all faults are reverted. `failureThreshold` only says after how many bad answers in a row a step may end
-  early. The service survived the step if it was seen to be healthy for more than a third of it, so a step must not be
-  shorter than `intervalSeconds`. In the mode `sequential` the step of each node is judged by itself.
+  early. The service survived the step if it was seen to be healthy for at least half of it (not counting the
+  errors that it is allowed), so a step must not be shorter than `intervalSeconds`.
+  In the mode `sequential` the step of each node is judged by itself.
 - A request counts for the step in which it was sent, also if it fails up to 35 seconds later. A step with a `pulse`
   also breaks a service that breaks between the pulses. After a one-shot fault, such as a kill, every outage longer
   than `hiccupSeconds` breaks the service, until it has been healthy for ten seconds.

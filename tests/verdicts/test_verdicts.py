@@ -34,6 +34,12 @@ def test_known_by_its_seed(name: str) -> None:
     assert not found.wrong, found.reason
 
 
+def test_an_outage_in_which_the_asking_node_is_lost_is_no_hiccup() -> None:
+    found = judged(9607644)
+    assert found is not None
+    assert "others are missing for 4 s" in found.reason
+
+
 @pytest.mark.parametrize("first", range(1, 161, 40))
 def test_generated(first: int) -> None:
     found = [one for seed in range(first, first + 40) if (one := judged(seed))]

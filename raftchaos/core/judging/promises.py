@@ -112,9 +112,10 @@ class Promise:
         seen_ms = self.seen.seen_ms(until_ms)
         if self.seen.first_ms is None:
             return self.counted.never_good() if self.seen.answers else self.counted.unanswered()
-        needed = min(_MOSTLY, (1 - self.share) ** 2)  # with this share wrong, so much lies between two good answers
+        wrong = self.seen.bad / max(self.seen.asked, 1)
+        needed = _MOSTLY * (1 - wrong if wrong <= self.share else 1)  # the time of errors that may be is not asked for
         if seen_ms < needed * whole_ms and whole_ms - seen_ms >= self.hiccup_ms * once:
-            return self.counted.hardly_seen(seen_ms, whole_ms)
+            return self.maybe_away(until_ms, once=False) or self.counted.hardly_seen(seen_ms, whole_ms)
         lost = not self._past[0] and self.seen.gap_ms > self.hiccup_ms + _HANDOVER  # with the node that had asked
         if lost or (self.seen.gap_ms and self.seen.bad):
             return self.counted.incomplete(self.seen.gap_ms)

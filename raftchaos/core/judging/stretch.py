@@ -115,7 +115,8 @@ class Stretch:
             self._window, self._served_ms = window, window[0]
         self.gap_ms *= one.begin_ms >= self.last_ms  # else a new leader hears an earlier asker, who fills the gap
         gap_ms = one.begin_ms - (max(self._ended_ms, window[0]) or one.begin_ms)
-        if gap_ms > 2 * _LITTLE + (self.speaks_ms - self._timeout_ms) * bool(one.asked):
+        late_ms = _LITTLE if self._outage.answers else 2 * _LITTLE  # an outage may have gone on meanwhile
+        if gap_ms > late_ms + (self.speaks_ms - self._timeout_ms) * bool(one.asked):
             self.gap_ms = max(self.gap_ms, gap_ms)
             self._most_ms = max(self._most_ms, one.begin_ms - (self._served_ms or one.begin_ms))
         if one.served:
