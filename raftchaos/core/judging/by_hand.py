@@ -119,4 +119,4 @@ def _others(state: ClusterState, task: Task, since_ms: int, until_ms: int) -> It
         if ended.services and ended.started_ms <= until_ms and (ended.recovering_ms or ended.ended_ms) >= since_ms:
             found.add(ended.id)
     if found := found - {task.id}:
-        yield f"faults of {listing([quoted(name) for name in sorted(found)], 2)} were active at the same time"
+        yield f"faults of {listing([quoted(name) for name in sorted(found)], 2)} were active then, or just before"

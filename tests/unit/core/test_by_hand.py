@@ -106,11 +106,11 @@ def test_faults_of_others_at_the_same_time_also_of_those_that_have_ended() -> No
     world.accept("long", orchestration("parallel", step("one", 100, faults=(replace(LOAD, type="http_error"),))))
     world.accept("other", orchestration("parallel", step("one", 5)))
     world.pass_time(1)
-    assert said(world, "long") == "faults of 'other' were active at the same time"
+    assert said(world, "long") == "faults of 'other' were active then, or just before"
     world.finish("other")
     world.pass_time(30)
     ended = (world.result("other").ended_ms - START_MS) / 1000
-    assert said(world, "long", until=2) == "faults of 'other' were active at the same time"
+    assert said(world, "long", until=2) == "faults of 'other' were active then, or just before"
     assert said(world, "long", since=ended + 11) == ""
 
 

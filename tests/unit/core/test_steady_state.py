@@ -295,7 +295,7 @@ def test_a_verdict_says_which_other_tasks_had_faults_at_that_time() -> None:
     world.answers["answers"] = BAD
     result = world.finish("t")
     assert result.verdict == "inconclusive"
-    assert result.reason.endswith("; faults of 'other' were active at the same time")
+    assert result.reason.endswith("; faults of 'other' were active then, or just before")
 
 
 def remembered(world: World) -> list[Sent]:
