@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Protocol
 from raftchaos.cli.output import obeying, plain, redraws, word
 from raftchaos.cli.task_view import runs_of, searched_quietly, under_way
 from raftchaos.model.explained import explained
+from raftchaos.model.runs import RunStatus
 from raftchaos.model.statuses import FINAL
 
 if TYPE_CHECKING:
@@ -71,7 +72,7 @@ class Search:
 
 
 class Lines:
-    """A line for each change of the task or of a run."""
+    """A line for each change of the task, or of a run once it has begun."""
 
     def __init__(self, say: Callable[[str], None] = to_stderr) -> None:
         self._say = say
@@ -86,6 +87,8 @@ class Lines:
             told = under_way(view)
             self._tell("task", view.status, f"task {view.id}: {view.status}{told and f' ({told})'}")
         for step, run in () if searched_quietly(view) else runs_of(view):
+            if run.status in (RunStatus.PLANNED, RunStatus.GRANTED):  # nothing has happened to the service yet
+                continue
             reason = f" ({explained(run.reason)})" if run.reason else ""
             place = f"step {step.index + 1}/{count} {step.name}"
             self._tell(run.id, run.status, f"{place}: {run.node} {run.status}{reason}")

@@ -186,12 +186,12 @@ def test_exit_codes_of_tasks(status: str, verdict: str | None, code: int) -> Non
 def test_lines_tell_each_change_once() -> None:
     said: list[str] = []
     lines = Lines(said.append)
-    lines.update(task(run(status="granted")))
-    lines.update(task(run(status="granted")))
+    for status in ("planned", "granted", "active", "active"):
+        lines.update(task(run(status=status)))
     lines.update(task(run(status="interrupted", reason="halted"), status="halted"))
     assert said == [
         "task t: running",
-        "step 1/1 slow [web]: node-1 granted",
+        "step 1/1 slow [web]: node-1 active",
         "step 1/1 slow [web]: node-1 interrupted (halted)",
         "task t: halted",  # last, as it was
     ]
