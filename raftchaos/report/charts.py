@@ -125,7 +125,7 @@ def _charts(report: TaskReport, time: Time, shade: Markup) -> Iterator[Markup]:
         for place, (asked, bad) in enumerate(zip(seen.requests, seen.failed, strict=True))
     ]
     bad = [Curve("failed", "failed", shares)]
-    yield _chart("Failed or unanswered", bad, time, shade, lambda top: f"{top:g} %", 100)
+    yield _chart("Failed or waiting", bad, time, shade, lambda top: f"{top:g} %", 100)
     slow = [Curve("p50", "p50", seen.p50), Curve("p95", "p95", seen.p95), Curve("p99", "p99", seen.p99)]
     yield _chart("Response time", slow, time, shade, _milliseconds)
 
