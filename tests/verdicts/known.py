@@ -224,6 +224,7 @@ BY_CHANCE = {
     "good answers after a burst do not make up for the next one": (7016549, "it broke"),
     "the node that asks is lost after the first second of five": (7020462, "nobody saw it survive"),
     "the node that asks is back for the last two seconds": (6234839, "nobody saw it survive"),
+    "a kill is paused, and only afterwards somebody asks": (10007808, "a step was cut short"),
     "an outage as long as a hiccup touches one second more": (7002417, "nobody saw it survive"),
 }
 """Errors that depend on which requests fail, and when, so that only their seed shows them; and the truth of each."""

@@ -46,7 +46,6 @@ POOLS: Final = 30.0
 """Seconds after the last fault for which it is watched until clients keep as many connections as before, at most."""
 
 _BETWEEN: Final = "and between the pulses, "
-_CUT: Final = (reasons.PAUSED, reasons.NODE_DRAINED)  # nobody waited until the target of a one-shot fault was back
 _FEW: Final = 5  # answers are waited for after a one-shot fault, unless they take too long
 _BEFORE: Final = 15_000  # ms before the last fault was off, in which what made the service ill may have happened
 
@@ -251,7 +250,6 @@ class SteadyStates(Judge):
         if part.once:  # what it ended was away for so long
             away = [one for probe in probes for one in probe.again(part.away) if whole_ms >= one.hiccup_ms]
             doubts += [one.doubt(part.off_ms, whole_ms, once=True) for one in away]
-            doubts += [f"the step was cut short: {run.reason}" for run in part.runs if run.reason in _CUT]
         doubt = probes_hit(task, part.runs) or next(filter(None, doubts), "")
         few = part.once and any(one.seen.answers < _FEW for one in found)
         wait = LATEST + slowest(task) if doubt or few else 0.0  # who has asked under the fault may still wait

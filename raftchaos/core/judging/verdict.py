@@ -17,6 +17,7 @@ from raftchaos.model.statuses import ASSERTION, NO_EVIDENCE, UNDECIDED, TaskStat
 
 _TELLING: Final = (RunStatus.SUCCEEDED, RunStatus.DONE, RunStatus.FAILED)
 """Runs whose reason says why their faults touched nothing; that of others says who ended them."""
+_CUT: Final = (reasons.PAUSED, reasons.NODE_DRAINED)  # nobody waited until the target of a one-shot fault was back
 MAYBE: Final = " (it may have happened, and is not repeated)"
 
 
@@ -132,6 +133,8 @@ def without_evidence(progress: Progress) -> str:
             last = next((run for run in reversed(runs) if slot_of(progress.task, run.id) == slot), None)
             if state is SlotState.SKIPPED and last is not None:
                 return f"{NO_EVIDENCE}: the step {name} did not take place on {last.node}: {last.reason}"
+        if not steps[index].lasts and (cut := next((run.reason for run in runs if run.reason in _CUT), "")):
+            return f"{NO_EVIDENCE}: the step {name} was cut short: {cut}"
         for place, fault in enumerate(steps[index].faults):
             for run in runs:
                 if len(run.effects) > place and (told := shortfall(fault.type, run.effects[place])):
