@@ -165,7 +165,7 @@ def test_a_task_that_one_target_cannot_do_is_refused_whole(stage: Stage) -> None
     assert refused.value.status == 409
     document["spec"]["targetNodes"] = {"names": ["node-1"]}  # type: ignore[index]
     document["spec"]["steps"][0]["parameters"] = {"plugin": "nobody"}  # type: ignore[index]
-    with pytest.raises(ApiError, match="node-1: the node node-1 has no plug-in nobody"):
+    with pytest.raises(ApiError, match="node-1 cannot run the step 's': the node node-1 has no plug-in nobody"):
         stage.other.post("/api/v1/tasks", {"document": document})
     preview = stage.other.post("/api/v1/tasks/preview", {"document": document})
     assert not preview["accepted"]

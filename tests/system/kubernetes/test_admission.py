@@ -16,7 +16,8 @@ from tests.system.kubernetes.world import NOBODY, World, document
 
 Json = dict[str, Any]
 
-PROBLEM = re.compile(r"spec\.\S+: found .*")  # one is the whole message, several have a line each
+PROBLEM = re.compile(r"spec\.\S+: found .*?(?=; correct the file|$)", re.MULTILINE)
+"""One is the whole message, without the hint of the command line; several have a line each."""
 DRY = "?dryRun=All"
 
 
