@@ -17,7 +17,7 @@ help:
 	@echo "make test         unit tests, simulation and one smoke test of real peers (about three minutes on two cores)"
 	@echo "make simulate     whole clusters on virtual time: SEEDS=1000 of them, or SEED=17 once more with its trace"
 	@echo "make truths       experiments on services whose truth is known, and which verdicts are wrong: N=1000 FIRST=1"
-	@echo "make test-system  real processes, kills, pauses, and two minutes of torture (under 25 minutes)"
+	@echo "make test-system  real processes, kills, pauses, and two minutes of torture (under half an hour)"
 	@echo "make verdicts     services of every kind with known truths, and whether the verdicts are right (as root)"
 	@echo "make weak-spots   a real shop is searched twenty times, and what is found is compared with what is true"
 	@echo "make test-pods    experiments and faults in the pods of a Kubernetes with nodes (seven minutes; nothing else beside it)"

@@ -99,7 +99,7 @@ class Dealer:
         """A defect of a search ends that search. If it ended the peer, it would end each next leader, too."""
         try:
             yield
-        except Exception:
+        except Exception:  # logged, and the search ends with it; the peer must not
             LOGGER.exception("a defect of raftchaos ends the search of task=%s", task)
             self._propose(EndSearch(self._peer.state.term, task, reasons.DEFECT))
 
