@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.system.faults.processes.sleepers import Stage, state
-from tests.system.harness import Cluster, orchestration, wait_until
+from tests.system.harness import Cluster, injections, orchestration, wait_until
 
 
 @pytest.mark.parametrize("retarget", ["replacements", "never"])
@@ -19,7 +19,7 @@ def test_a_restarted_process_is_paused_again(tmp_path: Path, retarget: str) -> N
         pause = {"name": "pause", "scenario": "process_pause", "durationSeconds": 300}
         pause["parameters"] = {"commandLine": stage.pattern}
         task = cluster.submit(orchestration("parallel", [pause], retarget=retarget))
-        wait_until(lambda: state(first) == "T", 20, "the process stands")
+        wait_until(lambda: state(first) == "T" and injections(cluster), 20, "the peer has seen the process stand")
         first.kill()
         first.wait()
         second = stage.begin("second")
@@ -30,7 +30,7 @@ def test_a_restarted_process_is_paused_again(tmp_path: Path, retarget: str) -> N
             cluster.wait_task(task, 20)
             assert state(second) == "S"
             return
-        wait_until(lambda: state(second) == "T", 20, "the next process stands, too")
+        wait_until(lambda: state(second) == "T" and len(injections(cluster)) == 2, 20, "the next process stands, too")
         peer.post(f"/api/v1/tasks/{task}/cancel", {})
         ended = cluster.wait_task(task, 20)
         assert state(second) == "S"

@@ -63,7 +63,7 @@ async def test_a_fault_goes_within_a_second_and_disturbs_nothing_else(
         run = await inject(world, kind)
         try:
             busy = await state(world)
-        except ConnectionError:  # refused, or reset while it was being accepted
+        except OSError:  # refused, or reset before its first bytes or its end were sent
             assert kind in ("connection_refused", "connection_limit")
             busy = None
         assert await get(other) == 200
