@@ -39,7 +39,8 @@ A verdict covers the time that was observed. An experiment has three parts, and 
   also breaks a service that breaks between the pulses. After a one-shot fault, such as a kill, every outage longer
   than `hiccupSeconds` breaks the service, until it has been healthy for ten seconds.
 - **Afterwards** the service has `recoverWithinSeconds` (default 60) to recover. It has recovered when the first good
-  answer arrives after the last sign of trouble.
+  answer arrives after the last sign of trouble; with a `pulse` the time counts from the last one. The same holds
+  between two steps: if the service is seen to be ill then, the next one waits until it has recovered.
 - **A near miss is inconclusive:** one more wrong answer would have been too many, answers are missing beside wrong
   ones, an outage after a one-shot fault may have been too long, or errors continued after a step that ended before
   its target was back. A shorter `intervalSeconds` or a longer step decides it.

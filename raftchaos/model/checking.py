@@ -265,6 +265,9 @@ def _check_searches(document: Document, resolved: ResolvedOrchestration, problem
     if not any(Phase.CHAOS in probe.during for probe in resolved.steady_state):
         found = "a step that searches, and no probe that detects when the service breaks"
         problems.add(document.origin, (*path, "steadyState"), found, "at least one probe during chaos")
+    elif not any(Phase.AFTER in probe.during for probe in resolved.steady_state):
+        found = "a step that searches, and no probe that tells when the service is ready for the next strength"
+        problems.add(document.origin, (*path, "steadyState"), found, "at least one probe during after")
     if resolved.iterations > 1:
         found = f"{resolved.iterations}, and a step that searches"
         problems.add(document.origin, (*path, "maxIterations"), found, "1: a search is done once")

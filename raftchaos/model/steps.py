@@ -50,7 +50,11 @@ class Alternative(Part):
     delay_before_seconds: Annotated[
         Delay, "How long the step waits before its faults start, in seconds; default 0."
     ] = 0.0
-    continue_on_failure: Annotated[bool, "Whether the task continues if this step fails; default false."] = False
+    continue_on_failure: Annotated[
+        bool,
+        "Whether the task continues if this step fails; default false. "
+        "It may then pass though a node was lost, but not if a fault could not be injected.",
+    ] = False
     parameters: Annotated[
         dict[str, Any],
         Meta(max_length=_STEP_PARAMETERS),

@@ -69,6 +69,7 @@ def drawn(seed: int, leader_killed: str = "") -> Situation:
         pause = pick([5, 20])
         steps = situation.steps[:1] + tuple(replace(one, delay=pause) for one in situation.steps[1:])
         situation = replace(situation, steps=steps)
+    situation = _mixed(Random(f"steps of {seed}"), situation)
     if leader_killed:
         killed = Mishap(KILLED, situation.leader, leader_killed, pick([1, 4]), pick([0, 3, 15]))
         return replace(situation, mishap=killed)
@@ -97,6 +98,32 @@ def _shape(chance: Random) -> dict[str, Any]:
             {"steps": (one,), "iterations": 2},
             {"steps": (one,), "nodes": nodes, "mode": pick(["sequential", "leaderAssigned", "peerToPeer", "parallel"])},
         ]
+    )
+
+
+def _mixed(chance: Random, situation: Situation) -> Situation:
+    """Now and then any step follows any other, in any way: errors hide between them."""
+    if chance.random() >= 0.1 or situation.breaker:
+        return situation
+    pick = chance.choice
+
+    def step() -> Step:
+        one = Step((pick(["http_error", "connection_refused", "latency", "reset_peer"]),), pick([5, 10, 15, 30]))
+        kill = Step(("process_kill",), one.seconds, returns=pick([0.5, 3, 12]))
+        pulsed = replace(one, seconds=30, pulse=(pick([2, 5, 9]), pick([2, 5, 11, 20])))
+        return pick([one, one, kill, kill, pulsed, replace(one, faults=("latency",), ms=5)])
+
+    steps = (step(), replace(step(), delay=pick([0, 0, 5, 20, 90]), when=pick([None, None, None, False])))
+    nodes, mode = pick([(1, "parallel")] * 4 + [(2, "parallel"), (2, "sequential")])
+    shape: dict[str, Any] = {
+        "nodes": nodes,
+        "mode": mode,
+        "iterations": pick([1, 1, 2]),
+        "rollout": (),
+        "together": False,
+    }
+    return replace(
+        situation, service=replace(situation.service, limit_nodes=1), steps=steps[: pick([1, 2, 2])], **shape
     )
 
 

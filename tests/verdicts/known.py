@@ -214,6 +214,52 @@ KNOWN: dict[str, tuple[Situation, *tuple[str, ...]]] = {
         ),
         FAILED,
     ),
+    "a late recovery before a long pause": (
+        Situation(Service(after=AWAY, after_lasts=44), steps=(Step(), replace(HARMLESS, delay=90))),
+        FAILED,
+    ),
+    "a late recovery just before the next step": (
+        Situation(Service(under=AWAY, begins=27, after=AWAY, after_lasts=18), steps=(Step(), HARMLESS), within=5),
+        FAILED,
+    ),
+    "a late recovery before the next stage of a rollout": (
+        Situation(Service(after=AWAY, after_lasts=38), nodes=2, rollout=(1, 2)),
+        FAILED,
+    ),
+    "a late recovery after the last pulse": (
+        Situation(
+            Service(after=AWAY, after_lasts=34),
+            probes=(Probe(during=("after",)),),
+            steps=(Step(seconds=45, pulse=(5, 20)),),
+        ),
+        FAILED,
+    ),
+    "the next step is due while the service recovers": (
+        Situation(Service(after=AWAY, after_lasts=15), steps=(Step(), replace(HARMLESS, delay=5))),
+        PASSED,
+    ),
+    "an outage after a kill, before the next step": (
+        Situation(Service(after=AWAY, after_begins=6, after_lasts=8), steps=(KILL, replace(HARMLESS, delay=9))),
+        FAILED,
+    ),
+    "an outage after a kill, and a step that is left out": (
+        Situation(Service(after=AWAY, after_begins=6, after_lasts=20), steps=(KILL, replace(HARMLESS, when=False))),
+        FAILED,
+    ),
+    "a kill that is left out is not blamed": (
+        Situation(Service(after=AWAY, after_lasts=15), steps=(Step(), replace(KILL, when=False))),
+        PASSED,
+    ),
+    "an outage begins before a killed target is back, and ends later": (
+        Situation(Service(under=AWAY, begins=8, after=AWAY, after_lasts=5), steps=(replace(KILL, returns=12),)),
+        FAILED,
+    ),
+    "a service stands still after a kill, and its probe is patient": (
+        Situation(
+            Service(under=HANGS, after=HANGS, after_lasts=20), probes=(Probe(interval=2, timeout=20),), steps=(KILL,)
+        ),
+        INCONCLUSIVE,
+    ),
 }
 OPEN: tuple[str, ...] = ()
 OPEN_SEEDS: set[int] = set()
@@ -225,6 +271,8 @@ BY_CHANCE = {
     "the node that asks is lost after the first second of five": (7020462, "nobody saw it survive"),
     "the node that asks is back for the last two seconds": (6234839, "nobody saw it survive"),
     "a kill is paused, and only afterwards somebody asks": (10007808, "a step was cut short"),
+    "a tenth fails all the time, and most of all at first": (13017012, "it was ill before"),
+    "one request fails long after the time to recover": (8119397, "it did not recover"),
     "an outage as long as a hiccup touches one second more": (7002417, "nobody saw it survive"),
 }
 """Errors that depend on which requests fail, and when, so that only their seed shows them; and the truth of each."""

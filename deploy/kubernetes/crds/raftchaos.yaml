@@ -375,7 +375,8 @@ spec:
                       minimum: 0
                       maximum: 86400.0
                     continueOnFailure:
-                      description: Whether the task continues if this step fails; default false.
+                      description: Whether the task continues if this step fails; default false. It may then pass though a
+                        node was lost, but not if a fault could not be injected.
                       type: boolean
                       default: false
                     parameters:

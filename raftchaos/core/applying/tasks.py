@@ -222,7 +222,10 @@ def judge_step(draft: Draft, command: commands.JudgeStep) -> Answer:
         probes=_added(task, command.under),
         broke_in=task.judged.broke_in or command.broke_in,
     )
-    resting_ms = draft.context.wall_ms if command.rest else task.resting_ms
+    off_ms = max(
+        (run.ended_ms or draft.context.wall_ms for run in runs if run.active_ms), default=draft.context.wall_ms
+    )
+    resting_ms = max(task.resting_ms, off_ms * command.rest)  # its time to recover does not begin with its judgement
     draft.tasks.put(task.id, replace(task, judged=judged, resting_ms=resting_ms))
     if broke:
         stop_runs(draft, task.id, command.kind, reasons.BROKE)

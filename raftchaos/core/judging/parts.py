@@ -6,10 +6,11 @@ from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
 from raftchaos.core import reasons
-from raftchaos.core.measures.spans import Window, active_ms, apart, beat_of, pulse_of
+from raftchaos.core.measures.spans import Window, active_ms, apart, beat_of, dormant_ms, pulse_of
 from raftchaos.core.progress import UNSETTLED, Progress
 from raftchaos.model.runs import Run
 from raftchaos.model.statuses import CoordinationMode
+from raftchaos.model.tasks import Task
 from raftchaos.records.record import INTEGER
 
 Place = tuple[int, int, str, bool]
@@ -82,6 +83,13 @@ def since(first_ms: int, until_ms: int = INTEGER) -> Part:
     return Part(0, -1, "", (), False, False, ((first_ms, until_ms),))
 
 
+def since_one_shot(task: Task, runs: Iterable[Run]) -> Part:
+    """All the time from the last one-shot fault of these runs on, also once its step is judged."""
+    steps = task.orchestration.steps
+    last_ms = max((run.active_ms for run in runs if not steps[run.id.step].lasts), default=0) or INTEGER
+    return since(last_ms)._replace(iteration=last_ms)  # each such fault has a place of its own
+
+
 def parts_of(progress: Progress) -> list[Part]:
     """Those that have begun and are not judged yet. A step whose condition does not hold is none."""
     task = progress.task
@@ -99,6 +107,17 @@ def parts_of(progress: Progress) -> list[Part]:
         over = UNSETTLED.isdisjoint(states)
         found.append(Part(iteration, index, node, tuple(runs), over, once, spans, pulse_of(step)))
     return found
+
+
+def last_fault_ms(task: Task, runs: Iterable[Run]) -> int:
+    """When a fault of these runs, which have ended, was really active last: that may be long before the end of a step
+    with pulses. 0: never."""
+
+    def dormant(run: Run) -> int:
+        lasted_ms = min(run.ended_ms - run.active_ms, int(1000 * run.duration_seconds))
+        return dormant_ms(lasted_ms, pulse_of(task.orchestration.steps[run.id.step]))
+
+    return max((run.ended_ms - dormant(run) for run in runs if run.active_ms), default=0)
 
 
 def _end(run: Run, runs: Iterable[Run], once: bool) -> int:

@@ -58,6 +58,7 @@ class Promise:
     _in_a_row = 2  # answers that end a step early
     _clearly_ms = 1  # by which an outage is longer than tolerated, for certain
     _lately_ms = INTEGER  # after which the last answer says nothing about now
+    _stood_ms = _usual_ms = 0  # by which an answer took longer at most than any before the faults; and that
 
     def __init__(
         self, probe: ResolvedProbe, share: float, speaks_ms: int, risk: float = RISK, timeout_ms: int = 0
@@ -132,10 +133,16 @@ class Promise:
         """The same of outages alone. After a one-shot fault nothing else tells, so all the time between two good
         answers counts."""
         outage = self.seen.outage(until_ms)
-        most_ms = max(self.seen.most_ms(until_ms), self.seen.failing_ms)
+        most_ms = max(self.seen.most_ms(until_ms), self.seen.failing_ms, self._stood_ms)
         if (most_ms if once else max(outage.about_ms, self.seen.failing_ms)) <= self.hiccup_ms:
             return ""
         return self.counted.uncertain_outage(outage.least_ms, most_ms)
+
+    def troubled(self, now_ms: int) -> bool:
+        """Whether its last answer was bad, or it looks as if it had been broken. That proves nothing yet."""
+        seen = self.seen
+        away = seen.present(now_ms).answers > 0 or seen.outage(now_ms).about_ms > self.hiccup_ms
+        return away or seen.bad > max(1, self.share * seen.asked)
 
     def standing(self, now_ms: int) -> Standing:
         """Whether the service is healthy now."""
@@ -144,7 +151,7 @@ class Promise:
         kept = self._kept(seen.asked, seen.bad) if self._faults else seen.bad <= self.share * seen.asked
         whole = seen.good >= self._healthy and now_ms - seen.good_ms >= _STEADY and seen.by_chance(0.5) < _HALF
         few = seen.answers < _TELLING
-        if lately and whole and (kept or seen.luck < _CHANCE):
+        if lately and whole and (kept or (seen.luck < _CHANCE and seen.as_promised)):
             if chance(self.share, *seen.others) < self._risk or seen.outage(now_ms).least_ms > self.hiccup_ms:
                 return Standing(True, since_ms=max(seen.good_ms, seen.back_ms), ill_ms=seen.ill_ms)
             return Standing(True, since_ms=seen.back_ms)
@@ -187,9 +194,14 @@ class OfAnswers(Promise):
         self._in_a_row = probe.failure_threshold
         self._lately_ms = int(2000 * probe.interval_seconds) + _LAG
 
+    def compare(self, before: Sequence[Answer]) -> None:
+        super().compare(before)
+        self._usual_ms = max((one.end_ms - one.begin_ms for one in before), default=0)
+
     def take(self, one: Answer, window: tuple[int, int] = ALWAYS) -> None:
         super().take(one, window)
         took_ms = one.end_ms - one.begin_ms
+        self._stood_ms = max(self._stood_ms, took_ms - self._usual_ms)
         self._lately_ms = max(self._lately_ms, 2 * took_ms * (not one.bad) + _LAG)
 
 

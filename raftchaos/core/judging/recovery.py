@@ -6,11 +6,11 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from raftchaos.core.answers import quoted
-from raftchaos.core.judging.parts import since
+from raftchaos.core.judging.parts import Part, since
 from raftchaos.core.judging.promises import Standing
 from raftchaos.core.judging.watching import ProbeWatch
 from raftchaos.core.wording.causes import not_back
-from raftchaos.model.runs import Run
+from raftchaos.model.runs import Run, Survival
 from raftchaos.model.tasks import Task
 
 WATCHED: Final = 10.0
@@ -61,20 +61,29 @@ def recovery(now_ms: int, task: Task, off_ms: int, found: list[Standing]) -> Rec
     return Recovery(True, recovered_ms=max([off_ms, *(one.since_ms for one in found if one.ill_ms)]) - off_ms)
 
 
-def after_one_shot(now_ms: int, step: str, run: Run, probes: list[ProbeWatch], recovered: Recovery) -> Recovery:
-    """An outage after a one-shot fault is its doing, however soon the service has recovered. If the run ended before
-    its target was back, nobody knows when the fault did: it may have lasted until the last wrong answer."""
-    after, promises = f"after the step {quoted(step)}, ", [one for probe in probes for one in probe.health]
-    if away := next(filter(None, (one.away(now_ms) for one in promises)), ""):
-        return Recovery(True, after + away)
+def after_one_shot(now_ms: int, task: Task, runs: list[Run], probes: list[ProbeWatch], part: Part) -> Recovery | None:
+    """What is wrong in `part`, if the last fault of these runs was a one-shot fault; of steps side by side, one that is
+    still felt. An outage after it is its doing, however soon the service has recovered. If its run ended before its
+    target was back, nobody knows when the fault did: it may have lasted until the last wrong answer."""
+    steps, felt_ms = task.orchestration.steps, 1000 * WATCHED * task.orchestration.steps_in_parallel
+    run = max(runs, key=lambda one: one.ended_ms + felt_ms * (not steps[one.id.step].lasts), default=None)
+    if run is None or steps[run.id.step].lasts or run.survival is Survival.BROKE:
+        return None
+    step = steps[run.id.step].name
+    after, promises = f"after the step {quoted(step)}, ", [one for probe in probes for one in probe.of(part)]
+    for one in promises:
+        if away := one.away(now_ms):
+            return Recovery(True, after + away, broke=one.broke(now_ms))
+    if task.judged.unknown:  # one more doubt changes nothing, and later steps may still break it
+        return None
     if doubt := next(filter(None, (one.maybe_away(now_ms) for one in promises)), ""):
         return Recovery(True, unknown=after + doubt)
     ill_ms = max((one.seen.bad_ms for one in promises), default=0)
-    if ill_ms and run.ended_ms - run.active_ms >= 1000 * run.duration_seconds - _NOTED:
+    if ill_ms >= run.ended_ms and run.ended_ms - run.active_ms >= 1000 * run.duration_seconds - _NOTED:
         away_for = [one for probe in probes for one in probe.again(since(run.active_ms, ill_ms + 1))]
         if doubt := next(filter(None, (one.maybe_too_many() for one in away_for)), ""):
             return Recovery(True, unknown=not_back(step, doubt))
-    return recovered
+    return None
 
 
 def patience(task: Task, found: Iterable[Standing]) -> float:

@@ -24,10 +24,10 @@ from raftchaos.core.judging.assertions import AssertionWatch
 from raftchaos.core.judging.by_hand import own_doing, probes_hit, there
 from raftchaos.core.judging.clients import ClientTraffic
 from raftchaos.core.judging.evidence import RISK
-from raftchaos.core.judging.parts import Part, parts_of, since
+from raftchaos.core.judging.parts import Part, last_fault_ms, parts_of, since, since_one_shot
 from raftchaos.core.judging.promises import Standing, promises
 from raftchaos.core.judging.readings import CLIENTS, Sent
-from raftchaos.core.judging.recovery import Recovery, after_one_shot, patience, recovery, slowest
+from raftchaos.core.judging.recovery import WATCHED, Recovery, after_one_shot, patience, recovery, slowest
 from raftchaos.core.judging.watching import ProbeWatch, watch_of
 from raftchaos.core.measures.response_times import response_times
 from raftchaos.core.progress import Progress
@@ -65,6 +65,8 @@ class Judgement(NamedTuple):
     """Why the task must end, beginning with a word of `core.reasons`; empty if it need not."""
     over: bool = True
     """Whether a task that recovers has been watched for long enough."""
+    ill: bool = False
+    """Whether the service was ill since the last fault, or may have been, and has not been judged for that yet."""
 
 
 class Outcome(NamedTuple):
@@ -129,6 +131,7 @@ class _TaskWatch:
         ]
         self.assertions = AssertionWatch(wanted)
         self.period, self.first_ms = period_of(task, ()), INTEGER  # when the first fault began
+        self.since_one_shot = since_one_shot(task, ())
         self.well_ms = 0  # when the service was healthy last, while no fault was active
 
     def hear(self, now_ms: int, node: str, sent: Sent) -> None:
@@ -137,9 +140,13 @@ class _TaskWatch:
         if sent.probe < len(self.probes):
             self.probes[sent.probe].hear(now_ms, node, sent.reading)
 
+    def during(self, phase: Phase) -> list[ProbeWatch]:
+        """Those that have to hold then."""
+        return [one for one in self.probes if phase in one.probe.during]
+
     def look(self, now_ms: int, parts: list[Part], until_ms: int = 0) -> None:
         """Sort what was heard."""
-        parts = [*parts, *(whole for part in parts for whole in part.pauses), since(self.first_ms)]
+        parts = [*parts, *(whole for part in parts for whole in part.pauses), since(self.first_ms), self.since_one_shot]
         for watch in self.probes:
             watch.enter(self.period[1], self.first_ms)
             watch.keep(parts)
@@ -179,6 +186,7 @@ class SteadyStates(Judge):
                 watch.assertions.rest(now_ms)
             watch.period = period_of(task, runs[key])
             watch.first_ms = min((run.active_ms for run in runs[key] if run.active_ms), default=INTEGER)
+            watch.since_one_shot = since_one_shot(task, runs[key])
             watch.look(now_ms, parts_of(Progress(task, runs[key])) if task.touched else [])
         self._clients = {key: clients for key, clients in self._clients.items() if not key or key in state.tasks}
         first_ms = min((task.started_ms or now_ms for task in state.tasks.values()), default=now_ms)
@@ -215,7 +223,7 @@ class SteadyStates(Judge):
             if not self.heard(part.off_ms):
                 return None
             watch.look(now_ms, parts_of(Progress(task, self._state.runs_of(task.id))), part.off_ms)
-        probes = [probe for probe in watch.probes if Phase.CHAOS in probe.probe.during]
+        probes = watch.during(Phase.CHAOS)
         found = [one for probe in probes for one in probe.of(part)]
         ill = any(one.seen.present(now_ms).answers for one in found)
         step = task.orchestration.steps[part.step]
@@ -253,7 +261,9 @@ class SteadyStates(Judge):
         doubt = probes_hit(task, part.runs) or next(filter(None, doubts), "")
         few = part.once and any(one.seen.answers < _FEW for one in found)
         wait = LATEST + slowest(task) if doubt or few else 0.0  # who has asked under the fault may still wait
-        if part.once and (doubt or not all(one.seen.good for one in found)):
+        if part.once and not watch.during(Phase.AFTER):
+            wait = max(wait, WATCHED)  # nobody will see what comes later
+        if part.once and (doubt or ill or not all(one.seen.good for one in found)):
             wait = task.orchestration.recover_within_seconds  # an outage continues, and its length tells
         if now_ms - part.off_ms < wait * 1000 or any(one.waits(now_ms, part) for one in watch.probes):
             return None
@@ -279,7 +289,7 @@ class SteadyStates(Judge):
             return Judged(probes=seen)
         first_ms = min((run.active_ms for run in runs if run.active_ms), default=task.started_ms)
         off_ms = max((run.ended_ms for run in runs), default=self._now_ms)
-        active = Active(first_ms, off_ms)
+        active = Active(first_ms, last_fault_ms(task, runs) or off_ms)
         if not task.recovering_ms:
             clients = clients_saw(*self._clients.get(task.id, self._clients[""]).between(first_ms, off_ms))
             return replace(
@@ -306,40 +316,43 @@ class SteadyStates(Judge):
     # ---- the health of a service
 
     def _recovery(self, task: Task, off_ms: int) -> Judgement:
-        """Whether it has recovered since then, and the task may continue or end."""
-        found = self._standings(task, Phase.AFTER)
+        """Whether it has recovered since then, and the task may continue or end. Between two faults the same holds as
+        after the last one, if the service was ill: else the next fault would hide that, or be blamed for it."""
+        found, watch = self._standings(task, Phase.AFTER), self._watch(task)
         waits = next((one.told for one in found if not one.holds), "")
-        watch = self._watch(task)
         after = self._recovered(task, off_ms if task.recovering_ms else max(off_ms, watch.well_ms), found)
         sick = after.broken or after.unknown
-        watch.well_ms = watch.well_ms if waits or sick else self._now_ms
+        well = not (waits or sick) and (after.over or watch.well_ms > off_ms)
+        watch.well_ms = self._now_ms if well else watch.well_ms
         over = after.over and (bool(sick) or self._reconnected(task))
-        analysed = not self._watch(task).assertions.waits(self._now_ms, task.recovering_ms, self._there())
-        if not (over and analysed and self._listened(self._first_ms)):
-            return Judgement(waits, over=False)
+        analysed = not watch.assertions.waits(self._now_ms, task.recovering_ms, self._there())
+        heard = self._listened(self._first_ms)
+        if not (over and analysed and heard):
+            ill = any(one.troubled(self._now_ms) for probe in watch.during(Phase.AFTER) for one in probe.health)
+            return Judgement(waits, over=False, ill=not heard or (not well and (ill or any(o.ill_ms for o in found))))
         word = reasons.STEADY_STATE if after.broken else reasons.UNKNOWN
         tried = "" if task.recovering_ms else self.judged(task).survived  # else the task ends with that anyway
         return Judgement(waits, f"{word}: {sick}{tried and f'; {tried}'}" if sick else "")
 
     def _recovered(self, task: Task, off_ms: int, found: list[Standing]) -> Recovery:
-        after = recovery(self._now_ms, task, off_ms, found)
-        probes = [one for one in self._watch(task).probes if Phase.CHAOS in one.probe.during]
-        last = max(self._state.runs_of(task.id), key=lambda run: run.ended_ms, default=None)
-        step = task.orchestration.steps[last.id.step] if last and last.survival is not Survival.BROKE else None
-        if after.over and last and step and not (after.broken or task.final or step.lasts):
-            after = after_one_shot(self._now_ms, step.name, last, probes, after)
+        runs, watch = [run for run in self._state.runs_of(task.id) if run.active_ms], self._watch(task)
+        pulsed = any(one.ill_ms for one in found) and off_ms == max((run.ended_ms for run in runs), default=0)
+        after = recovery(self._now_ms, task, last_fault_ms(task, runs) if pulsed else off_ms, found)
+        probes = watch.during(Phase.CHAOS)
+        if after.over and not (after.broken or task.final):
+            after = after_one_shot(self._now_ms, task, runs, probes, watch.since_one_shot) or after
         for probe in probes if after.over and (after.broken or task.judged.broke_in) else ():
             if (beat := probe.rhythm(off_ms)) and beat.anyway:
                 told = fails_anyway(probe.probe.name, beat.every_ms)
                 return Recovery(True, unknown=told, anyway=told)
             if beat and self._now_ms < beat.due_ms + LATEST * 1000:
                 return Recovery(False)
-        since_ms = after.broke[0] or self._watch(task).well_ms or off_ms - _BEFORE
+        since_ms = after.broke[0] or watch.well_ms or off_ms - _BEFORE
         blame = after.broken and self._own_doing(task, (), since_ms, after.broke[1])
         return Recovery(True, unknown=after.broken + blame) if blame else after
 
     def _standings(self, task: Task, phase: Phase) -> list[Standing]:
-        return [one.standing(self._now_ms) for one in self._watch(task).probes if phase in one.probe.during]
+        return [one.standing(self._now_ms) for one in self._watch(task).during(phase)]
 
     def _blind(self, task: Task, phase: Phase) -> str:
         """Why nobody sees its service; "" if somebody sees it fail."""

@@ -132,9 +132,10 @@ class Stretch:
         self._see_back(one)
 
     def _see_back(self, one: Answer) -> None:
-        """Only a single bad answer among many good ones is taken for chance."""
-        row = self.good < HEALTHY or self._good_bad > max(1, self._share * self._good_asked)
-        if (one.bad and row and self.bad > self._share * self.asked) or self._outage.about_ms > _LITTLE:
+        """A bad answer is taken for chance only among as many good ones as were promised."""
+        if (
+            one.bad and not self.as_promised and self.bad > self._share * self.asked
+        ) or self._outage.about_ms > _LITTLE:
             self.back_ms = 0
         if one.asked and one.served and not self.back_ms:  # a first answer that is slow is no sign of illness
             self.back_ms = max(one.begin_ms, one.end_ms - _LITTLE) if self._ill else one.begin_ms
@@ -152,6 +153,11 @@ class Stretch:
         took = one.end_ms - one.begin_ms
         least_ms = one.begin_ms - first_ms + max(0, took - _LITTLE) // 2
         self._outage = Outage(least_ms, one.end_ms - since_ms, *counts, since_ms, first_ms, took)
+
+    @property
+    def as_promised(self) -> bool:
+        """Whether the last good answers in a row are enough, and no more of them were bad than may be."""
+        return self.good >= HEALTHY and self._good_bad <= self._share * self._good_asked
 
     @property
     def others(self) -> tuple[float, float]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from raftchaos.core import reasons
-from raftchaos.core.answers import quoted
+from raftchaos.core.answers import listing, quoted
 from raftchaos.core.judging import search
 from raftchaos.core.judging.effects import shortfall
 from raftchaos.core.progress import FAILING, Progress, SlotState, may_have_happened, slot_of
@@ -18,6 +18,7 @@ from raftchaos.model.statuses import ASSERTION, NO_EVIDENCE, UNDECIDED, TaskStat
 _TELLING: Final = (RunStatus.SUCCEEDED, RunStatus.DONE, RunStatus.FAILED)
 """Runs whose reason says why their faults touched nothing; that of others says who ended them."""
 _CUT: Final = (reasons.PAUSED, reasons.NODE_DRAINED)  # nobody waited until the target of a one-shot fault was back
+_LOST: Final = (reasons.NODE_FAILED, reasons.NODE_REMOVED, reasons.NOBODY_ASKED)
 MAYBE: Final = " (it may have happened, and is not repeated)"
 
 
@@ -56,7 +57,7 @@ def conclude(progress: Progress, judged: Judged) -> Conclusion:
 
 def _verdict(progress: Progress, judged: Judged) -> tuple[Verdict, str]:
     """That of a task in which everything was done that could be."""
-    task = progress.task
+    task, steps = progress.task, progress.task.orchestration.steps
     if not task.targets:
         return Verdict.INCONCLUSIVE, "no node matched"
     decided = {one.held: one.told for one in reversed(judged.assertions)}
@@ -81,7 +82,9 @@ def _verdict(progress: Progress, judged: Judged) -> tuple[Verdict, str]:
         if kept := [found.told for one, found in claims if one.claim is Claim.LEDGER]:
             return Verdict.PASSED, kept[0]  # a store that shows all records is alive
         return Verdict.OBSERVED, decided.get(True, judged.clients)  # whoever is dead calls nobody, either
-    return Verdict.PASSED, f"{told}{tried}" if told else judged.survived + aftermath(judged.probes)
+    lost = sorted({run.node for run in progress.runs if run.reason in _LOST and steps[run.id.step].continue_on_failure})
+    without = f"; it went on without {listing(lost, 2)} (continueOnFailure)" if lost else ""
+    return Verdict.PASSED, (f"{told}{tried}" if told else judged.survived + aftermath(judged.probes)) + without
 
 
 def first_failure(progress: Progress) -> str:
@@ -131,8 +134,9 @@ def without_evidence(progress: Progress) -> str:
         name = quoted(steps[index].name)
         for slot, state in progress.at(iteration).states(index).items():
             last = next((run for run in reversed(runs) if slot_of(progress.task, run.id) == slot), None)
-            if state is SlotState.SKIPPED and last is not None:
-                return f"{NO_EVIDENCE}: the step {name} did not take place on {last.node}: {last.reason}"
+            if state in (SlotState.SKIPPED, SlotState.FAILED) and last is not None:
+                what = "failed" if state is SlotState.FAILED else "did not take place"
+                return f"{NO_EVIDENCE}: the step {name} {what} on {last.node}: {last.reason}"
         if not steps[index].lasts and (cut := next((run.reason for run in runs if run.reason in _CUT), "")):
             return f"{NO_EVIDENCE}: the step {name} was cut short: {cut}"
         for place, fault in enumerate(steps[index].faults):

@@ -31,6 +31,14 @@ def active_ms(lasted_ms: int, pulse: Mapping[str, float] | None) -> int:
     return beats * active + min(rest, active)
 
 
+def dormant_ms(lasted_ms: int, pulse: Mapping[str, float] | None) -> int:
+    """For how long a fault with this pulse has been dormant at the end of its time; 0 if it never was active."""
+    if pulse is None:
+        return 0
+    delay, active, dormant = beat_of(pulse)
+    return max(0, (lasted_ms - delay - 1) % (active + dormant) + 1 - active) if lasted_ms > delay else 0
+
+
 def pulse_of(step: ResolvedStep) -> Mapping[str, Any] | None:
     """That of its faults; None if any is always active, or they have different ones."""
     pulses = [fault.parameters.get("pulse") for fault in step.faults]

@@ -235,7 +235,8 @@ def _plan(round_: Round, progress: Progress, due: list[tuple[int, str, str]]) ->
     still planned, and skipped at once, so that the report has every node. Nothing is planned for a service that is not
     known to be healthy, before replaced pods are found, or if it is unknown yet whether the step is to take place."""
     term, task = round_.state.term, progress.task
-    if (task.resting_ms or not task.touched) and round_.judge.judgement(task).waits:
+    health = round_.judge.judgement(task)
+    if health.ill or (health.waits and (task.resting_ms or not task.touched)):
         return []
     if progress.seeks_pods:
         return []

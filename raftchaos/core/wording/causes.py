@@ -63,7 +63,7 @@ def survived(task: Task, runs: Iterable[Run], seen: Iterable[ProbeSeen]) -> str:
     probes = {probe.name: probe for probe in task.orchestration.steady_state if Phase.CHAOS in probe.during}
     under = [(one.under.bad, one.under.asked, one) for one in seen if one.name in probes and one.under.asked]
     if not under:
-        return f"{told}, no probe was asked"
+        return f"{told}, no probe was asked" if probes else f"{told}, nothing was promised"
     bad, asked, worst = max(under, key=lambda one: one[:2])
     what = "requests" if probes[worst.name].type == "traffic" else "answers"
     were = "was" if bad == 1 else "were"

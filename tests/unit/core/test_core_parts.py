@@ -24,7 +24,7 @@ from raftchaos.core.state import ClusterState, HaltRecord
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.judged import Judged
 from raftchaos.model.nodes import Node, NodeStatus
-from raftchaos.model.resolved import ResolvedFault, SafetyLimits, TargetRule
+from raftchaos.model.resolved import ResolvedFault, ResolvedProbe, SafetyLimits, TargetRule
 from raftchaos.model.runs import LIVE, Run, RunId, RunStatus
 from raftchaos.model.statuses import FINAL, TaskStatus, Verdict
 from raftchaos.model.tasks import Task
@@ -361,15 +361,28 @@ def test_a_verdict_needs_evidence_of_every_fault_of_every_step() -> None:
     assert conclude(Progress(task, good[:3]), Judged()).verdict is Verdict.INCONCLUSIVE
     assert "'two' touched nothing" in conclude(Progress(task, good[:3]), Judged()).reason
     why = "no request reached proxy web while it was slowed"
-    for status in (RunStatus.SUCCEEDED, RunStatus.FAILED):
-        told = [*good[:2], replace(good[2], status=status, reason=why)]
-        task = replace(
-            task, orchestration=orchestration("parallel", step("one"), step("two", continue_on_failure=True))
-        )
-        assert (
-            conclude(Progress(task, told), Judged()).reason
-            == f"no evidence: latency of the step 'two' touched nothing: {why}"
-        )
+    told = [*good[:2], replace(good[2], reason=why)]
+    assert (
+        conclude(Progress(task, told), Judged()).reason
+        == f"no evidence: latency of the step 'two' touched nothing: {why}"
+    )
+
+
+def test_continue_on_failure_hides_neither_a_fault_that_failed_nor_a_lost_node() -> None:
+    document = orchestration("parallel", step("one", continue_on_failure=True))
+    document = replace(document, steady_state=(ResolvedProbe("shop", "http", {}, {}),))
+    task = Task("t", document, ("a", "b"), 9, START_MS, START_MS)
+    good = Run(RunId("t", 1, 0, "a", 1), RunStatus.SUCCEEDED, "a", effects=({"touched": 1},))
+    failed = Run(RunId("t", 1, 0, "b", 1), RunStatus.FAILED, "b", reason="no such proxy")
+    lost = replace(failed, status=RunStatus.INTERRUPTED, reason="nodeFailed")
+    assert conclude(Progress(task, [good, failed]), Judged())[1:] == (
+        Verdict.INCONCLUSIVE,
+        "no evidence: the step 'one' failed on b: no such proxy",
+    )
+    assert conclude(Progress(task, [good, lost]), Judged(survived="it held"))[1:] == (
+        Verdict.PASSED,
+        "it held; it went on without b (continueOnFailure)",
+    )
 
 
 @pytest.mark.parametrize("mode", ["leaderAssigned", "peerToPeer"])
