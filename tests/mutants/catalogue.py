@@ -261,7 +261,8 @@ MUTANTS = (
            JUDGED),
     Mutant("a new leader hears all readings again", "agent.observer:Observer._send", "_heard",
            "unit/agent/test_observer.py", "pass"),
-    Mutant("nothing is broken in a service that is not well", "core.planning.plan_modes:_plan", "waits", JUDGED),
+    Mutant("nothing is broken in a service that is not well", "core.planning.plan_modes:_plan", "_waits_for_health",
+           JUDGED),
     Mutant("a search passes only with an answer for everything", "core.exploring.verdict:_without_weak_spots",
            "missing", "unit/core/test_searching.py"),
     # ---- what must come first

@@ -260,6 +260,27 @@ KNOWN: dict[str, tuple[Situation, *tuple[str, ...]]] = {
         ),
         INCONCLUSIVE,
     ),
+    "a short outage in a long pause": (
+        Situation(Service(after=AWAY, after_begins=40, after_lasts=8), steps=(Step(), replace(HARMLESS, delay=90))),
+        PASSED,
+    ),
+    "a new leader knows that the service had recovered": (
+        Situation(
+            Service(after=AWAY, after_begins=40, after_lasts=10),
+            steps=(Step(), replace(HARMLESS, delay=90)),
+            mishap=Mishap(MOVES, ASKER, seconds=105),
+        ),
+        PASSED,
+    ),
+    "a late recovery before the end of a step with pulses": (
+        Situation(
+            Service(after=AWAY, after_lasts=12),
+            probes=(Probe(during=("after",)),),
+            steps=(Step(seconds=25, pulse=(5, 20)),),
+            within=5,
+        ),
+        FAILED,
+    ),
 }
 OPEN: tuple[str, ...] = ()
 OPEN_SEEDS: set[int] = set()
@@ -272,6 +293,7 @@ BY_CHANCE = {
     "the node that asks is back for the last two seconds": (6234839, "nobody saw it survive"),
     "a kill is paused, and only afterwards somebody asks": (10007808, "a step was cut short"),
     "a tenth fails all the time, and most of all at first": (13017012, "it was ill before"),
+    "good answers come at the very end of the time to recover": (13209330, "it did not recover"),
     "one request fails long after the time to recover": (8119397, "it did not recover"),
     "an outage as long as a hiccup touches one second more": (7002417, "nobody saw it survive"),
 }

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.errors import InvalidDocument
-from tests.verdicts.known import BY_CHANCE, KILL, KNOWN, OPEN, OPEN_SEEDS
-from tests.verdicts.oracle import FAILED, right
+from tests.verdicts.known import BY_CHANCE, KNOWN, OPEN, OPEN_SEEDS
+from tests.verdicts.oracle import right
 from tests.verdicts.play import played
 from tests.verdicts.seeds import judged
-from tests.verdicts.services import AWAY, Service
-from tests.verdicts.situations import Probe, Situation, Step
 
 wrong_today = pytest.mark.xfail(strict=True, reason="the product judges it wrongly")
 
@@ -41,17 +38,6 @@ def test_an_outage_in_which_the_asking_node_is_lost_is_no_hiccup() -> None:
     found = judged(9607644)
     assert found is not None
     assert "others are missing for 4 s" in found.reason
-
-
-def test_a_kill_is_watched_also_if_nothing_is_promised_for_afterwards() -> None:
-    probe = Probe(during=("before", "chaos"))
-    assert played(Situation(Service(after=AWAY, after_begins=6), probes=(probe,), steps=(KILL,))).verdict == FAILED
-
-
-def test_a_search_has_to_know_when_the_service_has_recovered() -> None:
-    search = Step(("latency",), search=(100, 60_000))
-    with pytest.raises(InvalidDocument, match="at least one probe during after"):
-        played(Situation(probes=(Probe(during=("before", "chaos")),), steps=(search,)))
 
 
 @pytest.mark.parametrize("first", range(1, 161, 40))

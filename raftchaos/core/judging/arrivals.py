@@ -34,12 +34,22 @@ class Found(NamedTuple):
 class Active(NamedTuple):
     """The time in which faults were active."""
 
-    on_ms: int
-    off_ms: int
+    windows: tuple[tuple[int, int], ...]
+    """Begin and end of each, in ms and in their order; at least one."""
+
+    @property
+    def on_ms(self) -> int:
+        """When the first fault began."""
+        return self.windows[0][0]
+
+    @property
+    def off_ms(self) -> int:
+        """When the last one ended."""
+        return self.windows[-1][1]
 
     @property
     def seconds(self) -> float:
-        """How long that was."""
+        """From the one to the other."""
         return (self.off_ms - self.on_ms) / 1000
 
 
@@ -59,7 +69,7 @@ class Arrivals:
 
     def standing(self, now_ms: int, since_ms: int) -> Standing:
         """Whether the first fault may begin; else nobody would know what is usual. It has waited since `since_ms`."""
-        few = self._few(self._before(Active(now_ms, now_ms)))
+        few = self._few(self._before(Active(((now_ms, now_ms),))))
         if few and now_ms - since_ms > _PATIENCE:
             return Standing(False, few, known=False)
         return Standing(None, few) if few else Standing(True)
@@ -111,7 +121,7 @@ class Arrivals:
 
     def _under(self, active: Active) -> Sequence[int]:
         """Those while faults were active, without the outer ones."""
-        span = range(active.on_ms // 1000 + 1, active.off_ms // 1000)
+        span = (second for on_ms, off_ms in active.windows for second in range(on_ms // 1000 + 1, off_ms // 1000))
         return [max(self._seconds[second]) for second in span if second in self._seconds]
 
     def _few(self, before: Sequence[int]) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.core import reasons
@@ -13,8 +13,9 @@ from raftchaos.model.statuses import CoordinationMode
 from raftchaos.model.tasks import Task
 from raftchaos.records.record import INTEGER
 
-Place = tuple[int, int, str, bool]
+Place = tuple[int, int, str, tuple[int, ...]]
 _LEAST: Final = 250  # ms; an answer that comes this shortly before the end of a fault may come after its revert
+_SHORT: Final = 2_000  # ms
 
 
 class Part(NamedTuple):
@@ -33,11 +34,13 @@ class Part(NamedTuple):
     """When runs of it were active, apart from each other and in their order."""
     pulse: Mapping[str, float] | None = None
     """When the faults of a run are active."""
+    pulses: tuple[Mapping[str, float], ...] = ()
+    """Those of single faults, if they have none in common."""
 
     @property
     def place(self) -> Place:
         """What tells it from all others."""
-        return self.iteration, self.step, self.node, self.pulse is None
+        return self.iteration, self.step, self.node, beat_of(self.pulse) if self.pulse else ()
 
     @property
     def off_ms(self) -> int:
@@ -52,9 +55,9 @@ class Part(NamedTuple):
         )
 
     @property
-    def pauses(self) -> list[Part]:
-        """The same with the time between its pulses, if it has any: a service may break then, too."""
-        return [self._replace(pulse=None)] if self.pulse else []
+    def views(self) -> list[Part]:
+        """How else a step with pulses may break a service: with the time between them, or in those of one fault."""
+        return [self._replace(pulse=one) for one in ([None] if self.pulse else self.pulses)]
 
     def window(self, begin_ms: int, end_ms: int, *, good: bool) -> Window | None:
         """The time under faults that an answer speaks for, which was asked and came then; None if it speaks for none. A
@@ -83,11 +86,21 @@ def since(first_ms: int, until_ms: int = INTEGER) -> Part:
     return Part(0, -1, "", (), False, False, ((first_ms, until_ms),))
 
 
-def since_one_shot(task: Task, runs: Iterable[Run]) -> Part:
-    """All the time from the last one-shot fault of these runs on, also once its step is judged."""
+def since_one_shot(task: Task, runs: Sequence[Run]) -> Part:
+    """All the time from the last one-shot fault of these runs on, also once it is judged; or from a later pause."""
     steps = task.orchestration.steps
     last_ms = max((run.active_ms for run in runs if not steps[run.id.step].lasts), default=0) or INTEGER
-    return since(last_ms)._replace(iteration=last_ms)  # each such fault has a place of its own
+    if all(task.resting_ms > run.ended_ms for run in runs):
+        last_ms = max(last_ms, task.resting_ms)
+    return since(last_ms)._replace(iteration=last_ms)  # each has a place of its own
+
+
+def side_by_side(task: Task, runs: Iterable[Run]) -> list[Part]:
+    """All the time under steps that may overlap, in which an answer is to be counted once; none if they do not."""
+    if not (task.orchestration.steps_in_parallel and any(step.lasts for step in task.orchestration.steps)):
+        return []
+    spans = apart((run.active_ms, run.ended_ms or INTEGER) for run in runs if run.active_ms)
+    return [Part(0, -2, "", (), False, False, spans)]
 
 
 def parts_of(progress: Progress) -> list[Part]:
@@ -104,8 +117,11 @@ def parts_of(progress: Progress) -> list[Part]:
         states = [there.state(index, node)] if alone else there.states(index).values()
         once = not step.lasts
         spans = apart((run.active_ms, _end(run, runs, once)) for run in runs if run.active_ms)
+        pulses = {beat_of(one): one for fault in step.faults if (one := fault.parameters.get("pulse"))}
         over = UNSETTLED.isdisjoint(states)
-        found.append(Part(iteration, index, node, tuple(runs), over, once, spans, pulse_of(step)))
+        found.append(
+            Part(iteration, index, node, tuple(runs), over, once, spans, pulse_of(step), tuple(pulses.values()))
+        )
     return found
 
 
@@ -118,6 +134,17 @@ def last_fault_ms(task: Task, runs: Iterable[Run]) -> int:
         return dormant_ms(lasted_ms, pulse_of(task.orchestration.steps[run.id.step]))
 
     return max((run.ended_ms - dormant(run) for run in runs if run.active_ms), default=0)
+
+
+def windows_of(task: Task, runs: Iterable[Run]) -> tuple[Window, ...]:
+    """When the faults of these runs were really active. Pulses too short for a whole second count as one."""
+    found: list[Window] = []
+    for run in (run for run in runs if run.active_ms):
+        pulse, off_ms = pulse_of(task.orchestration.steps[run.id.step]), run.ended_ms or run.active_ms
+        delay, active, dormant = beat_of(pulse or {})
+        begins = range(run.active_ms + delay, off_ms, active + dormant) if active >= _SHORT else ()
+        found += [(at, min(at + active, off_ms)) for at in begins] or [(min(run.active_ms + delay, off_ms), off_ms)]
+    return apart(found)
 
 
 def _end(run: Run, runs: Iterable[Run], once: bool) -> int:

@@ -17,8 +17,10 @@ from raftchaos.core.wording.promises import Counted
 from raftchaos.model.resolved import ResolvedProbe
 from raftchaos.records.record import INTEGER
 
+_DEFAULT: Final = 0.05  # of errorShareBelow
 _ENDED: Final = 2  # good answers in a row after a burst of bad ones, which has ended then
 _LAG: Final = 3_000  # ms until an answer has arrived
+_JITTER: Final = 1_000  # ms by which an answer may be slower than usual, though the service never stood still
 _HANDOVER: Final = 5_000  # ms of answers that may be missing, beyond a hiccup, when another node takes over
 _CHANCE: Final = 0.001  # that a service whose last answers were good has not recovered
 _LUCKY: Final = 0.1  # a service whose good answers are less likely than that by chance may have recovered
@@ -117,9 +119,10 @@ class Promise:
         needed = _MOSTLY * (1 - wrong if wrong <= self.share else 1)  # the time of errors that may be is not asked for
         if seen_ms < needed * whole_ms and whole_ms - seen_ms >= self.hiccup_ms * once:
             return self.maybe_away(until_ms, once=False) or self.counted.hardly_seen(seen_ms, whole_ms)
-        lost = not self._past[0] and self.seen.gap_ms > self.hiccup_ms + _HANDOVER  # with the node that had asked
-        if lost or (self.seen.gap_ms and self.seen.bad):
-            return self.counted.incomplete(self.seen.gap_ms)
+        lost = not self._past[0]  # with the node that had asked; nobody knows how often answers used to come
+        gap_ms = self.seen.gap_ms or self.seen.unasked_ms * (lost and self.seen.unasked_ms > _LAG)
+        if gap_ms and (self.seen.bad or (lost and gap_ms > self.hiccup_ms + _HANDOVER)):
+            return self.counted.incomplete(gap_ms)
         ended = whole_ms > self.hiccup_ms or self.seen.good >= _ENDED  # else nobody saw how long this burst is
         return self.maybe_away(until_ms, once=once) or self.maybe_too_many(ended=ended)
 
@@ -138,11 +141,20 @@ class Promise:
             return ""
         return self.counted.uncertain_outage(outage.least_ms, most_ms)
 
+    @property
+    def really_seen(self) -> Stretch:
+        """The answers that are reported."""
+        return self.seen
+
+    @property
+    def down(self) -> bool:
+        """Whether its last answer was bad."""
+        return self.seen.present(0).answers > 0
+
     def troubled(self, now_ms: int) -> bool:
-        """Whether its last answer was bad, or it looks as if it had been broken. That proves nothing yet."""
+        """Whether it looks as if it had been broken. That proves nothing yet."""
         seen = self.seen
-        away = seen.present(now_ms).answers > 0 or seen.outage(now_ms).about_ms > self.hiccup_ms
-        return away or seen.bad > max(1, self.share * seen.asked)
+        return seen.outage(now_ms).about_ms > self.hiccup_ms or seen.bad > max(1, self.share * seen.asked)
 
     def standing(self, now_ms: int) -> Standing:
         """Whether the service is healthy now."""
@@ -201,7 +213,7 @@ class OfAnswers(Promise):
     def take(self, one: Answer, window: tuple[int, int] = ALWAYS) -> None:
         super().take(one, window)
         took_ms = one.end_ms - one.begin_ms
-        self._stood_ms = max(self._stood_ms, took_ms - self._usual_ms)
+        self._stood_ms = max(self._stood_ms, took_ms - self._usual_ms - _JITTER)
         self._lately_ms = max(self._lately_ms, 2 * took_ms * (not one.bad) + _LAG)
 
 
@@ -239,17 +251,32 @@ class OfRequests(Promise):
 
 
 class OfThroughput(OfRequests):
-    """More than `bound` requests a second succeed. What is missing is a share with a promise of its own."""
-
-    compare = Promise.compare
+    """More than `bound` requests a second succeed. What is missing is a share with a promise of its own. Seconds
+    are summed up for that, so outages and numbers of requests are taken from the seconds themselves."""
 
     def __init__(self, probe: ResolvedProbe, bound: float, risk: float) -> None:
         super().__init__(probe, _ROOM / (1 + _ROOM), risk)
         self._breach = Breach(self.share, risk, ceil(max(1, probe.hiccup_seconds) / _TOGETHER))
         self._bound, self._succeeded, self._seconds = bound, 0.0, 0
         self._last: list[float] = []
+        self._real = OfRequests(probe, self.share, risk)
+
+    @property
+    def really_seen(self) -> Stretch:
+        return self._real.seen
+
+    def compare(self, before: Sequence[Answer]) -> None:
+        Promise.compare(self, before)
+        self._real.compare(before)
+
+    def away(self, until_ms: int, *, over: bool = True) -> str:
+        return self._real.away(until_ms, over=over) or super().away(until_ms, over=over)
+
+    def maybe_away(self, until_ms: int, *, once: bool = True) -> str:
+        return self._real.maybe_away(until_ms, once=once) or super().maybe_away(until_ms, once=once)
 
     def take(self, one: Answer, window: tuple[int, int] = ALWAYS) -> None:
+        self._real.take(one, window)
         self._last.append(one.asked - one.bad)
         if len(self._last) < _TOGETHER:
             return
@@ -263,7 +290,7 @@ class OfThroughput(OfRequests):
         self._seconds += _TOGETHER
 
     def take_late(self, one: Answer) -> None:
-        """They were missing already."""
+        self._real.take_late(one)  # of the throughput they were missing already
 
     @property
     def counted(self) -> Counted:
@@ -275,9 +302,10 @@ class OfThroughput(OfRequests):
 
 def promises(probe: ResolvedProbe, share: float | None, risk: float) -> list[Promise]:
     """The promises of a probe, in the order of its counts (`requests`). They share the risk that one is called broken
-    though it is kept. `share` is what an assertion allows; None: the probe says it."""
+    though it is kept. `share` is what an assertion allows, which takes the place of the default."""
     if probe.type != "traffic":
-        return [OfAnswers(probe, probe.expect.get("errorShareBelow", 0.05) if share is None else share)]
+        own = probe.expect.get("errorShareBelow", _DEFAULT)
+        return [OfAnswers(probe, share if share is not None and own == _DEFAULT else own)]
     expect = TrafficProbe.of(probe).expect
     errors, latency, bound = expect.error_share_below, expect.latency, expect.requests_per_second_above
     risk /= sum(promise is not None for promise in (errors, latency, bound))

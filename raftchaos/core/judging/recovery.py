@@ -56,7 +56,7 @@ def recovery(now_ms: int, task: Task, off_ms: int, found: list[Standing]) -> Rec
     told = f"{recovered_ms / 1000:.1f} s after the last fault, expected {within:g} s"
     if late:
         return Recovery(True, f"it recovered only {told}", broke=(off_ms, off_ms + recovered_ms))
-    if recovered_ms > within * 1000:
+    if recovered_ms >= within * 1000:
         return Recovery(True, unknown=f"first seen healthy only {told}")
     return Recovery(True, recovered_ms=max([off_ms, *(one.since_ms for one in found if one.ill_ms)]) - off_ms)
 
@@ -72,7 +72,11 @@ def after_one_shot(now_ms: int, task: Task, runs: list[Run], probes: list[ProbeW
     step = steps[run.id.step].name
     after, promises = f"after the step {quoted(step)}, ", [one for probe in probes for one in probe.of(part)]
     for one in promises:
-        if away := one.away(now_ms):
+        if (away := one.away(now_ms)) and any(
+            other.ended_ms > run.ended_ms and steps[other.id.step].lasts for other in runs
+        ):
+            return Recovery(True, unknown=f"{after}{away}; or it was recovering from a step that ended later")
+        if away:
             return Recovery(True, after + away, broke=one.broke(now_ms))
     if task.judged.unknown:  # one more doubt changes nothing, and later steps may still break it
         return None

@@ -24,7 +24,7 @@ from raftchaos.core.judging.assertions import AssertionWatch
 from raftchaos.core.judging.by_hand import own_doing, probes_hit, there
 from raftchaos.core.judging.clients import ClientTraffic
 from raftchaos.core.judging.evidence import RISK
-from raftchaos.core.judging.parts import Part, last_fault_ms, parts_of, since, since_one_shot
+from raftchaos.core.judging.parts import Part, last_fault_ms, parts_of, side_by_side, since, since_one_shot, windows_of
 from raftchaos.core.judging.promises import Standing, promises
 from raftchaos.core.judging.readings import CLIENTS, Sent
 from raftchaos.core.judging.recovery import WATCHED, Recovery, after_one_shot, patience, recovery, slowest
@@ -46,6 +46,7 @@ POOLS: Final = 30.0
 """Seconds after the last fault for which it is watched until clients keep as many connections as before, at most."""
 
 _BETWEEN: Final = "and between the pulses, "
+_WITHIN: Final = "in the pulses of one of them, "
 _FEW: Final = 5  # answers are waited for after a one-shot fault, unless they take too long
 _BEFORE: Final = 15_000  # ms before the last fault was off, in which what made the service ill may have happened
 
@@ -109,14 +110,16 @@ class Judge:
         return Judged()
 
 
-def period_of(task: Task, runs: Iterable[Run]) -> tuple[Phase, int]:
+def period_of(task: Task, runs: Sequence[Run]) -> tuple[Phase, int]:
     """The phase that a task with these runs is in, and since when the health of its service counts. Between two steps
     it is *after* as well."""
     if not task.touched:
         return Phase.BEFORE, max(task.approved_ms, task.resting_ms)
-    since_ms = max([task.resting_ms, *(run.ended_ms for run in runs)])
-    idle = not any(run.live for run in runs)
-    return Phase.AFTER if task.recovering_ms or idle else Phase.CHAOS, task.recovering_ms or since_ms
+    since_ms = task.recovering_ms or max([task.resting_ms, *(run.ended_ms for run in runs)])
+    if not task.recovering_ms and any(run.live for run in runs):
+        return Phase.CHAOS, since_ms
+    ended = any(run.active_ms and run.ended_ms == since_ms for run in runs)  # else it is the end of a pause
+    return Phase.AFTER, last_fault_ms(task, runs) if ended else since_ms
 
 
 class _TaskWatch:
@@ -132,6 +135,7 @@ class _TaskWatch:
         self.assertions = AssertionWatch(wanted)
         self.period, self.first_ms = period_of(task, ()), INTEGER  # when the first fault began
         self.since_one_shot = since_one_shot(task, ())
+        self.side_by_side: list[Part] = []
         self.well_ms = 0  # when the service was healthy last, while no fault was active
 
     def hear(self, now_ms: int, node: str, sent: Sent) -> None:
@@ -146,7 +150,8 @@ class _TaskWatch:
 
     def look(self, now_ms: int, parts: list[Part], until_ms: int = 0) -> None:
         """Sort what was heard."""
-        parts = [*parts, *(whole for part in parts for whole in part.pauses), since(self.first_ms), self.since_one_shot]
+        views = [view for part in parts for view in part.views]
+        parts = [*parts, *views, since(self.first_ms), self.since_one_shot, *self.side_by_side]
         for watch in self.probes:
             watch.enter(self.period[1], self.first_ms)
             watch.keep(parts)
@@ -186,7 +191,7 @@ class SteadyStates(Judge):
                 watch.assertions.rest(now_ms)
             watch.period = period_of(task, runs[key])
             watch.first_ms = min((run.active_ms for run in runs[key] if run.active_ms), default=INTEGER)
-            watch.since_one_shot = since_one_shot(task, runs[key])
+            watch.since_one_shot, watch.side_by_side = since_one_shot(task, runs[key]), side_by_side(task, runs[key])
             watch.look(now_ms, parts_of(Progress(task, runs[key])) if task.touched else [])
         self._clients = {key: clients for key, clients in self._clients.items() if not key or key in state.tasks}
         first_ms = min((task.started_ms or now_ms for task in state.tasks.values()), default=now_ms)
@@ -232,10 +237,11 @@ class SteadyStates(Judge):
             said = clip(told and f"{causes(task, runs, now_ms)}, {told}{blame}", SENTENCE)
             return Outcome(survival, said, blame, tuple(_under(probe, part, now_ms) for probe in watch.probes), ill)
 
-        between = [one for whole in part.pauses for probe in probes for one in probe.of(whole)]
-        for one in [*found, *between]:
+        views = {one: view for view in part.views for probe in probes for one in probe.of(view)}
+        where = _BETWEEN if part.pulse else _WITHIN
+        for one in [*found, *views]:
             if broken := one.broken(now_ms, over=part.over):
-                broken = _BETWEEN * (one in between) + broken
+                broken = where * (one in views) + broken
                 since_ms, until_ms = one.broke(now_ms)
                 on_ms = min((run.active_ms for run in part.runs if run.active_ms), default=0)
                 since_ms = max(since_ms, on_ms)
@@ -254,7 +260,8 @@ class SteadyStates(Judge):
             )
         whole_ms = part.whole_ms(part.off_ms)
         doubts = [one.doubt(now_ms, whole_ms, once=part.once) for one in found]
-        doubts += [_BETWEEN + told for one in between if (told := one.doubt(now_ms, whole_ms, once=False))]
+        lengths = ((one, min(whole_ms, view.whole_ms(part.off_ms))) for one, view in views.items())
+        doubts += [where + told for one, length_ms in lengths if (told := one.doubt(now_ms, length_ms, once=False))]
         if part.once:  # what it ended was away for so long
             away = [one for probe in probes for one in probe.again(part.away) if whole_ms >= one.hiccup_ms]
             doubts += [one.doubt(part.off_ms, whole_ms, once=True) for one in away]
@@ -285,11 +292,16 @@ class SteadyStates(Judge):
         runs = self._state.runs_of(task.id)
         whole = since(watch.first_ms)
         seen = tuple(_seen(one, task.judged.probes, runs, _under(one, whole, self._now_ms)) for one in watch.probes)
+        for part in watch.side_by_side if not task.recovering_ms else ():
+            once = (_under(one, part, self._now_ms) for one in watch.probes)
+            seen = tuple(
+                replace(one, under=under if under.asked else one.under) for one, under in zip(seen, once, strict=True)
+            )
         if not task.started_ms:
             return Judged(probes=seen)
         first_ms = min((run.active_ms for run in runs if run.active_ms), default=task.started_ms)
         off_ms = max((run.ended_ms for run in runs), default=self._now_ms)
-        active = Active(first_ms, last_fault_ms(task, runs) or off_ms)
+        active = Active(windows_of(task, runs if task.orchestration.assertions else ()) or ((first_ms, off_ms),))
         if not task.recovering_ms:
             clients = clients_saw(*self._clients.get(task.id, self._clients[""]).between(first_ms, off_ms))
             return replace(
@@ -300,7 +312,7 @@ class SteadyStates(Judge):
                 assertions=watch.assertions.judged(active, self._there(), seen, {}),
             )
         found = self._standings(task, Phase.AFTER)
-        after = self._recovered(task, task.recovering_ms, found)
+        after = self._recovered(task, period_of(task, runs)[1], found)
         names = [probe.name for probe in task.orchestration.steady_state if Phase.AFTER in probe.during]
         asserted = watch.assertions.judged(active, self._there(), seen, dict(zip(names, found, strict=True)))
         return replace(
@@ -319,25 +331,32 @@ class SteadyStates(Judge):
         """Whether it has recovered since then, and the task may continue or end. Between two faults the same holds as
         after the last one, if the service was ill: else the next fault would hide that, or be blamed for it."""
         found, watch = self._standings(task, Phase.AFTER), self._watch(task)
+        health = [one for probe in watch.during(Phase.AFTER) for one in probe.health]
         waits = next((one.told for one in found if not one.holds), "")
-        after = self._recovered(task, off_ms if task.recovering_ms else max(off_ms, watch.well_ms), found)
+        until_ms = min(off_ms + 1000 * task.orchestration.recover_within_seconds, self._first_ms - 2000 * WATCHED)
+        if watch.well_ms <= off_ms and health and all(0 < one.seen.calm_ms <= until_ms for one in health):
+            watch.well_ms = self._now_ms  # an earlier leader has seen it recover
+        recovered = not task.recovering_ms and watch.well_ms > off_ms  # what happens now, happens without a fault
+        after = self._recovered(task, watch.well_ms if recovered else off_ms, found)
         sick = after.broken or after.unknown
-        well = not (waits or sick) and (after.over or watch.well_ms > off_ms)
+        if recovered and all(one.holds is not False for one in found) and not any(one.down for one in health):
+            sick = ""
+        well = not (waits or sick) and (after.over or recovered)
         watch.well_ms = self._now_ms if well else watch.well_ms
         over = after.over and (bool(sick) or self._reconnected(task))
         analysed = not watch.assertions.waits(self._now_ms, task.recovering_ms, self._there())
         heard = self._listened(self._first_ms)
         if not (over and analysed and heard):
-            ill = any(one.troubled(self._now_ms) for probe in watch.during(Phase.AFTER) for one in probe.health)
-            return Judgement(waits, over=False, ill=not heard or (not well and (ill or any(o.ill_ms for o in found))))
+            was_ill = any(one.troubled(self._now_ms) for one in health) or any(one.ill_ms for one in found)
+            ill = any(one.down for one in health) or (was_ill and not (well or recovered))
+            return Judgement(waits, over=False, ill=ill or not heard)
         word = reasons.STEADY_STATE if after.broken else reasons.UNKNOWN
         tried = "" if task.recovering_ms else self.judged(task).survived  # else the task ends with that anyway
         return Judgement(waits, f"{word}: {sick}{tried and f'; {tried}'}" if sick else "")
 
     def _recovered(self, task: Task, off_ms: int, found: list[Standing]) -> Recovery:
         runs, watch = [run for run in self._state.runs_of(task.id) if run.active_ms], self._watch(task)
-        pulsed = any(one.ill_ms for one in found) and off_ms == max((run.ended_ms for run in runs), default=0)
-        after = recovery(self._now_ms, task, last_fault_ms(task, runs) if pulsed else off_ms, found)
+        after = recovery(self._now_ms, task, off_ms, found)
         probes = watch.during(Phase.CHAOS)
         if after.over and not (after.broken or task.final):
             after = after_one_shot(self._now_ms, task, runs, probes, watch.since_one_shot) or after
@@ -404,9 +423,9 @@ def _seen(watch: ProbeWatch, before: Iterable[ProbeSeen], runs: Iterable[Run], w
 
 def _under(watch: ProbeWatch, part: Part, now_ms: int) -> Under:
     """What a probe saw in a part; of several promises or askers, what was worst."""
-    worst = max(watch.of(part), key=lambda one: (one.seen.bad, one.seen.asked))
-    outage = worst.seen.outage(now_ms)
-    return Under(int(worst.seen.asked), int(worst.seen.bad), outage.about_ms if outage.answers else 0)
+    worst = max((one.really_seen for one in watch.of(part)), key=lambda one: (one.bad, one.asked))
+    outage = worst.outage(now_ms)
+    return Under(int(worst.asked), int(worst.bad), outage.about_ms if outage.answers else 0)
 
 
 def _known(before: tuple[Asserted, ...], now: tuple[Asserted, ...]) -> tuple[Asserted, ...]:

@@ -15,6 +15,7 @@ from raftchaos.records.record import INTEGER
 _RARE: Final = 0.1  # chance of so many bad answers, if no more are than may be, that ends a row of good ones
 _LITTLE: Final = 1_000  # ms by which an outage may look longer than it is
 _UNEVEN: Final = 2  # seconds' worth of requests by which a burst may have more than is usual
+_CALM: Final = 20_000  # ms
 HEALTHY: Final = 5
 """Good answers in a row until a service looks healthy: half of it may be dead."""
 ALWAYS: Final = (0, INTEGER)
@@ -94,6 +95,8 @@ class Stretch:
         """The last answers in a row of which no more were bad than may be, and no more one after the other."""
         self.good_ms = self.ill_ms = 0
         """When the first of them was asked, and when the last one that was not as it may be."""
+        self.calm_ms = 0
+        """When the first such row began that lasted for so long that nobody doubts it."""
         self.bad_ms = 0
         """When the last bad answer was asked."""
         self.back_ms = 0
@@ -102,24 +105,26 @@ class Stretch:
         self.rate = self.failing_ms = self._failing_ms = 0.0
         """Requests a second before the faults; and the longest time in which most of those that were sent waited, and
         went wrong in the end. They may end among good ones, so that no second looks like an outage."""
-        self.gap_ms = 0
-        """The longest time of which answers are missing."""
+        self.gap_ms = self.unasked_ms = 0
+        """The longest time of which answers are missing; and the time before the first one, which may be such a gap."""
         self.told = ""
         """What was found last that was not as expected."""
 
     def take(self, one: Answer, window: tuple[int, int] = ALWAYS) -> None:
         """The next answer, asked in this window (begin and end, ms). Nothing is known of the time between windows."""
-        if window != self._window:
+        if window[0] != self._window[0]:  # else only its end is known better now
             self._seen_ms, self.last_ms = self._spoken(INTEGER), 0
-            self._close(self._window[1])
-            self._window, self._served_ms = window, window[0]
+            self._close(min(self._window[1], one.begin_ms))
+            self._served_ms = window[0]
+        self._window = window
         self.gap_ms *= one.begin_ms >= self.last_ms  # else a new leader hears an earlier asker, who fills the gap
         gap_ms = one.begin_ms - (max(self._ended_ms, window[0]) or one.begin_ms)
+        self.unasked_ms = self.unasked_ms if self._ended_ms else gap_ms
         late_ms = _LITTLE if self._outage.answers else 2 * _LITTLE  # an outage may have gone on meanwhile
         if gap_ms > late_ms + (self.speaks_ms - self._timeout_ms) * bool(one.asked):
             self.gap_ms = max(self.gap_ms, gap_ms)
             self._most_ms = max(self._most_ms, one.begin_ms - (self._served_ms or one.begin_ms))
-        if one.served:
+        if self._served(one):
             self._seen_ms = self._spoken(one.begin_ms)
         self.last_ms, self._open = one.begin_ms if one.asked else 0, one.open
         counted = one._replace(asked=0, bad=0) if one.open else one
@@ -131,17 +136,20 @@ class Stretch:
         self._see_good(one, counted)
         self._see_back(one)
 
+    def _served(self, one: Answer) -> bool:
+        return one.served or one.bad < self._share * one.asked  # whoever allows most to fail
+
     def _see_back(self, one: Answer) -> None:
         """A bad answer is taken for chance only among as many good ones as were promised."""
         if (
             one.bad and not self.as_promised and self.bad > self._share * self.asked
         ) or self._outage.about_ms > _LITTLE:
             self.back_ms = 0
-        if one.asked and one.served and not self.back_ms:  # a first answer that is slow is no sign of illness
+        if one.asked and self._served(one) and not self.back_ms:  # a first answer that is slow is no sign of illness
             self.back_ms = max(one.begin_ms, one.end_ms - _LITTLE) if self._ill else one.begin_ms
 
     def _see_outage(self, one: Answer) -> None:
-        if one.served:
+        if self._served(one):
             self.first_ms = one.begin_ms - self._window[0] if self.first_ms is None else self.first_ms
             self._close(one.begin_ms)
             self._served_ms = one.end_ms
@@ -208,8 +216,9 @@ class Stretch:
         self._good_asked, self._good_bad = self._good_asked + counted.asked, self._good_bad + counted.bad
         short = self._outage.about_ms <= self._burst_ms + _LITTLE
         likely = chance(self._share, self._good_asked, self._good_bad) > _RARE
-        if one.asked and short and likely and not still and (self.good or one.served):
+        if one.asked and short and likely and not still and (self.good or self._served(one)):
             self.good, self.good_ms = self.good + 1, self.good_ms if self.good else one.begin_ms
+            self.calm_ms = self.calm_ms or self.good_ms * (self.as_promised and one.begin_ms - self.good_ms >= _CALM)
         else:
             self._rows += self.good > 0
             self.good, self._good_ill, self._good_asked, self._good_bad = 0, 0, 0.0, 0.0

@@ -127,7 +127,8 @@ class ProbeWatch(ABC):
     def _sort(self, found: _Parts, part: Part, asker: str, answers: tuple[Answer, ...]) -> None:
         for place, one in enumerate(answers):
             window = part.window(one.begin_ms, one.end_ms, good=not one.bad)
-            if window and (one.bad or one.end_ms - one.took_ms >= window[0]):
+            sent_ms = (one.begin_ms if one.took_ms > 1000 else one.end_ms) - one.took_ms  # who is slow may be early
+            if window and (one.bad or sent_ms >= window[0]):
                 self._in(found, part, asker)[place].take(one, window)
             elif one.bad and (window := part.window(min(one.end_ms, one.begin_ms + 1000) - 1, 0, good=False)):
                 within = round(one.asked * (one.begin_ms + 1000 - window[0]) / 1000)  # the fault began in this second

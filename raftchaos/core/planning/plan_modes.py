@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from itertools import pairwise
+from math import inf
 
 from raftchaos.core import capability, reasons
 from raftchaos.core.answers import quoted
@@ -30,6 +32,7 @@ from raftchaos.model.resolved import Claim, Phase, ResolvedStep
 from raftchaos.model.runs import ANY_NODE
 from raftchaos.model.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.variables import WrongExpression
+from raftchaos.records.record import INTEGER
 
 
 @dataclass(slots=True)
@@ -148,7 +151,6 @@ def _steps(
     """Step after step with a barrier between them, or all side by side; None once all of them are over. A slot in a
     `stopping` state ends the task unless the step says `continueOnFailure`. With `only` the list of this one node."""
     together = progress.task.orchestration.steps_in_parallel
-    before_ms = _began_ms(progress, only) if together else progress.off_ms
     found: list[Command] = []
     waits = False
     for index in (one_by_one if progress.task.orchestration.one_by_one else search).order(progress):
@@ -164,6 +166,7 @@ def _steps(
         ]
         fresh = all(state is SlotState.EMPTY for state in states.values())
         never = only and unable(round_.state.nodes, only)
+        before_ms = _began_ms(progress, index, only) if together and due and fresh else progress.off_ms
         if due and (not fresh or never or _delay_is_over(round_, progress, index, before_ms)):
             found += _plan(round_, progress, [(index, slot, node_for(index, slot)) for slot in due])
         open_ = not UNSETTLED.isdisjoint(states.values())
@@ -177,15 +180,24 @@ def _steps(
     return found if waits else None
 
 
-def _began_ms(progress: Progress, only: str) -> int:
-    """When steps that run side by side have begun to wait for their delays."""
+def _began_ms(progress: Progress, step: int, only: str) -> int:
+    """When steps that run side by side have begun to wait for their delays, as far as this one is concerned. They keep
+    their distances: the earliest begins alone, however long it had to wait, and so does what a pause has cut short."""
     steps = progress.task.orchestration.steps
-    begun = (
-        progress.attempts(step, slot)[0].planned_ms - int(steps[step].delay_before_seconds * 1000)
-        for step, slot in progress.begun
-        if only in ("", slot)
-    )
-    return min(begun, default=progress.off_ms)
+    begun: list[int] = []
+    again: list[int] = []
+    for index, slot in progress.begun:
+        runs = progress.attempts(index, slot) if only in ("", slot) else ()
+        if runs and runs[-1].reason == reasons.PAUSED and progress.state(index, slot) is SlotState.AGAIN:
+            return INTEGER
+        delay, whole = steps[index].delay_before_seconds, steps[index].duration_seconds
+        begun += [run.planned_ms - int(1000 * delay) for run in runs[:1]]
+        resumed = (run for before, run in pairwise(runs) if before.reason == reasons.PAUSED)
+        again += [run.planned_ms - int(1000 * (delay + whole - run.duration_seconds)) for run in resumed]
+    if begun:
+        return max(again, default=min(begun))
+    first = min((one.delay_before_seconds for one in steps if one.when is None), default=inf)
+    return progress.off_ms if steps[step].delay_before_seconds <= first else INTEGER
 
 
 _MODES: dict[CoordinationMode, Callable[[Round, Progress], list[Command] | None]] = {
@@ -230,13 +242,23 @@ def finish(round_: Round, progress: Progress) -> list[Command]:
     return [FinishTask(term, task.id, round_.judge.judged(task))]
 
 
+def _waits_for_health(round_: Round, progress: Progress, step: int, slot: str) -> bool:
+    """Whether the service has to be seen healthy first. Not so amid a step whose fault follows its target, nor amid
+    steps side by side, which are to meet as it was written; unless a pause has ended them all."""
+    task, health = progress.task, round_.judge.judgement(progress.task)
+    here = [run for run in progress.runs if run.id.iteration == progress.iteration]
+    if task.orchestration.steps_in_parallel and task.touched and any(one == slot for _, one in progress.begun):
+        return bool(health.waits) and all(not run.live and run.ended_ms < task.resting_ms for run in here)
+    follows = any(run.id.step == step and run.reason == reasons.REPLACED for run in here)
+    return (health.ill and not follows) or bool(health.waits and (task.resting_ms or not task.touched))
+
+
 def _plan(round_: Round, progress: Progress, due: list[tuple[int, str, str]]) -> list[Command]:
     """Plan the next attempts of slots, each a step, a slot and a node. A run that its node certainly cannot take is
     still planned, and skipped at once, so that the report has every node. Nothing is planned for a service that is not
     known to be healthy, before replaced pods are found, or if it is unknown yet whether the step is to take place."""
     term, task = round_.state.term, progress.task
-    health = round_.judge.judgement(task)
-    if health.ill or (health.waits and (task.resting_ms or not task.touched)):
+    if _waits_for_health(round_, progress, *due[0][:2]):
         return []
     if progress.seeks_pods:
         return []

@@ -104,7 +104,9 @@ def _outcomes(round_: Round, progress: Progress) -> list[Command] | None:
         if ends:
             word = reasons.UNKNOWN if outcome.blame else reasons.STEADY_STATE
             return [*found, _wind_down(round_, task, TaskStatus.ABORTED, f"{word}: {told}{progress.where}")]
-    return found if found or waits else None
+    begun = {step for step, _ in progress.begun}
+    due = task.orchestration.steps_in_parallel and len(begun) < len(task.orchestration.steps)  # these keep their time
+    return found if found or (waits and not due) else None
 
 
 def _halt_follows(round_: Round, progress: Progress) -> bool:

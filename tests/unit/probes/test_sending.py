@@ -87,8 +87,7 @@ async def test_a_stall_shows_in_each_request_that_was_due_meanwhile(service: Ser
         return 200
 
     service.answer = stalled
-    await asyncio.sleep(1.0)
-    assert max(load.sending.waiting()) > 0.5
+    await until(lambda: sum(one > 0.2 for one in load.sending.waiting()) > 20 and max(load.sending.waiting()) > 1, 60.0)
     again.set()
     assert set(await load.end()) == {""}
     slow = [one.seconds for one in load.ended if one.seconds > 0.2]
