@@ -88,6 +88,29 @@ def test_steps_side_by_side_meet_as_it_was_written(situation: Situation) -> None
     assert seconds == pytest.approx([30, 10, 20], abs=1)
 
 
+def test_steps_side_by_side_that_are_apart_stay_so_after_a_pause() -> None:
+    steps = replace(HARMLESS, seconds=10), LATER, Step(seconds=10, delay=50)
+    truth = played(Situation(steps=steps, together=True, mishap=Mishap(PAUSED, "", seconds=15, back=60)))
+    second, third = (next(one.at for one in truth.moments if (1, step) in one.active) for step in (1, 2))
+    assert third - second == pytest.approx(20_000, abs=1000)
+
+
+@pytest.mark.parametrize(("away", "delay", "verdict"), [(35, 43, FAILED), (15, 15, PASSED)])
+def test_between_steps_side_by_side_a_service_recovers_as_after_any(away: int, delay: int, verdict: str) -> None:
+    steps = Step(seconds=10), replace(LATER, seconds=30, delay=delay)
+    assert played(Situation(Service(after=AWAY, after_lasts=away), steps=steps, together=True)).verdict == verdict
+
+
+def test_a_step_follows_a_kill_in_time_on_each_node() -> None:
+    steps, slow = (KILL, replace(LATER, seconds=20, delay=2)), Probe(interval=10, hiccup=30)
+    truth = played(Situation(probes=(slow,), steps=steps, together=True, mode="sequential", nodes=2))
+    for node in ("n2", "n3"):
+        kill, later = (
+            next(one.at for one in truth.moments if one.turn == node and (1, step) in one.active) for step in (0, 1)
+        )
+        assert later - kill == pytest.approx(2000, abs=1000)
+
+
 def test_an_answer_under_two_steps_is_counted_once() -> None:
     assert "none of 60 answers" in played(Situation(steps=(LONG, LATER), together=True)).reason
 

@@ -260,7 +260,11 @@ class SteadyStates(Judge):
             )
         whole_ms = part.whole_ms(part.off_ms)
         doubts = [one.doubt(now_ms, whole_ms, once=part.once) for one in found]
-        lengths = ((one, min(whole_ms, view.whole_ms(part.off_ms))) for one, view in views.items())
+        lengths = (
+            (one, min(whole_ms, view.whole_ms(part.off_ms)))
+            for one, view in views.items()
+            if part.pulse or one.seen.bad
+        )
         doubts += [where + told for one, length_ms in lengths if (told := one.doubt(now_ms, length_ms, once=False))]
         if part.once:  # what it ended was away for so long
             away = [one for probe in probes for one in probe.again(part.away) if whole_ms >= one.hiccup_ms]

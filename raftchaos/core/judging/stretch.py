@@ -105,8 +105,10 @@ class Stretch:
         self.rate = self.failing_ms = self._failing_ms = 0.0
         """Requests a second before the faults; and the longest time in which most of those that were sent waited, and
         went wrong in the end. They may end among good ones, so that no second looks like an outage."""
-        self.gap_ms = self.unasked_ms = 0
-        """The longest time of which answers are missing; and the time before the first one, which may be such a gap."""
+        self.gap_ms = 0
+        """The longest time of which answers are missing."""
+        self.unasked_ms = INTEGER
+        """From the begin of a window until its first question, at least."""
         self.told = ""
         """What was found last that was not as expected."""
 
@@ -119,7 +121,7 @@ class Stretch:
         self._window = window
         self.gap_ms *= one.begin_ms >= self.last_ms  # else a new leader hears an earlier asker, who fills the gap
         gap_ms = one.begin_ms - (max(self._ended_ms, window[0]) or one.begin_ms)
-        self.unasked_ms = self.unasked_ms if self._ended_ms else gap_ms
+        self.unasked_ms = min(self.unasked_ms, one.begin_ms - window[0])
         late_ms = _LITTLE if self._outage.answers else 2 * _LITTLE  # an outage may have gone on meanwhile
         if gap_ms > late_ms + (self.speaks_ms - self._timeout_ms) * bool(one.asked):
             self.gap_ms = max(self.gap_ms, gap_ms)

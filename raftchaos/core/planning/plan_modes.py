@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from itertools import pairwise
-from math import inf
 
 from raftchaos.core import capability, reasons
 from raftchaos.core.answers import quoted
@@ -22,6 +21,7 @@ from raftchaos.core.commands import (
 from raftchaos.core.exploring import one_by_one
 from raftchaos.core.exploring.nodes import entry_is_gone
 from raftchaos.core.judging import search
+from raftchaos.core.judging.recovery import WATCHED
 from raftchaos.core.judging.steady_state import Judge
 from raftchaos.core.judging.verdict import first_failure, step_failure
 from raftchaos.core.planning.conditions import takes_place
@@ -182,22 +182,23 @@ def _steps(
 
 def _began_ms(progress: Progress, step: int, only: str) -> int:
     """When steps that run side by side have begun to wait for their delays, as far as this one is concerned. They keep
-    their distances: the earliest begins alone, however long it had to wait, and so does what a pause has cut short."""
+    their distances, whatever has held one of them back: each follows the earlier ones, and what a pause has cut short.
+    """
     steps = progress.task.orchestration.steps
-    begun: list[int] = []
-    again: list[int] = []
-    for index, slot in progress.begun:
-        runs = progress.attempts(index, slot) if only in ("", slot) else ()
-        if runs and runs[-1].reason == reasons.PAUSED and progress.state(index, slot) is SlotState.AGAIN:
+    began: list[int] = []
+    for index, one in enumerate(steps):
+        mine = [slot for slot in slots(progress.task, index, progress.iteration) if only in ("", slot)]
+        tried = [runs for slot in mine if (runs := progress.attempts(index, slot))]
+        due = mine and not tried and one.when is None and one.delay_before_seconds < steps[step].delay_before_seconds
+        cut = (slot for slot in mine if progress.state(index, slot) is SlotState.AGAIN)
+        if due or any(progress.attempts(index, slot)[-1].reason == reasons.PAUSED for slot in cut):
             return INTEGER
-        delay, whole = steps[index].delay_before_seconds, steps[index].duration_seconds
-        begun += [run.planned_ms - int(1000 * delay) for run in runs[:1]]
-        resumed = (run for before, run in pairwise(runs) if before.reason == reasons.PAUSED)
-        again += [run.planned_ms - int(1000 * (delay + whole - run.duration_seconds)) for run in resumed]
-    if begun:
-        return max(again, default=min(begun))
-    first = min((one.delay_before_seconds for one in steps if one.when is None), default=inf)
-    return progress.off_ms if steps[step].delay_before_seconds <= first else INTEGER
+        firsts = [run for runs in tried for before, run in pairwise(runs) if before.reason == reasons.PAUSED]
+        if tried and one.when is None:
+            firsts.append(min((runs[0] for runs in tried), key=lambda run: run.planned_ms))
+        ends = one.delay_before_seconds + one.duration_seconds
+        began += [run.planned_ms - int(1000 * (ends - run.duration_seconds)) for run in firsts]
+    return max(began, default=progress.off_ms)
 
 
 _MODES: dict[CoordinationMode, Callable[[Round, Progress], list[Command] | None]] = {
@@ -242,13 +243,19 @@ def finish(round_: Round, progress: Progress) -> list[Command]:
     return [FinishTask(term, task.id, round_.judge.judged(task))]
 
 
-def _waits_for_health(round_: Round, progress: Progress, step: int, slot: str) -> bool:
-    """Whether the service has to be seen healthy first. Not so amid a step whose fault follows its target, nor amid
-    steps side by side, which are to meet as it was written; unless a pause has ended them all."""
-    task, health = progress.task, round_.judge.judgement(progress.task)
+def _waits_for_health(round_: Round, progress: Progress, step: int) -> bool:
+    """Whether the service has to be seen healthy first. Not so amid a step whose fault follows its target, nor beside
+    a fault that this one is to meet: a one-shot fault is felt for some time."""
+    task, steps = progress.task, progress.task.orchestration.steps
     here = [run for run in progress.runs if run.id.iteration == progress.iteration]
-    if task.orchestration.steps_in_parallel and task.touched and any(one == slot for _, one in progress.begun):
-        return bool(health.waits) and all(not run.live and run.ended_ms < task.resting_ms for run in here)
+    felt = (
+        not steps[run.id.step].lasts and round_.now_ms - run.ended_ms < 1000 * WATCHED
+        for run in here
+        if run.active_ms and run.id.step != step
+    )
+    if task.orchestration.steps_in_parallel and (any(run.live for run in here) or any(felt)):
+        return False
+    health = round_.judge.judgement(task)
     follows = any(run.id.step == step and run.reason == reasons.REPLACED for run in here)
     return (health.ill and not follows) or bool(health.waits and (task.resting_ms or not task.touched))
 
@@ -258,7 +265,7 @@ def _plan(round_: Round, progress: Progress, due: list[tuple[int, str, str]]) ->
     still planned, and skipped at once, so that the report has every node. Nothing is planned for a service that is not
     known to be healthy, before replaced pods are found, or if it is unknown yet whether the step is to take place."""
     term, task = round_.state.term, progress.task
-    if _waits_for_health(round_, progress, *due[0][:2]):
+    if _waits_for_health(round_, progress, due[0][0]):
         return []
     if progress.seeks_pods:
         return []

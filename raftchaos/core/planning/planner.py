@@ -18,7 +18,7 @@ from raftchaos.core.judging.verdict import not_reverted
 from raftchaos.core.planning import timing
 from raftchaos.core.planning.hooks import after_hooks
 from raftchaos.core.planning.plan_modes import Round, finish, next_commands, unable
-from raftchaos.core.progress import Progress
+from raftchaos.core.progress import Progress, SlotState
 from raftchaos.core.state import ClusterState
 from raftchaos.model.resolved import HookAt, Phase
 from raftchaos.model.runs import ANY_NODE, Run, RunStatus, Survival
@@ -104,9 +104,14 @@ def _outcomes(round_: Round, progress: Progress) -> list[Command] | None:
         if ends:
             word = reasons.UNKNOWN if outcome.blame else reasons.STEADY_STATE
             return [*found, _wind_down(round_, task, TaskStatus.ABORTED, f"{word}: {told}{progress.where}")]
-    begun = {step for step, _ in progress.begun}
-    due = task.orchestration.steps_in_parallel and len(begun) < len(task.orchestration.steps)  # these keep their time
-    return found if found or (waits and not due) else None
+    return found if found or (waits and not _more_beside(progress)) else None
+
+
+def _more_beside(progress: Progress) -> bool:
+    """Whether steps are still to begin beside those that have. They keep their time, and wait for no judgement."""
+    wanted, begun = progress.task.orchestration, {slot for _, slot in progress.begun}
+    states = (progress.states(step) for step in range(len(wanted.steps)) if wanted.steps_in_parallel)
+    return any(state is SlotState.EMPTY and slot in begun for some in states for slot, state in some.items())
 
 
 def _halt_follows(round_: Round, progress: Progress) -> bool:
