@@ -27,7 +27,7 @@ def test_an_outage_is_observed_or_fails_and_a_slow_service_passes(cluster: Clust
     slow = {
         "name": "slow",
         "scenario": "latency",
-        "durationSeconds": 5,
+        "durationSeconds": 10,  # half of it has to be seen, also if this machine stands still for a moment
         "parameters": {"proxy": "web", "latencyMs": 20},
     }
     view = ended(cluster, slow, steadyState=WORKS)
