@@ -15,7 +15,7 @@ from raftchaos.records.record import INTEGER
 
 Place = tuple[int, int, str, tuple[int, ...]]
 _LEAST: Final = 250  # ms; an answer that comes this shortly before the end of a fault may come after its revert
-_SHORT: Final = 2_000  # ms
+_SHORT: Final = 2_000  # ms; a shorter pulse need not contain a whole second of traffic
 
 
 class Part(NamedTuple):

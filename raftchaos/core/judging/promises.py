@@ -14,10 +14,10 @@ from raftchaos.core.judging.evidence import FULL, RISK, Breach, chance
 from raftchaos.core.judging.requests import TrafficProbe
 from raftchaos.core.judging.stretch import ALWAYS, HEALTHY, Answer, Outage, Stretch
 from raftchaos.core.wording.promises import Counted
+from raftchaos.model.probes.base import ERROR_SHARE
 from raftchaos.model.resolved import ResolvedProbe
 from raftchaos.records.record import INTEGER
 
-_DEFAULT: Final = 0.05  # of errorShareBelow
 _ENDED: Final = 2  # good answers in a row after a burst of bad ones, which has ended then
 _LAG: Final = 3_000  # ms until an answer has arrived
 _JITTER: Final = 1_000  # ms by which an answer may be slower than usual, though the service never stood still
@@ -304,8 +304,8 @@ def promises(probe: ResolvedProbe, share: float | None, risk: float) -> list[Pro
     """The promises of a probe, in the order of its counts (`requests`). They share the risk that one is called broken
     though it is kept. `share` is what an assertion allows, which takes the place of the default."""
     if probe.type != "traffic":
-        own = probe.expect.get("errorShareBelow", _DEFAULT)
-        return [OfAnswers(probe, share if share is not None and own == _DEFAULT else own)]
+        own = probe.expect.get("errorShareBelow", ERROR_SHARE)
+        return [OfAnswers(probe, share if share is not None and own == ERROR_SHARE else own)]
     expect = TrafficProbe.of(probe).expect
     errors, latency, bound = expect.error_share_below, expect.latency, expect.requests_per_second_above
     risk /= sum(promise is not None for promise in (errors, latency, bound))

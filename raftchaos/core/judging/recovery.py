@@ -71,10 +71,10 @@ def after_one_shot(now_ms: int, task: Task, runs: list[Run], probes: list[ProbeW
         return None
     step = steps[run.id.step].name
     after, promises = f"after the step {quoted(step)}, ", [one for probe in probes for one in probe.of(part)]
+    outlasted = any(other.ended_ms > run.ended_ms and steps[other.id.step].lasts for other in runs)
     for one in promises:
-        if (away := one.away(now_ms)) and any(
-            other.ended_ms > run.ended_ms and steps[other.id.step].lasts for other in runs
-        ):
+        away = one.away(now_ms)
+        if away and outlasted:
             return Recovery(True, unknown=f"{after}{away}; or it was recovering from a step that ended later")
         if away:
             return Recovery(True, after + away, broke=one.broke(now_ms))

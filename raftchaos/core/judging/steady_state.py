@@ -28,6 +28,7 @@ from raftchaos.core.judging.parts import Part, last_fault_ms, parts_of, side_by_
 from raftchaos.core.judging.promises import Standing, promises
 from raftchaos.core.judging.readings import CLIENTS, Sent
 from raftchaos.core.judging.recovery import WATCHED, Recovery, after_one_shot, patience, recovery, slowest
+from raftchaos.core.judging.stretch import CALM
 from raftchaos.core.judging.watching import ProbeWatch, watch_of
 from raftchaos.core.measures.response_times import response_times
 from raftchaos.core.progress import Progress
@@ -337,7 +338,7 @@ class SteadyStates(Judge):
         found, watch = self._standings(task, Phase.AFTER), self._watch(task)
         health = [one for probe in watch.during(Phase.AFTER) for one in probe.health]
         waits = next((one.told for one in found if not one.holds), "")
-        until_ms = min(off_ms + 1000 * task.orchestration.recover_within_seconds, self._first_ms - 2000 * WATCHED)
+        until_ms = min(off_ms + 1000 * task.orchestration.recover_within_seconds, self._first_ms - CALM)
         if watch.well_ms <= off_ms and health and all(0 < one.seen.calm_ms <= until_ms for one in health):
             watch.well_ms = self._now_ms  # an earlier leader has seen it recover
         recovered = not task.recovering_ms and watch.well_ms > off_ms  # what happens now, happens without a fault

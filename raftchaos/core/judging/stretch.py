@@ -15,7 +15,8 @@ from raftchaos.records.record import INTEGER
 _RARE: Final = 0.1  # chance of so many bad answers, if no more are than may be, that ends a row of good ones
 _LITTLE: Final = 1_000  # ms by which an outage may look longer than it is
 _UNEVEN: Final = 2  # seconds' worth of requests by which a burst may have more than is usual
-_CALM: Final = 20_000  # ms
+CALM: Final = 20_000
+"""Milliseconds of good answers in a row after which any leader has seen that a service has recovered."""
 HEALTHY: Final = 5
 """Good answers in a row until a service looks healthy: half of it may be dead."""
 ALWAYS: Final = (0, INTEGER)
@@ -96,7 +97,7 @@ class Stretch:
         self.good_ms = self.ill_ms = 0
         """When the first of them was asked, and when the last one that was not as it may be."""
         self.calm_ms = 0
-        """When the first such row began that lasted for so long that nobody doubts it."""
+        """When the first such row began that lasted for `CALM`; 0: none has."""
         self.bad_ms = 0
         """When the last bad answer was asked."""
         self.back_ms = 0
@@ -143,9 +144,8 @@ class Stretch:
 
     def _see_back(self, one: Answer) -> None:
         """A bad answer is taken for chance only among as many good ones as were promised."""
-        if (
-            one.bad and not self.as_promised and self.bad > self._share * self.asked
-        ) or self._outage.about_ms > _LITTLE:
+        ill = one.bad and not self.as_promised and self.bad > self._share * self.asked
+        if ill or self._outage.about_ms > _LITTLE:
             self.back_ms = 0
         if one.asked and self._served(one) and not self.back_ms:  # a first answer that is slow is no sign of illness
             self.back_ms = max(one.begin_ms, one.end_ms - _LITTLE) if self._ill else one.begin_ms
@@ -220,7 +220,7 @@ class Stretch:
         likely = chance(self._share, self._good_asked, self._good_bad) > _RARE
         if one.asked and short and likely and not still and (self.good or self._served(one)):
             self.good, self.good_ms = self.good + 1, self.good_ms if self.good else one.begin_ms
-            self.calm_ms = self.calm_ms or self.good_ms * (self.as_promised and one.begin_ms - self.good_ms >= _CALM)
+            self.calm_ms = self.calm_ms or self.good_ms * (self.as_promised and one.begin_ms - self.good_ms >= CALM)
         else:
             self._rows += self.good > 0
             self.good, self._good_ill, self._good_asked, self._good_bad = 0, 0, 0.0, 0.0

@@ -164,6 +164,10 @@ class ServerParameters(WebParameters):
         return super().unfit() or ("a url without ? and #: the question follows it" if {*"?#"} & {*self.url} else "")
 
 
+ERROR_SHARE: Final = 0.05
+"""Of the time that may be bad, unless a probe says otherwise."""
+
+
 class AnswersExpected(Part):
     """What is expected of all answers of a probe that is asked again and again."""
 
@@ -171,7 +175,7 @@ class AnswersExpected(Part):
         Share,
         "At most this share of the time may be bad, above 0 and below 1; default 0.05. One burst of "
         "`hiccupSeconds` does not count.",
-    ] = 0.05
+    ] = ERROR_SHARE
 
 
 class TextExpected(Part):
