@@ -4,8 +4,8 @@
 
 Commits, in turns, at 1 and 64 in flight: `POST /api/v1/nodes/NAME/undrain` at the leader, one command through the Raft
 log that is applied before it is answered; the log alone, without HTTP; and a put to etcd's leader by gRPC, which is its
-own protocol, and by its JSON gateway. etcd always syncs: *disk* has its data on the disk that ours is on, *process* on
-tmpfs, where a sync costs nothing. `server_us` is the CPU time of all members for one write: unlike everything else it
+own protocol, and by its JSON gateway. Both sync every write, to the same disk.
+`server_us` is the CPU time of all members for one write: unlike everything else it
 hardly depends on what else the machine does. All this is measured with --insecure, since etcd speaks plainly, too.
 Then what TLS between the peers costs a commit and the replacement of a killed leader (`secure.py`), CPU and memory at
 rest, and the start of the command line.
@@ -34,10 +34,8 @@ from benchmarks.load import Target, cpu, load
 from benchmarks.report import cell, machine, show, spread, table
 from benchmarks.secure import compare
 from benchmarks.secure import rows as tls_rows
-from raftchaos.consensus.config import DISK, PROCESS, Durability
 from tests.system.harness import Cluster, PeerProcess
 
-TMPFS = Path("/dev/shm")
 IDLE_SECONDS = 20.0
 FLIGHTS = (1, 64)
 Rounds = dict[str, list[dict[str, float]]]
@@ -53,11 +51,11 @@ def through_the_api(peer: PeerProcess) -> Target:
     return Target(f"http://127.0.0.1:{peer.api}/api/v1/nodes/node-1/undrain", b"{}")
 
 
-def lone(durability: Durability, options: argparse.Namespace) -> Rounds:
+def lone(options: argparse.Namespace) -> Rounds:
     """The log alone."""
 
     async def measure() -> Rounds:
-        async with replicas(durability) as children:
+        async with replicas() as children:
             result: Rounds = {}
             for flight in FLIGHTS:
                 for _ in range(options.rounds):
@@ -80,13 +78,12 @@ def checked(etcd_: Etcd, target: Target, flight: int, seconds: int) -> dict[str,
     return figures
 
 
-def commits(durability: Durability, options: argparse.Namespace) -> dict[str, dict[str, list[float]]]:
+def commits(options: argparse.Namespace) -> dict[str, dict[str, list[float]]]:
     """Everybody in turns."""
-    folder = None if durability == DISK else TMPFS
     result: Rounds = {}
     with contextlib.ExitStack() as stack:
-        roots = [Path(stack.enter_context(tempfile.TemporaryDirectory(dir=each))) for each in (None, folder)]
-        cluster = Cluster(roots[0], ("--durability", durability, "--insecure"))
+        roots = [Path(stack.enter_context(tempfile.TemporaryDirectory())) for _ in range(2)]
+        cluster = Cluster(roots[0], ("--insecure",))
         stack.callback(cluster.end)
         cluster.start(3)
         ours, beside = through_the_api(cluster.leader()), stack.enter_context(etcd(roots[1])) if found() else None
@@ -97,7 +94,7 @@ def commits(durability: Durability, options: argparse.Namespace) -> dict[str, di
                 for name in ("grpc", "gateway") if beside is not None else ():
                     figures = checked(beside, getattr(beside, name), flight, options.seconds)
                     result.setdefault(f"etcd, {name}, {flight}", []).append(figures)
-    result |= lone(durability, options)
+    result |= lone(options)
     return {name: spread(rounds) for name, rounds in result.items()}
 
 
@@ -154,8 +151,7 @@ def main() -> None:
     parser.add_argument("--kills", type=int, default=20, help="leaders killed with and without TLS")
     options = parser.parse_args()
     result: dict[str, Any] = {"machine": machine()}
-    for durability in (DISK, PROCESS):
-        result[durability] = commits(durability, options)
+    result["commits"] = commits(options)
     result["tls"] = compare(options.kills)
     with tempfile.TemporaryDirectory() as root:
         cluster = Cluster(Path(root), ("--insecure",))
@@ -166,11 +162,10 @@ def main() -> None:
     result |= {"cli": help_seconds(), "after": machine()}
     columns = ("per_second", "p50_ms", "p99_ms", "server_us", "client_cores")
     rows = [
-        (durability, name, *(cell(each[column]) if column in each else "" for column in columns))
-        for durability in (DISK, PROCESS)
-        for name, each in result[durability].items()
+        (name, *(cell(each[column]) if column in each else "" for column in columns))
+        for name, each in result["commits"].items()
     ]
-    show(result, table(("durability", "who, in flight", *columns), rows) + "\n\n" + tls_rows(result["tls"]))
+    show(result, table(("who, in flight", *columns), rows) + "\n\n" + tls_rows(result["tls"]))
 
 
 if __name__ == "__main__":

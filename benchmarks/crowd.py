@@ -99,7 +99,7 @@ class Crowd:
         self.halts.append(LocalHalts(folder, peer))
         await replica.start()
         async with asyncio.timeout(PATIENCE):
-            await replica.waiting.until(lambda: replica.raft.state.is_member)
+            await replica.waiters.until(lambda: replica.is_member)
             self._tasks += [self._group.create_task(part.run()) for part in (registration, self.halts[-1])]
             self._pinging.append(self._group.create_task(self.keepers[-1].run()))
             await registration.wait()

@@ -1,7 +1,7 @@
 """Writes through the HTTP API of two builds of raftchaos, and of etcd where that is installed, in turns.
 
     git clone . /tmp/earlier && git -C /tmp/earlier checkout COMMIT
-    python benchmarks/writes.py --against /tmp/earlier [--rounds 3] [--seconds 4] [--flight 64] [--durability disk]
+    python benchmarks/writes.py --against /tmp/earlier [--rounds 3] [--seconds 4] [--flight 64]
 
 Three peers of each build on loopback with --insecure, asked at their leader for `POST /api/v1/nodes/node-1/undrain`,
 which is one command through the Raft log. `leader_us` and `follower_us` are the CPU time of main for one write, on the
@@ -26,11 +26,9 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from benchmarks.etcd import etcd, found
 from benchmarks.load import WARM_UP, Target, cpu, load, weigh
 from benchmarks.report import cell, machine, show, spread, table
-from raftchaos.consensus.config import DISK, PROCESS
 from tests.system.harness import Cluster
 
 HERE = Path(__file__).resolve().parent.parent
-TMPFS = Path("/dev/shm")
 FIRST = -10  # the niceness of all that is measured
 Figures = dict[str, float]
 
@@ -58,19 +56,20 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=4, help="how long each load lasts")
     parser.add_argument("--flight", type=int, default=64, help="writes under way at any time")
-    parser.add_argument("--durability", choices=(PROCESS, DISK), default=PROCESS)
+    parser.add_argument("--other-options", default="", help="further options for the peers of the other build")
     options = parser.parse_args()
     result: dict[str, list[Figures]] = {}
     weigh(os.getpid(), FIRST)
     with contextlib.ExitStack() as stack:
 
-        def folder(where: Path | None = None) -> Path:
-            return Path(stack.enter_context(tempfile.TemporaryDirectory(dir=where)))
+        def folder() -> Path:
+            return Path(stack.enter_context(tempfile.TemporaryDirectory()))
 
         everybody: dict[str, Callable[[], Figures]] = {}
         for name, build in (("this build", HERE), ("the other build", options.against)):
             if build is not None:
-                cluster = Cluster(folder(), ("--durability", options.durability, "--insecure"))
+                further_options = [] if build is HERE else options.other_options.split()
+                cluster = Cluster(folder(), ("--insecure", *further_options))
                 stack.callback(cluster.end)
                 with contextlib.chdir(build):  # `python -m` takes the code of the folder in which it starts
                     cluster.start(3)
@@ -78,7 +77,7 @@ def main() -> None:
                     weigh(peer.pid, FIRST)
                 everybody[name] = lambda cluster=cluster: asked(cluster, options.flight, options.seconds)
         if found():
-            beside = stack.enter_context(etcd(folder(None if options.durability == DISK else TMPFS)))
+            beside = stack.enter_context(etcd(folder()))
             for process in beside.processes:
                 weigh(process.pid, FIRST)
             everybody["etcd, JSON gateway"] = lambda: load(

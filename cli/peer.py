@@ -9,7 +9,6 @@ import click
 from raftchaos.address import DEFAULT_API
 from raftchaos.config import (
     DEFAULT_RAFT_LISTEN,
-    DURABILITIES,
     LOG_FORMATS,
     LOG_LEVELS,
     peer_settings,
@@ -53,8 +52,6 @@ from raftchaos.config import (
 @click.option(
     "--insecure", is_flag=True, default=None, help="No TLS, no tokens: anyone who can connect controls the peer."
 )
-@click.option("--durability", type=click.Choice(DURABILITIES), help="What a confirmed write survives: SIGKILL of "
-              "every process (default), or a power cut of every machine (disk: writes wait for a sync).")  # fmt: skip
 @click.option("--log-level", type=click.Choice(LOG_LEVELS), help="Log level on stderr; default info.")
 @click.option("--log-format", type=click.Choice(LOG_FORMATS), help="Log format: for people (default), or JSON lines.")
 @click.option("--config", metavar="FILE", type=click.Path(path_type=Path), help="YAML with the names of these flags "

@@ -61,7 +61,6 @@ def summary(status: Status) -> list[Any]:
     rows.add_row("asked", f"{plain(status.name)} ({plain(status.role)}, {plain(status.version)})")
     if status.insecure:
         rows.add_row("insecure", "[red]yes: no TLS, and anyone who can connect to a peer controls it[/]")
-    rows.add_row("durability", plain(status.durability))
     rows.add_row("leader", f"{plain(status.leader)} in term {status.term}")
     missing = "" if quorum.has_quorum else f", [red]no quorum: {quorum.missing} more needed[/]"
     rows.add_row("quorum", reachable + missing)

@@ -20,7 +20,7 @@ import socket
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import TYPE_CHECKING, Any, Final
 
 from raftchaos import limits
 from raftchaos.address import DEFAULT_API, is_host, is_loopback, is_wildcard, parse_address, parse_ports, parse_service
@@ -38,7 +38,6 @@ _CERTIFICATE_LONGEST: Final = 30 * 24 * 3600.0  # callers take that of a removed
 DEFAULT_RAFT_LISTEN: Final = "127.0.0.1:7481"
 LOG_LEVELS: Final = ("debug", "info", "warning", "error")
 LOG_FORMATS: Final = ("console", "json")
-DURABILITIES: Final = ("process", "disk")
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,8 +60,6 @@ class PeerSettings:
     log_level: str = "info"
     proxy_workers: int | None = 1
     """At most this many processes relay the traffic of its proxies; None: as many as it has CPUs."""
-    durability: Literal["process", "disk"] = "process"
-    """What a confirmed write survives: the death of every process, or a power cut of every machine."""
     observer: bool = False
     """A new peer asks to receive the log, but not to vote."""
     token_file: Path | None = None
@@ -138,8 +135,6 @@ def _check(settings: PeerSettings) -> None:
         raise UsageError(f"found the log level {settings.log_level!r}, expected one of {', '.join(LOG_LEVELS)}")
     if settings.log_format not in LOG_FORMATS:
         raise UsageError(f"found the log format {settings.log_format!r}, expected {' or '.join(LOG_FORMATS)}")
-    if settings.durability not in DURABILITIES:
-        raise UsageError(f"found the durability {settings.durability!r}, expected {' or '.join(DURABILITIES)}")
     if settings.advertise is not None and not is_host(settings.advertise):
         raise UsageError(
             f"found {settings.advertise!r} for --advertise, expected a host name or an address without a port"

@@ -129,6 +129,7 @@ FAULT_IO_FILE: Final = 64 * 1024 * 1024  # of each process that loads a disk
 # ---- consensus
 PROPOSALS_IN_FLIGHT: Final = 256
 COMMAND: Final = 512 * 1024
+REQUEST_ID: Final = 256  # characters of the id by which a repeated command is recognized
 FRAME: Final = 4 * 1024 * 1024  # one frame of the Raft port
 HANDSHAKE: Final = 5.0  # a connection that has not said who it is by then is closed
 HANDSHAKES_OPEN: Final = 64  # connections that have not said who they are yet

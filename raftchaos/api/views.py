@@ -54,7 +54,6 @@ def status_view(services: PeerServices, said: Json) -> Status:
         cluster=services.cluster,
         insecure=services.insecure,
         api_address=node.api_address if node is not None else "",
-        durability=services.durability,
         role=replica.role,
         leader=replica.leader or "",
         term=replica.term,

@@ -1,62 +1,48 @@
-"""msgpack instead of PySyncObj's pickle: bytes from outside become data and nothing else.
+"""Serialization of messages and log entries with msgpack.
 
-Arrays decode as tuples. One extension type exists, a node by its name and address.
+PySyncObj would use pickle, which lets the sender of a message run code in the receiver. This module has the two
+functions that the library calls, and takes the place of its `pickle` module.
 """
 
 from __future__ import annotations
 
-from typing import IO, Any, Final
+from typing import Any, Final
 
 import msgpack
-import pysyncobj.journal
-import pysyncobj.pickle
-
-from raftchaos.consensus.node import PeerNode
-
-_NODE: Final = 1
+from pysyncobj.node import Node
 
 
-def _default(value: object) -> msgpack.ExtType:
-    if isinstance(value, PeerNode):
-        return msgpack.ExtType(_NODE, msgpack.packb((value.name, value.address)))
-    raise TypeError(f"a {type(value).__name__} cannot travel between peers")
+def _encode_node(value: object) -> tuple[str, str]:
+    """Write the node of a membership change as its name and address."""
+    if isinstance(value, Node):
+        return value.id, value.address
+    raise TypeError(f"a {type(value).__name__} cannot be sent to another peer")
 
 
-def _extension(code: int, data: bytes) -> PeerNode:
-    if code != _NODE:
-        raise ValueError(f"unknown msgpack extension {code}")
-    name, address = msgpack.unpackb(data, use_list=False)
-    if not isinstance(name, str) or not isinstance(address, str):
-        raise ValueError("a node is a name and an address")
-    return PeerNode(name, address)
+def _reject_extension(code: int, data: bytes) -> None:
+    raise ValueError(f"found the msgpack extension type {code}, expected plain data")
 
 
-_packer: Final = msgpack.Packer(default=_default)  # for the loop's thread: making one costs more than most values
+# Creating a packer costs more than packing most values. Only the event loop's thread uses this one.
+_PACKER: Final = msgpack.Packer(default=_encode_node)
 
 
-def dumps(value: object, protocol: int | None = None) -> bytes:
-    """The value as msgpack. `protocol` is there because pickle's function has it."""
-    return bytes(_packer.pack(value))
+def dumps(value: object) -> bytes:
+    """Return the value as msgpack.
+
+    Raises:
+        TypeError: The value contains something other than plain data and nodes.
+    """
+    return bytes(_PACKER.pack(value))
 
 
-def loads(data: bytes | bytearray | memoryview) -> Any:
-    """The value that `dumps` wrote. Raises ValueError for anything that is not exactly one msgpack value."""
+def loads(data: bytes | memoryview) -> Any:
+    """Return the value that `dumps` wrote, with arrays as tuples.
+
+    Raises:
+        ValueError: The data is not exactly one msgpack value.
+    """
     try:
-        return msgpack.unpackb(data, use_list=False, ext_hook=_extension, strict_map_key=False)
+        return msgpack.unpackb(data, use_list=False, ext_hook=_reject_extension, strict_map_key=False)
     except (msgpack.UnpackException, TypeError, RecursionError) as error:
         raise ValueError(f"not msgpack: {str(error) or type(error).__name__}") from error
-
-
-def _dump(value: object, file: IO[bytes], protocol: int | None = None) -> None:
-    file.write(dumps(value))
-
-
-def _load(file: IO[bytes]) -> Any:
-    return loads(file.read())
-
-
-def install() -> None:
-    """Replace every name through which PySyncObj serialises; its journal bound two of them when it was imported."""
-    pysyncobj.pickle.dumps, pysyncobj.pickle.loads = dumps, loads
-    pysyncobj.pickle.dump, pysyncobj.pickle.load = _dump, _load
-    pysyncobj.journal.dumps, pysyncobj.journal.loads = dumps, loads

@@ -1,4 +1,4 @@
-"""The settings of one replica."""
+"""The settings of a replica."""
 
 from __future__ import annotations
 
@@ -6,62 +6,94 @@ import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, Literal, Protocol
+from typing import Any, Protocol
 
 from raftchaos import limits
-from raftchaos.consensus.timings import Timings
+from raftchaos.errors import UsageError
 
-Durability = Literal["process", "disk"]
-PROCESS: Final = "process"
-"""A confirmed write survives the death of every process: a majority has handed it to the kernel."""
-DISK: Final = "disk"
-"""A confirmed write survives a power cut of every machine: a majority has synced it to disk."""
+
+@dataclass(frozen=True, slots=True)
+class Timeouts:
+    """Raft's timeouts in seconds. The defaults suit a shared machine whose event loop may lag by 125 ms.
+
+    Raises:
+        UsageError: The values cannot work together.
+    """
+
+    election_min: float = 0.3
+    """The shortest time that a follower waits for its leader before it asks for pre-votes."""
+    election_max: float = 0.6
+    """The longest such time. Each wait is drawn between the two, so that voters rarely campaign at once."""
+    heartbeat: float = 0.06
+    """The interval at which an idle leader sends heartbeats to the voters."""
+    failover_step: float = 0.015
+    """When the leader's connection breaks, the voters campaign in the order of their names, this far apart."""
+    failover_jitter: float = 0.002
+    """The largest random addition to that wait."""
+
+    def __post_init__(self) -> None:
+        if self.heartbeat <= 0 or self.election_min <= 3 * self.heartbeat:
+            raise UsageError(
+                f"the election timeout ({self.election_min} s) must be more than three times the heartbeat interval "
+                f"({self.heartbeat} s), or a single late heartbeat starts an election"
+            )
+        if self.election_max <= self.election_min:
+            raise UsageError(
+                f"the longest election timeout ({self.election_max} s) must exceed the shortest "
+                f"({self.election_min} s), or the voters keep splitting the vote"
+            )
+
+    @property
+    def idle_connection(self) -> float:
+        """The time after which a connection that has received nothing is closed."""
+        return max(0.5, 2 * self.election_max)
+
+    @property
+    def check_quorum(self) -> float:
+        """The time after which a leader that has not heard from a majority steps down."""
+        return 2 * self.election_min
 
 
 class PeerTls(Protocol):
-    """TLS between peers, as the transport sees it. The contexts are read for each connection, so they may change."""
+    """The TLS settings between peers. The contexts are read for each connection, so certificates can be rotated."""
 
     @property
     def server(self) -> ssl.SSLContext:
-        """For incoming connections; the same object for as long as the port is open."""
-        ...
+        """The context for incoming connections, which stays the same object while the port is open."""
 
     @property
     def client(self) -> ssl.SSLContext:
-        """For connecting."""
-        ...
+        """The context for outgoing connections."""
 
     def misnamed(self, certificate: Mapping[str, Any] | None, cluster: str, name: str, directory: str | None) -> str:
-        """Why the holder of this verified certificate may not speak as that peer; empty if it may."""
-        ...
+        """Return why a verified certificate does not belong to the given peer, or an empty string if it does."""
 
     def revoked(self, directory: str) -> bool:
-        """Whether the peer with this data directory was removed."""
-        ...
+        """Return whether the peer with this data directory id was removed from the cluster."""
 
     def explain(self, error: BaseException) -> str:
-        """Why a connection failed, in words; empty if TLS was not the cause."""
-        ...
+        """Describe a TLS failure for the user, or return an empty string if TLS did not cause the error."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReplicaConfig:
-    """Who this replica is and where it listens."""
+    """The identity, addresses and limits of one replica."""
 
     name: str
     cluster_id: str
     directory_id: str
+    """The random id of the data directory. A peer that lost its directory is a different peer."""
     incarnation: int
+    """A number that grows with every start of the peer."""
     data_dir: Path
     listen: str
-    """`HOST:PORT` to bind."""
+    """The `HOST:PORT` to bind."""
     advertise: str
-    """`HOST:PORT` under which the other peers reach it; differs from `listen` behind a NAT or in a container."""
-    timings: Timings = field(default_factory=Timings)
+    """The `HOST:PORT` at which other peers reach this one. It differs from `listen` behind a NAT."""
+    timeouts: Timeouts = field(default_factory=Timeouts)
     tls: PeerTls | None = None
-    """None: plain connections (--insecure)."""
+    """The TLS settings, or None for plain connections (`--insecure`)."""
     entries_before_snapshot: int = limits.LOG_ENTRIES_BEFORE_SNAPSHOT
     bytes_before_snapshot: int = limits.LOG_BYTES_BEFORE_SNAPSHOT
-    durability: Durability = PROCESS
-    previous: int = 0
-    """Incarnation of the previous start, as the data directory has it; 0 if there was none."""
+    previous_incarnation: int = 0
+    """The incarnation of the previous start according to the data directory, or 0 at the first start."""

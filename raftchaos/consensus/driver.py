@@ -1,122 +1,108 @@
-"""Ticks Raft when something happened or when a timer is due; never polls."""
+"""Scheduling of a `RaftNode` on the event loop: one tick for each batch of events, one for each timeout, no polling."""
 
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Final, Protocol
+from typing import Final
 
-from raftchaos.consensus.raft import Raft
-from raftchaos.consensus.seams import now
-from raftchaos.errors import DataCorrupt, MachineUnusable
+from raftchaos.consensus.pysyncobj_adapter import now
+from raftchaos.consensus.raft.node import RaftNode
 
-logger = logging.getLogger(__name__)
-
-_THREADS: Final = 2  # one syncs the log, one writes a snapshot
-
-
-class Scheduler(Protocol):
-    """The part of an event loop that the driver needs; a simulation brings its own."""
-
-    def call_soon(self, callback: Callable[..., Any], *args: Any) -> Any:
-        """Run the callback after what runs now."""
-
-    def call_later(self, delay: float, callback: Callable[..., Any], *args: Any) -> Any:
-        """Run the callback in `delay` seconds; returns a handle that can be cancelled."""
+_TIMER_SLACK: Final = 0.0002
+"""Seconds added to each timer, so that it does not fire just before the deadline that it serves."""
 
 
 class Driver:
-    """Turns many messages and proposals into one tick.
+    """Ticks a node, and runs its journal's writes in a thread."""
 
-    An exception in a tick (the disk is full, an invariant is broken, the state machine raised) ends this replica: it
-    stops for good and reports through `failed`, because it can keep no further promise.
-    """
+    def __init__(self, on_failure: Callable[[Exception], None], on_timer: Callable[[float], None]) -> None:
+        """Create a driver for the running loop.
 
-    def __init__(
-        self, scheduler: Scheduler, failed: Callable[[BaseException], None], late: Callable[[float], None]
-    ) -> None:
-        """`late` is called with the seconds by which the timer was late, at each tick."""
-        self.raft: Raft | None = None
-        self.ticks = 0
-        self._scheduler, self._failed, self._late = scheduler, failed, late
-        self._scheduled = False
-        self._timer: Any = None
-        self._timer_at = 0.0
-        self._tasks: set[asyncio.Future[None]] = set()
-        # Not the loop's own threads, in which faults are injected: a commit must not wait for them.
-        self._threads = ThreadPoolExecutor(_THREADS, "consensus")
+        Args:
+            on_failure: Receives any exception from a tick or a write, and must call `stop`.
+            on_timer: Receives the seconds by which each timer fired late.
+        """
+        self._on_failure = on_failure
+        self._on_timer = on_timer
+        self._loop = asyncio.get_running_loop()
+        self._node: RaftNode | None = None
+        self._tick_scheduled = False
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_due_at = 0.0
+        self._writes: set[asyncio.Future[None]] = set()
+        # The loop's default threads inject faults, and a commit must not wait for those.
+        self._executor = ThreadPoolExecutor(1, "raft-journal")
 
-    def start(self, raft: Raft) -> None:
-        """Begin to tick."""
-        self.raft = raft
-        self.wake()
+    def start(self, node: RaftNode) -> None:
+        """Run the node's first tick before returning, and schedule the next."""
+        self._node = node
+        self._tick()
 
     def stop(self) -> None:
-        """No tick begins after this."""
-        self.raft = None
+        """Run no more ticks."""
+        self._node = None
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    async def drain(self) -> None:
-        """Wait for work that still runs in a thread."""
-        await asyncio.gather(*self._tasks, return_exceptions=True)
-        self._threads.shutdown(wait=False)
+    async def wait_for_writes(self) -> None:
+        """Wait until the thread has finished its work, and let it end."""
+        await asyncio.gather(*self._writes, return_exceptions=True)
+        self._executor.shutdown(wait=False)
 
     def wake(self) -> None:
-        """Tick soon, once."""
-        if not self._scheduled and self.raft is not None:
-            self._scheduled = True
-            self._scheduler.call_soon(self._tick)
+        """Schedule a tick unless one is scheduled already."""
+        if not self._tick_scheduled and self._node is not None:
+            self._tick_scheduled = True
+            self._loop.call_soon(self._scheduled_tick)
+
+    def run_in_thread(self, work: Callable[[], None], on_success: Callable[[], None]) -> None:
+        """Implement `storage.wal.RunInThread`, and tick afterwards."""
+
+        def finish(future: asyncio.Future[None]) -> None:
+            self._writes.discard(future)
+            if future.cancelled():
+                return
+            error = future.exception()
+            if isinstance(error, Exception):
+                self._on_failure(error)
+            else:
+                on_success()
+                self.wake()
+
+        future = self._loop.run_in_executor(self._executor, work)
+        self._writes.add(future)
+        future.add_done_callback(finish)
+
+    def _scheduled_tick(self) -> None:
+        self._tick_scheduled = False
+        self._tick()
 
     def _tick(self) -> None:
-        self._scheduled = False
-        if self.raft is None:
+        node = self._node
+        if node is None:
             return
-        self.ticks += 1
         try:
-            self.raft.tick()
-            at = self.raft.next_tick_at()
-        except Exception as error:  # noqa: BLE001 - whatever it is, this replica is over, and says so
-            self.fail(error)
+            node.tick()
+        except Exception as error:  # noqa: BLE001 - The replica stops and reports it, whatever it is.
+            self._on_failure(error)
             return
-        present = now()
-        if self._timer is None or at < self._timer_at or self._timer_at <= present:
-            if self._timer is not None:
-                self._timer.cancel()
-            self._timer_at = at
-            self._timer = self._scheduler.call_later(max(0.0, at - present) + 0.0002, self._due)
+        if self._node is not None:
+            self._set_timer(node.next_tick_at())
 
-    def _due(self) -> None:
-        self._timer = None
-        self._late(max(0.0, now() - self._timer_at))
-        self.wake()
-
-    def fail(self, error: BaseException) -> None:
-        """This replica cannot continue."""
-        if self.raft is not None:
-            self.stop()
-            # Errors of the disk, invalid data and files of a later release explain themselves. Anything else needs its
-            # traceback in a report.
-            told = isinstance(error, OSError | DataCorrupt | MachineUnusable)
-            logger.critical("the replica stops: %s", error, exc_info=None if told else error)
-            self._failed(error)
-
-    def offload(self, work: Callable[[], None], done: Callable[[BaseException | None], None]) -> None:
-        """Run `work` in a thread, then `done` on the loop."""
-
-        def finished(future: asyncio.Future[None]) -> None:
-            self._tasks.discard(future)
-            if future.cancelled() or self.raft is None:
+    def _set_timer(self, due_at: float) -> None:
+        # An earlier timer stays: a needless tick costs less than replacing the timer after every message.
+        if self._timer is not None:
+            if self._timer_due_at <= due_at:
                 return
-            try:
-                done(future.exception())
-            except Exception as error:  # noqa: BLE001 - as in a tick
-                self.fail(error)
-            self.wake()
+            self._timer.cancel()
+        current_time = now()
+        self._timer_due_at = max(due_at, current_time)
+        self._timer = self._loop.call_later(self._timer_due_at - current_time + _TIMER_SLACK, self._timer_fired)
 
-        future = asyncio.get_running_loop().run_in_executor(self._threads, work)
-        self._tasks.add(future)
-        future.add_done_callback(finished)
+    def _timer_fired(self) -> None:
+        self._timer = None
+        self._on_timer(max(0.0, now() - self._timer_due_at))
+        self.wake()

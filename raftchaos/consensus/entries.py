@@ -1,107 +1,128 @@
-"""What a log entry contains: PySyncObj's one byte of kind, and what follows it."""
+"""The format of log entries, and the cluster configuration that follows from them.
+
+The payload of an entry is one byte that names its kind, followed by msgpack. Three kinds are PySyncObj's. The library
+does not record its read-only nodes, so a fourth kind lists the observers; it replicates those entries and ignores them.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, Literal, NamedTuple
+
+from msgspec.msgpack import Decoder
 
 from raftchaos.consensus import codec
-from raftchaos.errors import MachineUnusable
+from raftchaos.records.record import Record
 
-REGULAR: Final = b"\x00"
-NOOP: Final = b"\x01"
-MEMBERSHIP: Final = b"\x02"
+CALL: Final = b"\x00"
+"""A call of a `@replicated` method."""
+NO_OP: Final = b"\x01"
+"""The empty entry with which a leader begins its term."""
+VOTER_CHANGE: Final = b"\x02"
+OBSERVER_CHANGE: Final = b"\x10"
+MEMBER_CHANGES: Final = (VOTER_CHANGE, OBSERVER_CHANGE)
 
-CONFIGURATION_VERSION: Final = 1
-"""A release that does not know it refuses the entry and stops: it could count other votes than its leader."""
+# PySyncObj numbers the `@replicated` methods of `raft.state_machine.ReplicatedCommands` in alphabetical order.
+APPLY_COMMAND: Final = 0
+CONFIRM_RECOVERY: Final = 1
 
 LogEntry = tuple[bytes, int, int]
-"""Content, index, term: the order is PySyncObj's."""
+"""Payload, index and term, in PySyncObj's order."""
+
+FIRST_ENTRY: Final[LogEntry] = (NO_OP, 1, 0)
+"""The entry with which every log of every cluster begins."""
+
+_CALL_DECODER: Final = Decoder(tuple[Literal[0, 1], tuple[str, int, bytes]])
+_CHANGE_DECODER: Final = Decoder(tuple[Literal["add", "rem"], str, tuple[str, str]])
 
 
-def encode_command(request_id: str, wall_ms: int, command: bytes) -> bytes:
-    """A command with the wall clock of the leader that appends it."""
-    return REGULAR + codec.dumps((request_id, wall_ms, command))
+class Call(NamedTuple):
+    """A call of a `@replicated` method. All of those methods take the same arguments."""
+
+    method: int
+    request_id: str
+    wall_ms: int
+    """The wall clock of the leader that appended the entry, in milliseconds since 1970."""
+    command: bytes
+
+    def encode(self) -> bytes:
+        """Return the payload that PySyncObj writes for this call."""
+        return CALL + codec.dumps((self.method, (self.request_id, self.wall_ms, self.command)))
+
+    @classmethod
+    def decode(cls, payload: bytes) -> Call:
+        """Parse the payload of an entry.
+
+        Raises:
+            ValueError: The payload is not a call of a known method.
+        """
+        if not payload.startswith(CALL):
+            raise ValueError(f"found an entry of kind {payload[:1]!r}, expected a call")
+        method, arguments = _CALL_DECODER.decode(payload[1:])
+        return cls(method, *arguments)
 
 
-def decode_command(content: bytes) -> tuple[str, int, bytes] | None:
-    """Request id, milliseconds and command; None for an entry that is Raft's own."""
-    if content[:1] != REGULAR:
-        return None
-    request_id, wall_ms, command = codec.loads(memoryview(content)[1:])
-    return str(request_id), int(wall_ms), bytes(command)
+class MemberChange(NamedTuple):
+    """The addition or removal of one voter or observer."""
+
+    kind: bytes
+    """`VOTER_CHANGE` or `OBSERVER_CHANGE`."""
+    action: Literal["add", "rem"]
+    name: str
+    address: str = ""
+    """The `HOST:PORT` of the Raft port of a member that is added."""
+
+    def encode(self) -> bytes:
+        """Return the payload, in the format of PySyncObj's `addNodeToCluster` and `removeNodeFromCluster`."""
+        return self.kind + codec.dumps((self.action, self.name, (self.name, self.address)))
+
+    @classmethod
+    def decode(cls, payload: bytes) -> MemberChange:
+        """Parse a payload that begins with one of `MEMBER_CHANGES`.
+
+        Raises:
+            ValueError: The rest of the payload is malformed.
+        """
+        action, name, (_, address) = _CHANGE_DECODER.decode(payload[1:])
+        return cls(payload[:1], action, name, address)
 
 
-@dataclass(frozen=True, slots=True)
-class Configuration:
-    """Who is a member of the cluster: names and Raft addresses."""
+class Configuration(Record, frozen=True):
+    """The members of a cluster, as maps from name to Raft address."""
 
     voters: Mapping[str, str]
-    observers: Mapping[str, str] = field(default_factory=dict)
-    """They are sent the log and do not vote."""
+    observers: Mapping[str, str]
+    index: int
+    """The entry that made the last change, or 0 if the log holds no change yet."""
 
-    def with_voter(self, name: str, address: str) -> Configuration:
-        """With one more voter; an observer of that name becomes a voter."""
-        return Configuration({**self.voters, name: address}, _without(self.observers, name))
+    def __contains__(self, name: str) -> bool:
+        return name in self.voters or name in self.observers
 
-    def with_observer(self, name: str, address: str) -> Configuration:
-        """With one more observer."""
-        return Configuration(self.voters, {**self.observers, name: address})
+    @property
+    def members(self) -> dict[str, str]:
+        """The voters and the observers together."""
+        return {**self.voters, **self.observers}
 
-    def without(self, name: str) -> Configuration:
-        """With one member less."""
-        return Configuration(_without(self.voters, name), _without(self.observers, name))
+    @property
+    def majority(self) -> int:
+        """The smallest number of voters that can elect a leader and commit entries."""
+        return len(self.voters) // 2 + 1
 
-    def value(self) -> object:
-        """As it is written."""
-        return (CONFIGURATION_VERSION, dict(sorted(self.voters.items())), dict(sorted(self.observers.items())))
+    def after(self, change: MemberChange, index: int) -> Configuration:
+        """Return the configuration after the change in entry `index`. Adding an observer as a voter promotes it."""
+        voters = dict(self.voters)
+        observers = dict(self.observers)
+        observers.pop(change.name, None)
+        members = voters if change.kind == VOTER_CHANGE else observers
+        if change.action == "add":
+            members[change.name] = change.address
+        else:
+            members.pop(change.name, None)
+        return Configuration(voters, observers, index)
 
-
-def _without(members: Mapping[str, str], name: str) -> dict[str, str]:
-    return {member: address for member, address in members.items() if member != name}
-
-
-def check_configuration(value: object) -> Configuration:
-    """What `Configuration.value` gave. Raises ValueError, and MachineUnusable for that of a later release: a peer that
-    does not know who votes must not continue.
-    """
-    version, *rest = value if isinstance(value, tuple) and value else (None,)
-    if isinstance(version, int) and version > CONFIGURATION_VERSION:
-        raise MachineUnusable(
-            f"the list of members has format version {version}, this release reads up to {CONFIGURATION_VERSION}",
-            hint="upgrade this peer to the release that the others run",
-        )
-    if version != CONFIGURATION_VERSION or len(rest) != 2:
-        raise ValueError("a configuration is a version, voters and observers")
-    voters, observers = map(check_addresses, rest)
-    if not voters:
-        raise ValueError("a configuration names at least one voter")
-    if voters.keys() & observers.keys():
-        raise ValueError("a member either votes or observes")
-    return Configuration(voters, observers)
+    def removal_of(self, name: str) -> MemberChange:
+        """Return the change that removes this member."""
+        return MemberChange(VOTER_CHANGE if name in self.voters else OBSERVER_CHANGE, "rem", name)
 
 
-def encode_configuration(configuration: Configuration) -> bytes:
-    """A whole configuration as the content of an entry.
-
-    PySyncObj writes `add X` and `remove X`, which have to be undone one by one on truncation and mean different
-    things to a peer that missed one. A whole configuration cannot be misread: the newest in the log counts.
-    """
-    return MEMBERSHIP + codec.dumps(configuration.value())
-
-
-def decode_configuration(content: bytes) -> Configuration | None:
-    """The configuration in this entry, or None if it holds none. Raises as `check_configuration`."""
-    if content[:1] != MEMBERSHIP:
-        return None
-    return check_configuration(codec.loads(memoryview(content)[1:]))
-
-
-def check_addresses(value: object) -> dict[str, str]:
-    """The value as names and addresses. Raises ValueError."""
-    if not isinstance(value, dict):
-        raise ValueError("members are a map of names and addresses")
-    if not all(isinstance(name, str) and isinstance(address, str) for name, address in value.items()):
-        raise ValueError("members are names and addresses")
-    return value
+NO_MEMBERS: Final = Configuration({}, {}, 0)

@@ -1,31 +1,27 @@
-"""One peer's replica of the log: everything that the other rooms may ask of consensus."""
+"""A peer's replica of the log, which is all that other packages see of consensus."""
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import random
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Self
+from typing import Any, Final, Self
 
 from raftchaos import limits
 from raftchaos.clock import Clock, SystemClock
-from raftchaos.consensus import bootstrap, views
-from raftchaos.consensus.changes import Changes
-from raftchaos.consensus.config import DISK, ReplicaConfig
-from raftchaos.consensus.driver import Driver, Scheduler
-from raftchaos.consensus.entries import decode_command
-from raftchaos.consensus.handshake import Identity
-from raftchaos.consensus.listeners import Listeners
-from raftchaos.consensus.node import PeerNode
-from raftchaos.consensus.proposals import Proposals
-from raftchaos.consensus.queries import Queries
-from raftchaos.consensus.raft import Raft
-from raftchaos.consensus.seams import PeerTransport
-from raftchaos.consensus.snapshot import Snapshot, SnapshotStore
-from raftchaos.consensus.storage import MemoryLog
-from raftchaos.consensus.transport import TcpTransport
-from raftchaos.consensus.waiting import Waiting
+from raftchaos.consensus import status
+from raftchaos.consensus.conf_change import MembershipChanges
+from raftchaos.consensus.config import ReplicaConfig
+from raftchaos.consensus.driver import Driver
+from raftchaos.consensus.notify import Waiters, call_each
+from raftchaos.consensus.proposals import Proposals, quorum_details
+from raftchaos.consensus.raft.node import RaftNode
+from raftchaos.consensus.read_api import Reads
+from raftchaos.consensus.storage import bootstrap
+from raftchaos.consensus.storage.wal import DurableJournal
+from raftchaos.consensus.transport.tcp import TcpNetwork
 from raftchaos.core.interfaces import Entry, LogFigures, Outcome, ReplicaStatus, StateMachine
 from raftchaos.core.measures.meter import Meter
 from raftchaos.core.services import no_quorum_message
@@ -34,86 +30,85 @@ from raftchaos.files import corrupt
 
 __all__ = ["Replica", "ReplicaConfig"]
 
-APPLICATION_PENDING = 1024 * 1024
-"""Bytes queued for a peer above which application messages to it are not sent: the log comes first."""
+logger = logging.getLogger(__name__)
+
+_MAX_UNSENT_BYTES_FOR_MESSAGES: Final = 1024 * 1024
+"""Application messages are dropped for a peer with a larger backlog, because the log comes first."""
 
 
 class Replica:
-    """Implements `core.interfaces.ReplicatedLog`. Made by `create`, `join` or `open` inside a running event loop, then
-    `await start()`, and `await close()` at the end. Everything happens in the loop's thread.
+    """Implements `core.interfaces.ReplicatedLog`, which documents those methods in full.
+
+    Get one from `create`, `join` or `open` inside a running event loop, then await `start`, and finally `close`. All
+    methods must be called from that loop's thread.
     """
 
     def __init__(
-        self,
-        config: ReplicaConfig,
-        machine: StateMachine,
-        *,
-        log: MemoryLog,
-        snapshots: SnapshotStore,
-        snapshot: Snapshot | None,
-        transport: PeerTransport,
-        scheduler: Scheduler,
-        clock: Clock,
-        rng: random.Random,
+        self, config: ReplicaConfig, machine: StateMachine, journal: DurableJournal, clock: Clock, rng: random.Random
     ) -> None:
-        """For simulations, which bring their own log, network, scheduler and clock. `open` makes the real ones."""
-        self.config, self.name = config, config.name
+        self.config = config
+        self.name = config.name
         self.meter = Meter()
-        """Measures; the composition root sets the real one."""
+        """The receiver of measurements. The peer replaces this one, which discards them."""
         self.failure: BaseException | None = None
-        """Why this replica stopped by itself, if it did."""
+        """The reason for which this replica has stopped by itself, if it has."""
         self.stopped = asyncio.Event()
-        """Set when it was closed or stopped by itself."""
-        self._machine, self._scheduler = machine, scheduler
-        self._listeners = Listeners()
-        self._change_scheduled = False
-        self._applied_seen = 0
-        self._restored = False
-        self._raft: Raft | None = None
-        self._driver = Driver(scheduler, self._failed, lambda late: self.meter.tick_late(late))
-        snapshots.offload = log.offload = self._driver.offload
-        self.waiting = Waiting()
-        if snapshot is not None:
+        """Set when the replica was closed or has failed."""
+        self.waiters = Waiters()
+        self._machine = machine
+        self._journal = journal
+        self._loop = asyncio.get_running_loop()
+        self._message_handlers: list[Callable[[str, dict[str, Any]], None]] = []
+        self._applied_callbacks: list[Callable[[], None]] = []
+        self._change_callbacks: list[Callable[[], None]] = []
+        self._change_scheduled = True  # Changes are first reported by `start`.
+        self._reported_applied_index = max(1, journal.snapshot_index)
+        if journal.snapshot is not None:
             try:
-                machine.restore(snapshot.state)
+                machine.restore(journal.snapshot.state)
             except ValueError as error:
-                raise corrupt(snapshots.path or "the snapshot", f"its state is invalid: {error}") from None
-        self.proposals = Proposals(raft=lambda: self.raft, wall=clock.wall, missing=self._missing)
-        self._raft = Raft(
-            PeerNode(config.name, config.advertise),
+                raise corrupt(journal.snapshot_path, f"its state is invalid: {error}") from None
+
+        self._driver = Driver(self.on_failure, lambda seconds: self.meter.tick_late(seconds))
+        journal.run_in_thread = self._driver.run_in_thread
+        self.network = TcpNetwork(config, self, rng)
+        self.node = RaftNode(
+            config,
             owner=self,
-            transport=transport,
-            log=log,
-            snapshots=snapshots,
-            snapshot=snapshot,
-            timings=config.timings,
+            network=self.network,
+            journal=journal,
+            snapshot_working_file=journal.snapshot_path.with_suffix(".pysyncobj"),
             rng=rng,
-            wall=clock.wall,
-            entries_before_snapshot=config.entries_before_snapshot,
-            bytes_before_snapshot=config.bytes_before_snapshot,
+            wall_clock=clock.wall,
         )
-        self._applied_seen = self._raft.state.applied_index
-        self._queries = Queries(self, self.waiting)
-        self._changes = Changes(self, self.waiting)
+        self._proposals = Proposals(self.node, self.status)
+        self._reads = Reads(self.node, self.waiters, config.incarnation)
+        self._changes = MembershipChanges(
+            self.node, self.waiters, no_quorum=self._no_quorum, is_removed=lambda: self.removed
+        )
 
-    # ---- making one
-
-    @classmethod
-    def create(cls, config: ReplicaConfig, machine: StateMachine, **seams: Any) -> Self:
-        """Found a cluster whose only voter is this peer. Raises Conflict if the data directory was used before."""
-        bootstrap.found(config.data_dir, cluster_id=config.cluster_id, name=config.name, address=config.advertise)
-        return cls.open(config, machine, **seams)
+    # Life cycle
 
     @classmethod
-    def join(cls, config: ReplicaConfig, machine: StateMachine, *, members: dict[str, str], **seams: Any) -> Self:
-        """A new peer of an existing cluster. `members` are the names and Raft addresses to expect, its own included.
+    def create(cls, config: ReplicaConfig, machine: StateMachine, **options: Any) -> Self:
+        """Found a cluster whose only voter is this peer. The options and errors are those of `open`.
 
-        It does not campaign before it finds itself in a configuration of the log, that is, until the leader's
-        `add_voter` has reached it. Raises Conflict if the data directory was used before.
+        Raises:
+            Conflict: The data directory already holds a replica.
         """
-        expected = {**members, config.name: config.advertise}
-        bootstrap.expect(config.data_dir, cluster_id=config.cluster_id, name=config.name, members=expected)
-        return cls.open(config, machine, **seams)
+        bootstrap.create_founder(
+            config.data_dir, cluster_id=config.cluster_id, name=config.name, address=config.advertise
+        )
+        return cls.open(config, machine, **options)
+
+    @classmethod
+    def join(cls, config: ReplicaConfig, machine: StateMachine, *, members: dict[str, str], **options: Any) -> Self:
+        """Create a peer that waits for a leader to add it. The options and errors are those of `create`.
+
+        `members` maps the names of the cluster's voters to their Raft addresses.
+        """
+        bootstrap.create_joiner(config.data_dir, cluster_id=config.cluster_id, name=config.name, peers=members)
+        return cls.open(config, machine, **options)
 
     @classmethod
     def open(
@@ -124,276 +119,305 @@ class Replica:
         clock: Clock | None = None,
         rng: random.Random | None = None,
     ) -> Self:
-        """Continue from the data directory. Raises DataCorrupt that names the damaged file."""
-        store = SnapshotStore(bootstrap.raft_directory(config.data_dir) / "snapshot")
-        log, snapshot = bootstrap.load(
-            config.data_dir,
-            store,
-            cluster_id=config.cluster_id,
-            name=config.name,
-            synced=config.durability == DISK,
-        )
-        rng = rng or random.Random()
-        transport = TcpTransport(
-            Identity(config.cluster_id, config.name, config.directory_id, config.incarnation, config.advertise),
-            listen=config.listen,
-            silence=config.timings.silence,
-            rng=rng,
-            tls=config.tls,
-        )
-        return cls(
-            config,
-            machine,
-            log=log,
-            snapshots=store,
-            snapshot=snapshot,
-            transport=transport,
-            scheduler=asyncio.get_running_loop(),
-            clock=clock or SystemClock(),
-            rng=rng,
-        )
+        """Continue from the data directory. `clock` stamps the entries that this peer appends as the leader.
+
+        Raises:
+            DataCorrupt: A file is damaged. The error names it.
+            MachineUnusable: A file cannot be accessed or has another format version.
+        """
+        journal = bootstrap.open_journal(config.data_dir, cluster_id=config.cluster_id, name=config.name)
+        try:
+            return cls(config, machine, journal, clock or SystemClock(), rng or random.Random())
+        except BaseException as error:
+            journal.close(discard_changes=True)
+            if isinstance(error, OSError):
+                raise _disk_error(config, error) from error
+            raise
 
     @staticmethod
     def exists(data_dir: Path) -> bool:
-        """`open` is right for this directory, not `create` or `join`."""
+        """Return whether the data directory holds a replica, so that `open` applies rather than `create` or `join`."""
         return bootstrap.exists(data_dir)
 
     async def start(self) -> None:
-        """Bind the Raft port and take part. Raises MachineUnusable."""
-        transport = self.raft.state.transport
-        if isinstance(transport, TcpTransport):
-            transport.failed = self._driver.fail
-            transport.leaderless = lambda: self.raft.state.leader is None
-            transport.configuration = lambda: self.raft.members.configuration_index
-            transport.outlived, transport.refused = self.raft.elections.outlived, self.changed
-            await transport.start()
-        self.run()
+        """Bind the Raft port and take part in the cluster.
 
-    def run(self) -> None:
-        """Take part; the network is already up."""
-        self._driver.start(self.raft)
-        self.changed()
+        Raises:
+            MachineUnusable: The port cannot be bound.
+        """
+        self._driver.start(self.node)
+        if self.failure is None:
+            await self.network.start()
+        self._change_scheduled = False
+        self.on_status_change()
 
     async def close(self) -> None:
-        """Stop without notice: the others see the connections break. Files are complete afterwards."""
+        """Stop without notice to the other peers, and leave complete files."""
         self._driver.stop()
-        self.proposals.close(NoQuorum("the write was not made: this peer is stopping"))
-        self.waiting.close()
-        transport = self.raft.state.transport
-        if isinstance(transport, TcpTransport):
-            await transport.close()
-        await self._driver.drain()
-        self._let_go()
+        self._proposals.close("this peer is stopping")
+        self.waiters.close()
+        await self.network.close()
+        await self._driver.wait_for_writes()
+        try:
+            self._journal.close(discard_changes=self.failure is not None)
+        except OSError as error:
+            # Everything that was acknowledged is on disk already, so a peer that is stopping anyway only reports it.
+            logger.warning("%s", _disk_error(self.config, error))
         self.stopped.set()
 
-    def _let_go(self) -> None:
-        self.raft.snapshots.store.close()
-        if self.failure is None:
-            self.raft.state.log.close()
-
-    def _failed(self, error: BaseException) -> None:
-        if isinstance(error, OSError):
-            error = MachineUnusable(f"cannot write the Raft log in {self.config.data_dir}: {error.strerror or error}")
-        self.failure = error
-        self.raft.state.transport.destroy()
-        self.proposals.close(NoQuorum(f"the write was not made: this peer's replica has stopped ({error})"))
-        self.waiting.close()
+    def on_failure(self, error: Exception) -> None:
+        """Stop for good, because this replica cannot keep its promises: its disk failed, or an invariant broke."""
+        if self.failure is not None:
+            return
+        is_self_explanatory = isinstance(error, OSError | MachineUnusable)
+        logger.critical("the replica stops: %s", error, exc_info=None if is_self_explanatory else error)
+        self.failure = _disk_error(self.config, error) if isinstance(error, OSError) else error
+        self._driver.stop()
+        self.network.abort()
+        self._proposals.close(f"this peer's replica has stopped ({self.failure})")
+        self.waiters.close()
         self.stopped.set()
-        self.changed()
+        self.on_status_change()
 
-    # ---- what Raft calls (RaftOwner)
+    def _check_running(self) -> None:
+        if self.failure is not None:
+            raise NoQuorum(f"this peer's replica has stopped ({self.failure})")
+        if self.stopped.is_set():
+            raise NoQuorum("this peer is stopping")
 
-    def wake(self) -> None:
-        """Tick soon."""
-        self._driver.wake()
-
-    def apply(self, index: int, term: int, content: bytes) -> None:
-        """Hand a committed command to the state machine and its result to its local caller."""
-        command = decode_command(content)
-        if command is None:
-            return
-        request_id, wall_ms, body = command
-        result = self._machine.apply(Entry(index, term, request_id, wall_ms, body))
-        self.proposals.applied(request_id, Outcome(index, result if isinstance(result, dict) else {}))
-
-    def snapshot(self) -> bytes:
-        """The state after the entry applied last."""
-        return self._machine.snapshot()
-
-    def restore(self, state: bytes) -> None:
-        """Replace the state by a leader's."""
-        self._machine.restore(state)
-        self._restored = True
-
-    def ticked(self) -> None:
-        """After each tick: report what was applied, and wake every waiter whose condition is now true."""
-        applied = self.raft.state.applied_index
-        if applied != self._applied_seen or self._restored:
-            if self._restored:
-                self._restored = False
-                self.proposals.restored()
-            self._applied_seen = applied
-            self._listeners.tell_applied()
-        self.waiting.check()
-
-    def snapshot_made(self, seconds: float) -> None:
-        """Measure it."""
-        self.meter.snapshot_made(seconds)
-
-    def changed(self) -> None:
-        """Tell all listeners, once for all present changes."""
-        if self._raft is None:
-            return
-        if self._raft.state.leader is None:
-            self.proposals.leader_lost()
-        if not self._change_scheduled:
-            self._change_scheduled = True
-            self._scheduler.call_soon(self._tell_change)
-
-    def _tell_change(self) -> None:
-        self._change_scheduled = False
-        if self.failure is None:
-            self.proposals.changed()
-            self.waiting.check()
-        self._listeners.tell_change()
-
-    def connected(self, peer: str) -> None:
-        """A connection is established; `PeerReplica` has something to say on it."""
-
-    def received(self, peer: str, message: dict[str, Any]) -> None:
-        """A message that is not Raft's own."""
-        kind = message["type"]
-        if kind == "application":
-            self._listeners.tell_message(peer, message["body"])
-        elif kind == "propose":
-            self.proposals.forwarded(peer, message, self.transmit)
-        elif kind == "propose_refused":
-            self.proposals.refused(message)
-        elif kind == "remove_me":
-            self._changes.asked_to_remove(peer)
-        else:
-            self._queries.received(peer, message)
-
-    # ---- ReplicatedLog
+    # Status
 
     @property
-    def raft(self) -> Raft:
-        """Raft itself, for the other modules of this room and for tests."""
-        assert self._raft is not None
-        return self._raft
+    def leader(self) -> str | None:
+        """The name of the leader, if this peer is connected to one."""
+        return self.node.state.leader
 
     @property
     def members(self) -> dict[str, str]:
-        """Name and Raft address of every voter, as the newest configuration in the log says."""
-        return dict(self.raft.members.configuration.voters)
+        """The name and Raft address of every voter."""
+        return self.node.membership.voters
 
     @property
-    def removed(self) -> bool:
-        """This peer was removed: its log says so, or most of the other voters say that it is not a member."""
-        return views.removed(self.raft)
+    def configuration_index(self) -> int:
+        """The index of the newest membership change in the log."""
+        return self.node.state.configuration.index
+
+    @property
+    def committed_configuration_index(self) -> int:
+        """The index of the newest membership change that is known to be committed."""
+        return self.node.state.committed_configuration.index
+
+    @property
+    def is_member(self) -> bool:
+        """Whether this peer votes or observes according to its log, including uncommitted changes."""
+        return self.name in self.node.state.configuration
+
+    @property
+    def is_committed_member(self) -> bool:
+        """Whether this peer is a member, and its addition can no longer be undone by a change of leader."""
+        return self.is_member and self.name in self.node.state.committed_configuration
 
     @property
     def refused(self) -> bool:
-        """Most of the other voters that this peer knows say that it is not a member."""
-        return views.refused(self.raft)
+        """Whether most of the other voters say that this peer is not a member."""
+        return status.is_refused_as_member(self.node, self.network.refused_by)
+
+    @property
+    def removed(self) -> bool:
+        """Whether this peer was removed, according to its log or to the other voters."""
+        return self.node.membership.removal_committed or self.refused
+
+    @property
+    def recovering(self) -> bool:
+        """Whether this peer was restored from a backup and has not caught up yet."""
+        return self._journal.recovering
+
+    def report_data_loss(self, evidence: str) -> None:
+        """Stop voting until this peer has caught up. `evidence` says in the log why it may have lost data."""
+        self.node.report_data_loss(evidence)
 
     def status(self) -> ReplicaStatus:
-        """See ReplicatedLog."""
-        return views.status(self.raft, stopped=self.stopped.is_set())
+        """Return the role, the log positions and the quorum."""
+        return status.replica_status(self.node, stopped=self.stopped.is_set(), removed=self.removed)
 
     def behind(self) -> dict[str, int]:
-        """See ReplicatedLog."""
-        return {} if self.stopped.is_set() else views.behind(self.raft)
+        """Return how many committed entries each other member lacks, or nothing unless this peer leads."""
+        return {} if self.stopped.is_set() else status.replication_lag(self.node)
 
     def figures(self) -> LogFigures:
-        """Further figures; cheap."""
-        return views.figures(self.raft)
+        """Return the measurements for the metrics."""
+        return status.log_figures(self.node)
 
-    def _missing(self) -> tuple[str, dict[str, Any]]:
-        status = self.status()
-        quorum = status.quorum
-        details = {"voters": list(quorum.voters), "reachable": list(quorum.reachable), "missing": quorum.missing}
-        return no_quorum_message(status), details
+    def _no_quorum(self, consequence: str) -> NoQuorum:
+        current = self.status()
+        return NoQuorum(f"{consequence}: {no_quorum_message(current)}", details=quorum_details(current))
 
-    def no_quorum(self, what: str) -> NoQuorum:
-        """The error for something that needs a majority and did not get it."""
-        text, details = self._missing()
-        return NoQuorum(f"{what}: {text}", details=details)
+    # Writes and reads
 
     async def propose(self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT) -> Outcome:
-        """See ReplicatedLog."""
-        self.check_running()
-        return await self.proposals.propose(request_id, command, timeout)
+        """Replicate a command through any peer, and wait until this one has applied it."""
+        self._check_running()
+        return await self._proposals.propose(request_id, command, timeout)
 
     def propose_as_leader(self, request_id: str, command: bytes, term: int) -> bool:
-        """See ReplicatedLog."""
-        if self.stopped.is_set() or not self.raft.state.leads(term) or len(command) > limits.COMMAND:
+        """Append a command only if this peer leads in exactly `term`. It is never forwarded or repeated."""
+        if self.stopped.is_set() or not self.node.state.leads_in(term) or len(command) > limits.COMMAND:
             return False
-        return self.proposals.append(request_id, command)
+        return self.node.append_command(request_id, command)
 
     async def read_barrier(self, *, timeout: float) -> int:
-        """See ReplicatedLog."""
-        self.check_running()
-        return await self._queries.read_barrier(timeout)
+        """Return a linearizable read index once this peer has applied it."""
+        self._check_running()
+        try:
+            async with asyncio.timeout(timeout):
+                return await self._reads.read_barrier()
+        except TimeoutError:
+            raise self._no_quorum("the current state is not known") from None
 
     async def confirm_leadership(self, *, timeout: float) -> int:
-        """See ReplicatedLog."""
-        self.check_running()
-        return await self._queries.confirm_leadership(timeout)
+        """Return the commit index once a majority has confirmed that this peer still leads."""
+        self._check_running()
+        try:
+            async with asyncio.timeout(timeout):
+                index = await self._reads.confirm_leadership()
+        except TimeoutError:
+            index = None
+        if index is None:
+            raise self._no_quorum("leadership is not confirmed")
+        return index
 
-    def check_running(self) -> None:
-        """Raises NoQuorum if this replica was closed or has stopped."""
-        if self.stopped.is_set():
-            reason = f"this peer's replica has stopped ({self.failure})" if self.failure else "this peer is stopping"
-            raise NoQuorum(reason)
-
-    def transmit(self, peer: str, message: dict[str, Any]) -> bool:
-        """Send a message to a peer by its name; False if it is not connected."""
-        return self.raft.state.transport.send(PeerNode(peer, ""), message)
-
-    def send(self, peer: str, message: dict[str, Any]) -> bool:
-        """See ReplicatedLog."""
-        if self.stopped.is_set():
-            return False
-        if peer == self.name:
-            self._scheduler.call_soon(self._listeners.tell_message, peer, message)
-            return True
-        if self.raft.state.transport.pending(PeerNode(peer, "")) > APPLICATION_PENDING:
-            return False
-        return self.transmit(peer, {"type": "application", "body": message})
-
-    def on_message(self, handler: Callable[[str, dict[str, Any]], None]) -> None:
-        """See ReplicatedLog."""
-        self._listeners.message.append(handler)
-
-    def on_applied(self, callback: Callable[[], None]) -> None:
-        """See ReplicatedLog."""
-        self._listeners.applied.append(callback)
-
-    def on_change(self, callback: Callable[[], None]) -> None:
-        """See ReplicatedLog."""
-        self._listeners.change.append(callback)
+    # Members
 
     async def add_voter(self, name: str, raft_address: str, *, timeout: float) -> None:
-        """See ReplicatedLog. The peer must run by then: it is sent the log first, and votes once it has it."""
-        self.check_running()
+        """Send a running peer the log, and then make it a voter."""
+        self._check_running()
         await self._changes.add_voter(name, raft_address, timeout)
 
     async def add_observer(self, name: str, raft_address: str, *, timeout: float) -> None:
-        """See ReplicatedLog. The peer must run by then, as a new voter."""
-        self.check_running()
+        """Send a running peer the log, and then make it an observer."""
+        self._check_running()
         await self._changes.add_observer(name, raft_address, timeout)
 
     async def remove_member(self, name: str, *, timeout: float) -> None:
-        """See ReplicatedLog."""
-        self.check_running()
+        """Remove a voter or an observer. A leader that removes itself hands over first."""
+        self._check_running()
         await self._changes.remove_member(name, timeout)
 
-    def set_address(self, name: str, raft_address: str) -> None:
-        """See ReplicatedLog."""
-        self.raft.members.set_address(name, raft_address)
-
     async def transfer_leadership(self, *, timeout: float) -> bool:
-        """See ReplicatedLog."""
-        self.check_running()
+        """Hand the leadership to the most advanced voter, and return whether that happened in time."""
+        self._check_running()
         return await self._changes.transfer_leadership(timeout)
+
+    def set_address(self, name: str, raft_address: str) -> None:
+        """Connect to a member at another address from now on. Other names are ignored."""
+        if name in self.network.addresses:
+            self.network.add_peer(name, raft_address)
+
+    # Application messages and callbacks
+
+    def send(self, peer: str, message: dict[str, Any]) -> bool:
+        """Send an unreliable application message to a peer, which may be this one."""
+        if self.stopped.is_set():
+            return False
+        if peer == self.name:
+            self._loop.call_soon(call_each, self._message_handlers, peer, message)
+            return True
+        if self.network.unsent_bytes(peer) > _MAX_UNSENT_BYTES_FOR_MESSAGES:
+            return False
+        return self.network.send(peer, {"type": "application", "body": message})
+
+    def on_message(self, handler: Callable[[str, dict[str, Any]], None]) -> None:
+        """Register a handler of application messages, which receives the sender's name and the message."""
+        self._message_handlers.append(handler)
+
+    def on_applied(self, callback: Callable[[], None]) -> None:
+        """Register a callback for after each batch of applied entries and each installed snapshot."""
+        self._applied_callbacks.append(callback)
+
+    def on_change(self, callback: Callable[[], None]) -> None:
+        """Register a callback for changes of the leader, the term, the connections or the members."""
+        self._change_callbacks.append(callback)
+
+    # The node's interface; see `raft.state.RaftOwner`
+
+    def wake(self) -> None:
+        """Schedule a tick."""
+        self._driver.wake()
+
+    def apply(self, entry: Entry) -> None:
+        """Apply a committed command, and answer the local callers that wait for it."""
+        result = self._machine.apply(entry)
+        self._proposals.on_applied(entry.request_id, Outcome(entry.index, result if isinstance(result, dict) else {}))
+
+    def snapshot(self) -> bytes:
+        """Return the state after the last applied entry."""
+        return self._machine.snapshot()
+
+    def restore(self, state: bytes) -> None:
+        """Replace the state with the leader's."""
+        self._machine.restore(state)
+        self._proposals.on_snapshot_installed()
+
+    def on_snapshot(self, seconds: float) -> None:
+        """Record how long a snapshot took."""
+        self.meter.snapshot_made(seconds)
+
+    def on_tick(self) -> None:
+        """Report newly applied entries, and wake the waiters whose condition is now true."""
+        applied_index = self.node.state.library.applied_index
+        if applied_index != self._reported_applied_index:
+            self._reported_applied_index = applied_index
+            call_each(self._applied_callbacks)
+        self.waiters.check()
+
+    def on_status_change(self) -> None:
+        """Schedule one report for all changes in this turn of the event loop."""
+        if not self._change_scheduled:
+            self._change_scheduled = True
+            self._loop.call_soon(self._report_change)
+
+    def _report_change(self) -> None:
+        self._change_scheduled = False
+        if self.failure is None:
+            self._proposals.resubmit_if_rerouted()
+            self.waiters.check()
+        call_each(self._change_callbacks)
+
+    def on_peer_connected(self, peer: str) -> None:
+        """Do nothing. A subclass can send the first message of a connection here."""
+
+    def on_peer_message(self, peer: str, message: dict[str, Any]) -> None:
+        """Handle a message that is not part of Raft."""
+        match message["type"]:
+            case "application":
+                call_each(self._message_handlers, peer, message["body"])
+            case "command_refused":
+                self._proposals.on_refused(message["request_id"], message["attempt"])
+            case "read_index":
+                self._reads.on_request(peer, message)
+            case "read_index_reply":
+                self._reads.on_reply(peer, message)
+            case "remove_me":
+                self._changes.on_removal_request(peer)
+
+    # The network's interface; see `transport.tcp.NetworkListener`
+
+    def on_hello(self, peer: str, committed_configuration_index: int) -> None:
+        """Learn from a connecting peer whether this one's configuration is out of date."""
+        self.node.recovery.on_peer_configuration(peer, committed_configuration_index)
+
+    def on_connected(self, peer: str) -> None:
+        """Pass a new connection on to the node."""
+        self.node.on_connected(peer)
+
+    def on_disconnected(self, peer: str) -> None:
+        """Pass the end of a connection on to the node."""
+        self.node.on_disconnected(peer)
+
+    def on_received(self, peer: str, message: dict[str, Any]) -> None:
+        """Pass a message on to the node."""
+        self.node.on_message(peer, message)
+
+
+def _disk_error(config: ReplicaConfig, error: OSError) -> MachineUnusable:
+    return MachineUnusable(f"cannot write the Raft log in {config.data_dir}: {error.strerror or error}")

@@ -150,11 +150,6 @@ class PeerServices(Protocol):
         """What this peer has seen of ended tasks."""
         ...
 
-    @property
-    def durability(self) -> str:
-        """What an answered write survives here: "process" or "disk"."""
-        ...
-
     # ---- reads -------------------------------------------------------------------------------------------------
 
     @property
@@ -353,10 +348,15 @@ def no_quorum_message(status: ReplicaStatus) -> str:
         return f"no leader: {reachable} of {voters} voting peers are reachable, and an election is running"
     away = ", ".join(name for name in quorum.voters if name not in quorum.reachable) or "unknown"
     missing = "1 peer is missing" if quorum.missing == 1 else f"{quorum.missing} peers are missing"
-    if quorum.doubtful:
+    if quorum.recovering:
+        restored = f"{', '.join(quorum.recovering)} {'was' if len(quorum.recovering) == 1 else 'were'} restored"
+        if voters - len(quorum.recovering) <= voters // 2:
+            return (
+                f"no quorum: {restored} from a backup, and the other voters are no majority; stop all peers and run "
+                "`raftchaos node force-new-cluster` on the one with the newest data"
+            )
         return (
-            f"no quorum: {', '.join(quorum.doubtful)} may have lost confirmed writes, and votes again once it has "
-            f"caught up with a leader; {missing} for that: start {away} (if its data is lost for good, see "
-            "'The majority is lost for good' in docs/operations.md)"
+            f"no quorum: {restored} from a backup and cannot vote until a leader is elected; {missing} for that: "
+            f"start {away} (if its data is lost for good, see 'The majority is lost for good' in docs/operations.md)"
         )
     return f"no quorum: {missing} for a majority of the {voters} voters (not reachable: {away})"

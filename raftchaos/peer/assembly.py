@@ -149,7 +149,6 @@ class Assembly:
         self.feed = EventFeed(machine.events)
         self._services = Services(
             peer=peer,
-            durability=settings.durability,
             replica=replica,
             agent=self.agent,
             halts=self.halts,
@@ -213,7 +212,7 @@ class Assembly:
     def _on_applied(self) -> None:
         while self.machine.defects:
             LOGGER.error("a defect of raftchaos: %s", self.machine.defects.popleft())
-        nodes, configuration = self.machine.state.nodes, self.replica.raft.members.configuration_index
+        nodes, configuration = self.machine.state.nodes, self.replica.configuration_index
         if self._addresses_of[0] is nodes and self._addresses_of[1] == configuration:
             return
         self._addresses_of = nodes, configuration

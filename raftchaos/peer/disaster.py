@@ -10,8 +10,9 @@ from pathlib import Path
 
 from raftchaos.agent.data_directory import DataDirectory, Identity
 from raftchaos.clock import Clock
-from raftchaos.consensus import bootstrap, survivor
-from raftchaos.consensus.survivor import Survivor
+from raftchaos.consensus.storage import bootstrap
+from raftchaos.consensus.storage import force_new_cluster as raft_files
+from raftchaos.consensus.storage.force_new_cluster import LogSummary
 from raftchaos.core import backup
 from raftchaos.core.applying.restoration import Restored, restored
 from raftchaos.errors import Conflict, DataCorrupt, MachineUnusable, NotFound, UsageError
@@ -39,20 +40,20 @@ class Candidate:
     """A peer that the cluster may continue from."""
 
     name: str
-    has: Survivor
+    has: LogSummary
 
 
 def look(data_dir: Path) -> Candidate:
     """What the peer of this data directory has. Raises MachineUnusable while it runs, DataCorrupt, NotFound."""
     with _opened(data_dir) as (_, identity):
-        return Candidate(identity.name, survivor.survey(data_dir, name=identity.name))
+        return Candidate(identity.name, raft_files.summarize_log(data_dir, name=identity.name))
 
 
 def force_new_cluster(data_dir: Path) -> str:
     """Make the peer the only voter of a new cluster; returns the cluster's id. Raises as `look`."""
     with _opened(data_dir) as (directory, identity):
         cluster = uuid.uuid4().hex
-        survivor.go_on_alone(data_dir, name=identity.name, cluster_id=cluster)
+        raft_files.force_new_cluster(data_dir, name=identity.name, cluster_id=cluster)
         directory.adopt_cluster(cluster, founds=True)
         return cluster
 
@@ -91,8 +92,8 @@ def restore(saved: backup.Backup, data_dir: Path, *, name: str, address: str, cl
             )
         directory.begin(name, clock)
         cluster = directory.adopt_cluster(uuid.uuid4().hex, founds=True).cluster
-        bootstrap.found_with(
-            data_dir, cluster_id=cluster, name=name, address=address, state=begin.state, last=begin.index
+        bootstrap.create_from_state(
+            data_dir, cluster_id=cluster, name=name, address=address, state=begin.state, index=begin.index
         )
         authority = Authority.create(cluster)
         keys = KeyFolder(data_dir)

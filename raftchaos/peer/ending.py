@@ -62,7 +62,7 @@ class Ending:
         if identity is None or node is None or node.directory != identity.directory:
             return
         if node.incarnation > identity.incarnation:
-            self._replica.raft.doubts.outdone()
+            self._replica.report_data_loss("a copy of its data directory has been running in its place")
             self._directory.outgrow(node.incarnation)
             raise Conflict(
                 f"a later start of {node.name} is registered, from a copy of this data directory",

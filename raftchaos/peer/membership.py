@@ -45,21 +45,23 @@ class PeerReplica(Replica):
     nodes: Callable[[], Mapping[str, Node]] = staticmethod(dict)
     """The registry, once it is there."""
 
-    def connected(self, peer: str) -> None:
-        """Tell that peer its last start that the registry knows: its disk may have been set back to before that."""
+    def on_peer_connected(self, peer: str) -> None:
+        """Send a peer its last registered start, from which it can tell that its disk was rolled back."""
         node = self.nodes().get(peer)
         if node is not None:
-            told = {"type": "last_start", "directory": node.directory, "incarnation": node.incarnation}
-            self.transmit(peer, told)
+            message = {"type": "last_start", "directory": node.directory, "incarnation": node.incarnation}
+            self.network.send(peer, message)
 
-    def received(self, peer: str, message: dict[str, Any]) -> None:
-        """See Replica."""
+    def on_peer_message(self, peer: str, message: dict[str, Any]) -> None:
+        """Start a recovery if another peer knows of a start of this one that the data directory does not."""
         if message["type"] != "last_start":
-            super().received(peer, message)
+            super().on_peer_message(peer, message)
             return
-        later = self.config.previous < message["incarnation"] != self.config.incarnation
-        if later and message["directory"] == self.config.directory_id:
-            self.raft.doubts.older_disk()
+        config = self.config
+        is_forgotten = config.previous_incarnation < message["incarnation"] != config.incarnation
+        # After a recovery, a lagging peer may still report the start that was forgotten.
+        if is_forgotten and message["directory"] == config.directory_id and not self.node.recovery.has_recovered:
+            self.report_data_loss(f"{peer} knows of a later start than its data directory does")
 
     async def propose(self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT) -> Outcome:
         """See ReplicatedLog. Raises Refused for a command that is newer than the release of some node."""
@@ -140,7 +142,7 @@ async def wait_for_membership(
             while not is_let_in(replica, identity):
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_JOIN_RETRY):
-                        await replica.waiting.until(lambda: is_let_in(replica, identity))
+                        await replica.waiters.until(lambda: is_let_in(replica, identity))
                 if identity.voted:
                     _check_removed(replica)
                 elif not is_let_in(replica, identity) and settings.join is not None:
@@ -159,10 +161,10 @@ def is_let_in(replica: PeerReplica, identity: Identity) -> bool:
     """Whether this peer is a member. A new peer first gets the old log, in which another peer may have had its name:
     for it, only membership after the registry has its data directory counts.
     """
-    if not replica.raft.state.is_member:
-        return False
     if identity.voted:  # it was a member before, or founded the cluster
-        return True
+        return replica.is_member
+    if not replica.is_committed_member:
+        return False
     node = replica.nodes().get(identity.name)
     return node is not None and node.directory == identity.directory
 
@@ -177,7 +179,7 @@ def removed(name: str) -> Refused:
 
 def _check_removed(replica: PeerReplica) -> None:
     """Raises Refused if this peer's own log and most voters say that it is not a member."""
-    if not replica.raft.state.is_member and replica.refused:
+    if not replica.is_member and replica.refused:
         raise removed(replica.name)
 
 
@@ -248,10 +250,9 @@ def _config(settings: PeerSettings, directory: DataDirectory, cluster: str, keys
         cluster_id=cluster,
         directory_id=identity.directory,
         incarnation=identity.incarnation,
-        previous=directory.previous,
+        previous_incarnation=directory.previous,
         data_dir=directory.path,
         listen=settings.raft_listen,
         advertise=advertised(settings.raft_listen, settings.advertise),
-        durability=settings.durability,
         tls=keys.contexts if keys is not None else None,
     )

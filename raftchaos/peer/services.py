@@ -54,7 +54,6 @@ class Services:
     """Implements `core.services.PeerServices`."""
 
     peer: ThisPeer
-    durability: str
     replica: Replica
     agent: Agent
     halts: LocalHalts

@@ -68,10 +68,8 @@ class Vitals:
             reasons.append(f"its event loop is late by more than {limits.LOOP_LATE:g} s")
         if self._peer.clock.boot() - self._disk_asked_at > _DISK_ANSWER:
             reasons.append(f"the disk of its data directory has not answered for more than {_DISK_ANSWER:g} s")
-        if doubt := self._replica.raft.state.log.doubt:
-            reasons.append(
-                f"its files may lack confirmed entries ({doubt}): it has no vote until it has caught up with a leader"
-            )
+        if self._replica.recovering:
+            reasons.append("it was restored from a backup, and has no vote until it has caught up with a leader")
         return [*reasons, *self._disk_problems]
 
     def health(self) -> Health:

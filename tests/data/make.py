@@ -29,7 +29,14 @@ from tests.system.harness import Cluster, Shop, orchestration, outage, wait_unti
 from tests.system.traffic import Upstream
 
 SHOWN = ("id", "name", "status", "verdict", "reason")
-LEFT_OUT = ("*.sock", "proxy", "main", "audit", "identity")  # the last holds keys, and a peer makes new ones
+LEFT_OUT = (
+    "*.sock",
+    "proxy",
+    "main",
+    "audit",
+    "*.pysyncobj",
+    "identity",
+)  # the last holds keys, and a peer makes new ones
 
 
 def tasks(cluster: Cluster, shop: Shop) -> None:
@@ -75,10 +82,13 @@ async def take_snapshot(data: Path) -> None:
     )
     replica = Replica.open(config, machine, clock=SystemClock())
     await replica.start()
-    async with asyncio.timeout(60):  # a copy waits a while for those whom it may not know
-        await replica.waiting.until(lambda: replica.status().leader_ready and replica.raft.state.log.first_index > 1)
+    async with asyncio.timeout(60):
+        await replica.waiters.until(
+            lambda: replica.status().leader_ready and replica.node.state.journal.first_index > 1
+        )
     await replica.close()
     directory.close()
+    (data / "raft" / "snapshot.pysyncobj").unlink()
 
 
 def make(root: Path, target: Path) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 
 from raftchaos import limits
 from raftchaos.clock import Clock, SystemClock
-from raftchaos.consensus.waiting import Waiting
+from raftchaos.consensus.notify import Waiters
 from raftchaos.core.interfaces import Entry, Outcome, ReplicaStatus, StateMachine
 from raftchaos.errors import Busy, Conflict, NoQuorum, NotFound, OutcomeUnknown, RaftchaosError, Refused
 from raftchaos.model.api.cluster import Quorum
@@ -69,7 +69,7 @@ class InMemoryNetwork:
         replica = self.replicas.pop(name, None)
         if replica is not None:
             replica.stopped = True
-            replica.waiting.close()
+            replica.waiters.close()
             self.settle()
 
     def settle(self, leader: str | None = None) -> None:
@@ -96,7 +96,7 @@ class InMemoryReplica:
 
     def __init__(self, name: str, machine: StateMachine, network: InMemoryNetwork, *, voter: bool = True) -> None:
         self.name, self.stopped = name, False
-        self.waiting = Waiting()
+        self.waiters = Waiters()
         self._machine, self._network = machine, network
         self._term, self._applied, self._seen_at_start = 0, 0, len(network.log)
         self._results: dict[str, Outcome] = {}
@@ -133,7 +133,7 @@ class InMemoryReplica:
             self._view = view
             for callback in self._change_callbacks:
                 callback()
-        self.waiting.check()
+        self.waiters.check()
 
     def _apply(self) -> None:
         before = self._applied
@@ -195,11 +195,11 @@ class InMemoryReplica:
         sent = False
         try:
             async with asyncio.timeout(timeout):
-                await self.waiting.until(lambda: self._leader() is not None)
+                await self.waiters.until(lambda: self._leader() is not None)
                 self._results.pop(request_id, None)
                 self._network.append(request_id, command)
                 sent = True
-                await self.waiting.until(lambda: request_id in self._results)
+                await self.waiters.until(lambda: request_id in self._results)
                 return self._results[request_id]
         except (TimeoutError, NoQuorum):
             error: RaftchaosError = self._no_quorum("the write was not made")
@@ -218,9 +218,9 @@ class InMemoryReplica:
         """See ReplicatedLog."""
         try:
             async with asyncio.timeout(timeout):
-                await self.waiting.until(lambda: self._leader() is not None)
+                await self.waiters.until(lambda: self._leader() is not None)
                 index = len(self._network.log)
-                await self.waiting.until(lambda: self._applied >= index)
+                await self.waiters.until(lambda: self._applied >= index)
                 return index
         except TimeoutError:
             raise self._no_quorum("the current state is not known") from None
@@ -233,7 +233,7 @@ class InMemoryReplica:
                 await asyncio.sleep(0)
                 if self._leads() and self._network.term == term:
                     index = len(self._network.log)
-                    await self.waiting.until(lambda: self._applied >= index or not self._leads())
+                    await self.waiters.until(lambda: self._applied >= index or not self._leads())
                     if self._leads():
                         return index
         except TimeoutError:

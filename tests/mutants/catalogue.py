@@ -34,18 +34,26 @@ SCHEDULES = f"{LEASES} unit/core/test_leases_random.py"
 PEERS = "unit/agent"
 FAULTS = "unit/faults/test_executor.py"
 BOUNDS = "unit/faults/test_own_groups.py"
-MENDS = "unit/consensus/test_mends.py unit/consensus/test_safety.py"
-STORAGE = "unit/consensus/test_storage.py"
-DOUBTS = "unit/consensus/test_doubts.py"
+CORRECTIONS = "unit/consensus/test_corrections.py"
+ELECTIONS = "unit/consensus/test_elections.py"
+FLOW_CONTROL = "unit/consensus/test_flow_control.py"
+STORAGE = "unit/consensus/test_wal.py"
+RECOVERY = "unit/consensus/test_data_loss_recovery.py"
 TRANSCRIPT = "simulation/test_transcripts.py::test_it_comes_out_as_written"
 JUDGED = "unit/core/test_steady_state.py unit/core/test_traffic_verdicts.py"
 OBSERVERS = f"{TRANSCRIPT}[observers_follow_the_next_leader]"
 REPLACED = f"{TRANSCRIPT}[a_removed_node_comes_back_as_a_new_member]"
 
+
+def correction(name: str, function: str, body: str) -> Mutant:
+    """Return the mutant that replaces the whole body of one correction of PySyncObj."""
+    return Mutant(name, f"consensus.raft.corrections:{function}", "", CORRECTIONS, body)
+
+
 MUTANTS = (
     # ---- a lease, exactly
-    Mutant("rule 1: a round counts own-term answers", "consensus.replication:Replication._answered", "role term", MENDS,
-           "state.role != LEADER or node not in state.match_index"),
+    Mutant("rule 1: a round counts own-term answers", "consensus.raft.node:RaftNode._on_message_of_term",
+           "is_from_earlier_term", CORRECTIONS),
     Mutant("rule 1: acts after its own entry", "agent.leader:Leader._may_act", "announced", PEERS, "return True"),
     Mutant("rule 1: pings of this incarnation", "core.leases.leader_leases:LeaderLeases.on_ping", "incarnation",
            SCHEDULES),
@@ -110,53 +118,74 @@ MUTANTS = (
            "system/faults/processes/test_signals_ignored.py"),
     # ---- the log
     Mutant("snapshot checksum", "records.sealed:unseal", "checksum", STORAGE),
-    Mutant("pre-vote", "consensus.elections:Elections.on_pre_vote", "hears_leader", MENDS, "True"),
-    Mutant("a vote is safe before it is used", "consensus.storage:DiskLog.setCurrentTerm", "_ballot", STORAGE, "pass"),
-    Mutant("a copy of a data directory is noticed", "consensus.ballot:BallotFile.begin", "place",
-           "unit/consensus/test_ballot.py"),
-    Mutant("a power cut is noticed", "consensus.ballot:BallotFile.begin", "boot_id", "unit/consensus/test_ballot.py"),
-    Mutant("an older log beside the present vote is noticed", "consensus.ballot:BallotFile.begin", "end",
-           "unit/consensus/test_ballot.py"),
-    Mutant("no term of a lost time is used again", "consensus.doubts:Doubts.next_term", "lossy",
-           "unit/consensus/test_doubts.py", "True"),
-    Mutant("a voter in doubt elects nobody", "consensus.doubts:Doubts.elected", "sure_needed", DOUBTS, "True"),
+    Mutant("a vote is on disk before it is used", "consensus.storage.wal:DurableJournal.setCurrentTerm", "_hard_state",
+           STORAGE, "pass"),
+    Mutant("the log is synced", "consensus.storage.wal:DurableJournal._write", "fdatasync", STORAGE, "pass"),
+    # ---- the corrections of PySyncObj
+    correction("earlier terms are rejected", "is_from_earlier_term", "return False"),
+    correction("later terms are adopted", "adopt_later_term", "pass"),
+    correction("votes count once", "VoteTally.is_new_vote", "return True"),
+    correction("truncation at the first conflict only", "keep_matching_entries", "pass"),
+    correction("commit only what is verified", "limit_commit_index", "pass"),
+    correction("acknowledge only what is synced", "acknowledgeable_index", "return verified_index"),
+    correction("one round trip after a rejection", "index_after_rejection", "return state.journal.last_index"),
+    correction("committed entries stay", "protect_committed_entry", "pass"),
+    correction("a late snapshot keeps the log", "needs_snapshot", "return True"),
+    correction("chunks arrive in order", "ChunkSequence.is_next", "return True"),
+    correction("a leader counts its own sync", "countable_index", "return acknowledged_index"),
+    correction("the only voter waits for its sync", "leader_may_tick", "return True"),
+    correction("the only voter syncs its no-op", "sync_before_committing_alone", "pass"),
+    correction("one membership change at a time", "previous_change_is_committed", "return True"),
+    correction("voters follow from the log", "take_voters_from_log", "pass"),
+    Mutant("a deposed leader forwards no decisions", "consensus.raft.node:RaftNode._send_forwarded_command", "attempt",
+           CORRECTIONS, "True"),
+    Mutant("a snapshot lists committed members", "consensus.raft.snapshots:Snapshots.write", "configuration_at",
+           CORRECTIONS, "configuration = state.configuration"),
+    Mutant("entries in flight are not sent again", "consensus.raft.flow_control:FlowControl._count", "sent_index",
+           FLOW_CONTROL),
+    Mutant("old rejections are ignored", "consensus.raft.flow_control:FlowControl.on_reply", "attempt", FLOW_CONTROL,
+           "True"),
+    Mutant("a follower acknowledges anew", "consensus.raft.flow_control:FlowControl.on_connected", "progress",
+           FLOW_CONTROL),
+    # ---- elections and members
+    Mutant("pre-vote", "consensus.raft.election_timer:ElectionTimer.on_pre_vote", "leader_is_alive", ELECTIONS,
+           "leader_is_alive = False"),
+    Mutant("an observer does not campaign", "consensus.raft.election_timer:ElectionTimer._may_campaign", "is_voter",
+           ELECTIONS),
+    Mutant("a read is confirmed by a majority", "consensus.raft.read_index:ReadIndex._is_confirmed", "", ELECTIONS,
+           "return True"),
+    Mutant("an observer has no vote", "consensus.entries:Configuration.after", "members VOTER_CHANGE", FLOW_CONTROL,
+           "members = voters"),
+    Mutant("a removed peer learns of it", "consensus.raft.membership:Membership.follow_log", "is_leader", FLOW_CONTROL),
+    # ---- restored backups
+    Mutant("a copy of a data directory is noticed", "consensus.storage.hard_state:HardStateFile.detect_restore",
+           "is_copy", STORAGE),
+    Mutant("an older log is noticed", "consensus.storage.hard_state:HardStateFile.detect_restore", "log_is_older",
+           STORAGE),
     Mutant("starts from copies of a directory differ", "agent.data_directory:DataDirectory.begin", "randbelow",
            "unit/peer/test_ending.py", "later = old.incarnation + 1"),
-    Mutant("who led alone hears of those who joined since", "consensus.elections:Elections.outlived", "voters",
-           "unit/consensus/test_replica.py"),
-    Mutant("an older copy may not know whom it lacks", "consensus.doubts:Doubts.all_is_lost", "COPY",
-           "unit/consensus/test_replica.py", "True"),
-    Mutant("who votes is on the disk", "consensus.storage:DiskLog.flush", "_members_changed", STORAGE),
-    Mutant("nothing is committed with an older copy", "consensus.doubts:Doubts.agreed", "lossy", DOUBTS, "True"),
-    Mutant("a doubt ends with a new entry", "consensus.doubts:Doubts.on_level", "NOOP", DOUBTS,
-           'index = self._state.commit_index if m["term"] == self._state.term else None'),
-    Mutant("a leader tells what was confirmed to it", "consensus.raft:Raft.connected", "tell_confirmed", DOUBTS,
-           "pass"),
-    Mutant("others know the last start", "peer.membership:PeerReplica.received", "previous",
-           "unit/peer/test_peer_membership.py", "later = False"),
-    Mutant("a majority in doubt waits for the others", "consensus.doubts:Doubts.all_is_lost", "PATIENCE", DOUBTS,
+    Mutant("others know the last start", "peer.membership:PeerReplica.on_peer_message", "previous_incarnation",
+           "unit/peer/test_peer_membership.py", "is_forgotten = False"),
+    Mutant("a leader reports what was acknowledged", "consensus.raft.data_loss_recovery:DataLossRecovery.on_connected",
+           "acknowledged_index", RECOVERY),
+    Mutant("a recovering peer does not vote", "consensus.raft.node:RaftNode._on_request_vote", "recovering", RECOVERY),
+    Mutant("a recovering peer confirms no read", "consensus.raft.read_index:ReadIndex.on_ping", "recovering", RECOVERY,
            "True"),
-    Mutant("truncation at the first conflict only", "consensus.following:Following._take", "entry", MENDS),
-    Mutant("commit only what is verified", "consensus.following:Following.on_append", "min", MENDS,
-           'commit = m["commit"]'),
-    Mutant("an observer has no vote", "consensus.membership:Membership._enact", "voters",
-           "unit/consensus/test_observers.py",
-           "state.voters = frozenset((*configuration.voters, *configuration.observers))"),
-    Mutant("voters are sent what is not committed", "consensus.membership:Membership.is_spread_to", "extras",
-           "unit/consensus/test_observers.py", "return True"),
-    Mutant("a removed observer is told so", "consensus.membership:Membership._farewell", "LEADER",
-           f"unit/consensus/test_observers.py {OBSERVERS}",
-           "self._state.role == LEADER and node.name not in self._configurations[-2][1].observers"),
-    Mutant("who has no vote does not stand", "consensus.elections:Elections.election_due", "is_voter",
-           f"unit/consensus/test_observers.py {OBSERVERS}"),
-    Mutant("a follower confirms its log anew", "consensus.raft:Raft.connected", "match_index",
-           "simulation/test_lost_log.py", "state.progress[node] = Progress()"),
+    Mutant("a recovering peer does not count", "consensus.raft.flow_control:FlowControl._on_acknowledgment",
+           "recovering", RECOVERY),
+    Mutant("a recovery ends with a new entry", "consensus.raft.data_loss_recovery:DataLossRecovery.advance",
+           "_confirmed_index", RECOVERY, "state.leader is not None"),
+    Mutant("no forgotten term is used again",
+           "consensus.raft.data_loss_recovery:DataLossRecovery._continue_without_leader", "adopt_term", RECOVERY,
+           "pass"),
+    Mutant("a restored founder follows later members", "consensus.raft.state:RaftState.has_outdated_configuration", "",
+           RECOVERY, "return False"),
     # ---- joining
     Mutant("a newcomer is not its name's past", "peer.membership:is_let_in", "voted", "simulation/test_newcomer.py",
            "True"),
     Mutant("only a member ends as removed", "peer.ending:Ending.removed", "voted", REPLACED,
            "return self._replica.removed"),
-    Mutant("who is declined looks whether to end", "consensus.transport:TcpTransport.greet", "refused",
+    Mutant("who is declined looks whether to end", "consensus.transport.tcp:TcpNetwork._on_refusal", "on_status_change",
            f"{TRANSCRIPT}[a_peer_that_was_away_while_it_was_removed]", "pass"),
     Mutant("a promotion is answered when it is done", "agent.membership:Membership._promote", "add_voter", OBSERVERS,
            "pass"),

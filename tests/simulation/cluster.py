@@ -10,10 +10,9 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from raftchaos.consensus import bootstrap
-from raftchaos.consensus.config import DISK
-from raftchaos.consensus.entries import NOOP, Configuration, encode_configuration
-from raftchaos.consensus.transport import TcpTransport
+from raftchaos.consensus.entries import FIRST_ENTRY, OBSERVER_CHANGE, VOTER_CHANGE, MemberChange
+from raftchaos.consensus.storage import bootstrap
+from raftchaos.consensus.transport.tcp import TcpNetwork
 from raftchaos.errors import RevertFailed
 from tests.simulation import seams
 from tests.simulation.checks.every_check import Checks
@@ -21,7 +20,6 @@ from tests.simulation.machine import Machine
 from tests.simulation.network import Network
 from tests.simulation.peer import CLUSTER, PeerProcess
 from tests.simulation.platter import Platter
-from tests.simulation.process_loop import ProcessLoop
 from tests.simulation.service import Service
 from tests.simulation.world import World
 
@@ -36,22 +34,19 @@ class Unruly:
         self.part = part
         self._chance = world.chance("unruly")
 
-    def spoil(self, transport: TcpTransport, peer: PeerProcess) -> None:
+    def spoil(self, transport: TcpNetwork, peer: PeerProcess) -> None:
         """Stand between the connections of this peer and what it does with their messages."""
-        deliver = transport.deliver
+        deliver = transport.on_frame
 
-        def late(connection: Any, body: bytes) -> None:
-            deliver(connection, memoryview(body))
-
-        def unruly(connection: Any, body: memoryview) -> bool:
+        def unruly(connection: Any, body: bytes) -> bool:
             fate = self._chance.random()
             if fate >= 3 * self.part:
                 return deliver(connection, body)
             if fate >= self.part:
-                peer.loop.call_later(self._chance.uniform(0.001, 0.3), late, connection, bytes(body))
+                peer.loop.call_later(self._chance.uniform(0.001, 0.3), deliver, connection, body)
             return fate < 2 * self.part or deliver(connection, body)
 
-        transport.deliver = unruly  # type: ignore[method-assign]
+        transport.on_frame = unruly  # type: ignore[method-assign]
 
 
 class Cluster:
@@ -63,8 +58,6 @@ class Cluster:
         self.world = world
         self.drift = drift
         self.raft_options: dict[str, Any] = raft
-        self.synced = raft.get("durability") == DISK
-        """What was answered survives a power cut."""
         self.network = Network(world)
         self.unruly = Unruly(world, unruly)
         self.platter = Platter()
@@ -88,16 +81,15 @@ class Cluster:
         self._stack.callback(shutil.rmtree, self.folder, True)
         self._stack.callback(self.platter.close)
         self._stack.enter_context(
-            seams.installed(self._proxy_answer, self._undo, self.platter.sync, self._boot_id, self._place)
+            seams.installed(self._proxy_answer, self._undo, self.platter.sync, self._file_identity)
         )
-        members = Configuration({})
+        entries = [FIRST_ENTRY]
         for name, machine in self.machines.items():
-            join = members.with_observer if machine.observer else members.with_voter
-            members = join(name, f"{name}:7481")
+            change = MemberChange(OBSERVER_CHANGE if machine.observer else VOTER_CHANGE, "add", name, f"{name}:7481")
+            entries.append((change.encode(), len(entries) + 1, 0))
         for name, machine in self.machines.items():
-            entries = [(NOOP, 1, 0), (encode_configuration(members), 2, 0)]
             machine.install(member_of=CLUSTER)
-            bootstrap._prepare(machine.folder, cluster_id=CLUSTER, name=name, entries=entries, hints={})
+            bootstrap.create_files(machine.folder, cluster_id=CLUSTER, name=name, entries=entries)
             self.platter.sync_all(machine.folder)
             self.world.at(self._chance.uniform(0.0, 0.2), machine.start_main)
         self.world.at(CHECK_EVERY, self._look)
@@ -119,9 +111,8 @@ class Cluster:
 
     def spoil(self, peer: PeerProcess) -> None:
         """Its messages are lost, repeated and reordered from now on, if this cluster's are."""
-        transport = peer.replica.raft.state.transport
-        if self.unruly.part and isinstance(transport, TcpTransport):
-            self.unruly.spoil(transport, peer)
+        if self.unruly.part:
+            self.unruly.spoil(peer.replica.network, peer)
 
     def main_gone(self, machine: Machine) -> None:
         """Somebody starts it again."""
@@ -141,10 +132,7 @@ class Cluster:
             machine.ended(run, "the reaper")
         return None if gone else {"answer": effects}
 
-    def _boot_id(self) -> str:
-        return f"boot {self.machines[ProcessLoop.running.machine].boots}"
-
-    def _place(self, descriptor: int) -> str:
+    def _file_identity(self, descriptor: int) -> str:
         path = Path(os.readlink(f"/proc/self/fd/{descriptor}"))
         return f"disk {self.machines[path.relative_to(self.folder).parts[0]].disks}"
 
@@ -165,4 +153,4 @@ class Cluster:
     def leader(self) -> PeerProcess | None:
         """Who leads in the highest term, if it is ready to."""
         leading = [peer for peer in self.peers() if peer.replica.status().leader_ready]
-        return max(leading, key=lambda peer: peer.replica.raft.state.term, default=None)
+        return max(leading, key=lambda peer: peer.replica.node.state.term, default=None)

@@ -43,7 +43,7 @@ class Machine:
         self.version = VERSION
         """The release that it runs, and says so."""
         self.incarnation = 0
-        self.lives = self.boots = self.disks = 1
+        self.lives = self.disks = 1
         self._copy = cluster.folder / f"copy of {name}"
         self.slowest_disk = 0.004
         self.main: PeerProcess | None = None
@@ -267,8 +267,6 @@ class Machine:
         self.world.note(self.name, "the power fails")
         self._power_off()
         self.cluster.platter.cut(self.folder, self.chance)
-        if not self.cluster.synced:
-            self.cluster.checks.log.forget(self.name)
         self._power_on()
 
     def _power_off(self) -> None:
@@ -282,7 +280,6 @@ class Machine:
             self.ended(key, "the power cut")
 
     def _power_on(self) -> None:
-        self.boots += 1
         self.offset = self.chance.uniform(5.0, 20.0) - self.rate * self.world.now
         self.able_since, self.off = self.boot(), False
         if self.main is not None:

@@ -25,14 +25,11 @@ def apart(*sides: list[str] | set[str]) -> Pairs:
 class Nemesis:
     """Makes trouble from `begin` until `end`, and puts everything right at the end."""
 
-    def __init__(
-        self, cluster: Cluster, *, every: float = 0.6, removals: bool = False, power_cuts: bool = False
-    ) -> None:
-        """Where logs are not synced before anything is answered, so many voters keep power that nothing is lost."""
+    def __init__(self, cluster: Cluster, *, every: float = 0.6, removals: bool = False) -> None:
         self._cluster, self._world, self._network = cluster, cluster.world, cluster.network
         self._chance = cluster.world.chance("nemesis")
         self._sickness = cluster.world.chance("service")
-        self._every, self._removals, self._power_cuts = every, removals, power_cuts
+        self._every, self._removals = every, removals
         self._working = False
         self.deeds: dict[str, int] = {}
 
@@ -83,7 +80,7 @@ class Nemesis:
             (0.05, self._inject_fails),
             (0.05, self._undo_fails),
             (0.02, self._stop),
-            (0.10 if self._power_cuts else 0.0, self._power_cut),
+            (0.10, self._power_cut),
             (0.06, self._older_disk),
             (0.03 if self._removals else 0.0, self._remove),
             (0.06 if self._removals else 0.0, self._begin_anew),
@@ -220,8 +217,6 @@ class Nemesis:
     def _power_cut(self) -> None:
         everywhere = self._chance.random() < 0.25
         victims = list(self._cluster.machines.values()) if everywhere else [self._machine()]
-        if not self._cluster.synced:
-            victims = [machine for machine in victims[:1] if self._cluster.checks.log.may_forget(machine.name)]
         for machine in victims:
             machine.power_cut()
 
@@ -235,7 +230,7 @@ class Nemesis:
     def _remove(self) -> None:
         peers = list(self._cluster.peers())
         alive = [name for name, machine in sorted(self._cluster.machines.items()) if not machine.removed]
-        if peers and len(alive) > 3 and not self._cluster.removed:
+        if peers and len(alive) > 3 and not self._cluster.removed and not self._cluster.checks.log.any_recovering():
             name = self._chance.choice(alive)
             peer = self._chance.choice(peers)
             self._world.note("user", f"remove {name} at {peer.name}")

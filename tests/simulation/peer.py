@@ -27,8 +27,6 @@ from raftchaos.agent.scheduler import Scheduler
 from raftchaos.agent.this_peer import ThisPeer
 from raftchaos.agent.tickets import Tickets
 from raftchaos.consensus.replica import ReplicaConfig
-from raftchaos.consensus.storage import DiskLog
-from raftchaos.consensus.synced import SyncedLog, _Append
 from raftchaos.core import releases
 from raftchaos.core.capability import ON_PROXIES
 from raftchaos.core.commands import RegisterNode
@@ -147,11 +145,10 @@ class PeerProcess:
 
     def unwritten(self) -> bytes:
         """What was on its way into its Raft log: the kernel may have got a part of it."""
-        log = self.replica.raft.state.log if self.started else None
-        if isinstance(log, SyncedLog):  # a thread writes one piece after the other; the next one waits in memory
-            job = log._job
-            return job.data if isinstance(job, _Append) and not job.complete else b""
-        return b"".join(log._buffer) if isinstance(log, DiskLog) else b""
+        write = self.replica._journal.pending_write if self.started else None
+        if write is None or write.complete or write.checkpoint is not None:
+            return b""
+        return write.batch_record
 
     def finish_threads(self) -> None:
         """What threads were doing is done, or never begun, when the process is killed."""
@@ -168,7 +165,7 @@ class PeerProcess:
             cluster_id=CLUSTER,
             directory_id=self.identity.directory,
             incarnation=incarnation,
-            previous=self.directory.previous,
+            previous_incarnation=self.directory.previous,
             data_dir=machine.folder,
             listen=self.address,
             advertise=self.address,

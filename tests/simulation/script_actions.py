@@ -62,8 +62,7 @@ class Actions:
         """Let this peer lead, so that a transcript can name the leader."""
         leader = self._cluster.leader()
         if leader is not None and leader.name != name:
-            raft = leader.replica.raft
-            raft.leadership.begin_hand_over(next(node for node in raft.state.others if node.name == name))
+            leader.loop.call_soon(leader.replica.node.leader.begin_transfer, name)
 
     def leads(self, name: str) -> bool:
         """It does, and everybody knows."""

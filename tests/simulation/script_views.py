@@ -94,7 +94,7 @@ class Views:
         leader = self._cluster.leader()
         if leader is None:
             return ["nobody leads"]
-        present = leader.replica.raft.members.configuration
+        present = leader.replica.node.state.configuration
         roles = {**dict.fromkeys(present.voters, "voter"), **dict.fromkeys(present.observers, "observer")}
         return [f"{name} {role}" for name, role in sorted(roles.items())]
 

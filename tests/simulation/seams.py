@@ -12,7 +12,9 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 from unittest import mock
 
-from raftchaos.consensus import ballot, handshake, seams
+from raftchaos.consensus import pysyncobj_adapter
+from raftchaos.consensus.storage import hard_state
+from raftchaos.consensus.transport import handshake
 from raftchaos.faults import reaper, undo_plan
 from raftchaos.peer import membership
 from tests.simulation.joining import ask_once
@@ -57,18 +59,17 @@ def installed(
     proxy_answer: ProxyAnswer,
     undo: Callable[[Mapping[str, Any]], dict[str, int]],
     sync: Callable[[int], None],
-    boot_id: Callable[[], str],
-    place: Callable[[int], str],
+    file_identity: Callable[[int], str],
 ) -> Iterator[None]:
     """`undo` carries out the undo step of the simulated faults that no proxy bears; `sync` is told of every fsync.
-    `boot_id` and `place` name the boot of the machine that runs now, and the disk on which an open file is.
+    `file_identity` names the disk that holds an open file.
     """
 
     def ask_proxy(one_pass: undo_plan.UndoPass, path: str, request: dict[str, Any]) -> dict[str, Any] | None:
         return proxy_answer(path, request)
 
     _Undo.of_world = staticmethod(undo)
-    seams.use_time(_loop_time)
+    pysyncobj_adapter.use_clock(_loop_time)
     try:
         with (
             mock.patch.object(reaper, "boot_clock", _boot_now),
@@ -76,11 +77,10 @@ def installed(
             mock.patch.dict(undo_plan._STEPS, {"processes.simulated": f"{__name__}:undo_simulated"}),
             mock.patch.object(os, "fsync", sync),
             mock.patch.object(os, "fdatasync", sync),
-            mock.patch.object(ballot, "boot_id", boot_id),
-            mock.patch.object(ballot, "place", place),
+            mock.patch.object(hard_state, "file_identity", file_identity),
             mock.patch.object(membership, "_ask_to_join", ask_once),
             mock.patch.object(handshake, "time", types.SimpleNamespace(monotonic=lambda: 0.0)),
         ):
             yield
     finally:
-        seams.use_time()
+        pysyncobj_adapter.use_clock()

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from raftchaos.consensus.config import DISK, PROCESS
-from raftchaos.consensus.timings import Timings
+from raftchaos.consensus.config import Timeouts
 from raftchaos.core.commands import CancelTask, DrainNode, DropSchedule, ResumeTask
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.nodes import NodeStatus
@@ -23,7 +22,7 @@ nobody can run any more is skipped step by step."""
 LOOK = 0.2
 ALL = 20_000
 """So many entries before a snapshot that there is none."""
-TIMINGS = (Timings(), Timings(election_min=0.6, election_max=1.2, append_period=0.15))
+TIMEOUTS = (Timeouts(), Timeouts(election_min=0.6, election_max=1.2, heartbeat=0.15))
 """Those of the product, and ones with fewer messages, which cost less."""
 
 
@@ -52,18 +51,16 @@ class SeedRun:
         self.seed, self.seconds = seed, seconds
         self.world = World(seed)
         chance = self.world.chance("plan")
-        self.durability = chance.choice((PROCESS, PROCESS, DISK))
         self.size = chance.choice((3, 3, 3, 3, 4, 5))
         self.observers = self.world.chance("observers").choice((0, 0, 0, 1, 2))
-        unruly, timings = chance.choice((0.0, 0.0, 0.02)), chance.choice(TIMINGS)
+        unruly, timeouts = chance.choice((0.0, 0.0, 0.02)), chance.choice(TIMEOUTS)
         kept = chance.choice((25, 60, ALL))
         self.cluster = Cluster(
             self.world,
             self.size,
             observers=self.observers,
             unruly=unruly,
-            timings=timings,
-            durability=self.durability,
+            timeouts=timeouts,
             entries_before_snapshot=kept,
         )
         for machine in self.cluster.machines.values():
@@ -78,8 +75,6 @@ class SeedRun:
             self.cluster,
             every=chance.choice((0.4, 0.8, 1.6)),
             removals=chance.random() < 0.3,
-            # One that rewrites its log, and did not sync it, may have none after a power cut, and has to join anew.
-            power_cuts=self.durability == DISK or kept == ALL,
         )
 
     def run(self) -> Report:
@@ -164,7 +159,7 @@ class SeedRun:
                 return f"{sorted(machine.effects)} was not reverted on {machine.name}"
             if machine.main.state.applied_index != leader.state.applied_index:
                 return f"{machine.name} is behind"
-            if machine.main.replica.raft.members.configuration != leader.replica.raft.members.configuration:
+            if machine.main.replica.node.state.configuration != leader.replica.node.state.configuration:
                 return f"{machine.name} knows other members than the leader"
         if state.schedules:
             return f"schedules are still due: {sorted(state.schedules)}"
@@ -185,7 +180,7 @@ class SeedRun:
         machines = {name: machine for name, machine in self.cluster.machines.items() if not machine.removed}
         voters = {name for name, machine in machines.items() if not machine.observer}
         for peer in peers:
-            found = peer.replica.raft.members.configuration
+            found = peer.replica.node.state.configuration
             if not voters <= set(found.voters) or {*found.voters, *found.observers} != set(machines):
                 told = f"{sorted(voters)} of {sorted(machines)} were given a vote, {peer.name} knows {found}"
                 self.world.violated("MEMBERS", told)

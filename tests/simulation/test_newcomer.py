@@ -25,7 +25,7 @@ def test_a_newcomer_does_not_end_because_of_what_it_reads_of_the_removed_one() -
         for number in range(PIECES):
             command = encode(SubmitTask(f"t{number}", {"no orchestration": "x" * PIECE}))
             leader.run(leader.replica.propose(f"x:{number}", command))
-        assert world.run(20, lambda: leader.replica.raft.state.commit_index > PIECES), world.trace
+        assert world.run(20, lambda: leader.replica.status().commit_index > PIECES), world.trace
         leader.run(remove(cluster, leader, NAME))
         assert world.run(30, lambda: machine.removed and machine.main is None), world.trace
         machine.begin_anew()

@@ -1,2 +1,3 @@
 class SyncObjConf:
+    appendEntriesPeriod: float
     def __init__(self, **settings: object) -> None: ...

@@ -36,7 +36,7 @@ class Meter:
         """A proposal of this peer took this long until it was applied here."""
 
     def snapshot_made(self, seconds: float) -> None:
-        """A snapshot was on disk this long after it was begun."""
+        """Record that serializing a snapshot took this many seconds."""
 
     def tick_late(self, seconds: float) -> None:
         """Raft's timer was this late."""

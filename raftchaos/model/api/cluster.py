@@ -22,12 +22,12 @@ class Quorum(Part, frozen=True, omit_defaults=True):
     reachable: tuple[str, ...]
     """Voters with a live connection, the peer itself included if it votes, sorted."""
     has_quorum: bool
-    """A majority of the voters is reachable."""
+    """A majority of the voters is reachable and not recovering."""
     missing: int
     """How many more voters must be reachable for a majority; 0 if there is one."""
-    doubtful: tuple[str, ...] = ()
-    """Reachable voters that are not counted: after a power cut, or on an older copy of their files, they may have
-    confirmed more than they have, and only a leader can bring them level."""
+    recovering: tuple[str, ...] = ()
+    """Reachable voters that do not count, because they were restored from a backup and have not caught up with a
+    leader yet."""
 
 
 class NodeCounts(Part, frozen=True):
@@ -68,8 +68,6 @@ class Status(Answer, frozen=True):
     """Whether it was started with --insecure."""
     api_address: str
     """Under which others reach its API; empty before it is registered."""
-    durability: str
-    """What an answered write survives: `process` or `disk`."""
     role: str
     """`leader`, `follower`, `candidate` or `observer`."""
     leader: str

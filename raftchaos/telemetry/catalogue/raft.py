@@ -57,7 +57,7 @@ METRICS: Final = (
         "raftchaos_raft_snapshot_seconds",
         "histogram",
         "seconds",
-        "Time to make a snapshot and write it to disk",
+        "Time to serialize a snapshot",
         buckets=SNAPSHOT_BUCKETS,
     ),
     Metric(

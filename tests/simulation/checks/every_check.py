@@ -36,7 +36,6 @@ class Checks:
 
     def peer_ended(self, peer: PeerProcess) -> None:
         """It is dead; its files are what they are now."""
-        self.log.peer_ended(peer)
 
     def turned(self, peer: PeerProcess) -> None:
         """Its loop has made a turn."""

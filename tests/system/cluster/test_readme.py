@@ -151,6 +151,19 @@ def begin(terminal: Terminal, line: str) -> None:
         wait_until(lambda: listens(terminal.ports[port]), 20, f"{line} listens")
 
 
+@pytest.mark.timeout(200)
+def test_the_readme_s_cluster_forms_and_can_be_scraped(terminal: Terminal) -> None:
+    outputs = []
+    for line in commands(section((ROOT / "README.md").read_text(encoding="utf-8"), "A cluster")):
+        if line.startswith(ENDLESS):
+            begin(terminal, line)
+        else:
+            outputs.append(terminal.type(line))
+    status, _, metrics = outputs
+    assert "node-3" in status
+    assert re.search(r"^raftchaos_raft_voters\S* 3(\.0)?$", metrics, re.MULTILINE), metrics
+
+
 @pytest.mark.timeout(400)  # a person types twelve commands; on a busy machine each takes its time
 def test_three_peers_on_one_machine(terminal: Terminal) -> None:
     text = section(page("cluster"), "Three peers on one machine")

@@ -13,11 +13,9 @@ from typing import Any
 import msgpack
 import pytest
 
-from raftchaos.consensus import bootstrap
-from raftchaos.consensus.entries import encode_command
-from raftchaos.consensus.snapshot import SnapshotStore
+from raftchaos.consensus.entries import APPLY_COMMAND, Call
+from raftchaos.consensus.storage import bootstrap
 from raftchaos.core import commands
-from raftchaos.records.files import read_record
 from tests.system.harness import ApiError, Cluster, PeerProcess, Shop, orchestration, outage, wait_until
 from tests.system.traffic import Sampler
 
@@ -54,7 +52,7 @@ def test_a_peer_goes_on_from_the_data_directory_of_that_release(
     shutil.copytree(DATA / release / kind, peer.data)
     cluster.extra = INSECURE
     peer.start(extra=INSECURE)
-    wait_until(peer.ready, 60, f"it is ready\n{peer.output()}")  # a copy waits a while for those whom it may not know
+    wait_until(peer.ready, 60, f"it is ready\n{peer.output()}")
     shows_the_history(peer, expected(release))
     joined = cluster.add("node-2", peer)
     cluster.wait_ready()
@@ -224,9 +222,7 @@ def test_a_peer_of_an_older_release_that_joins_too_late_says_so(cluster: Cluster
 
 def _append(peer: PeerProcess, command: bytes) -> Path:
     """What a leader of another release would have sent this peer."""
-    identity = read_record(peer.data / "identity.msgpack", dict)
-    store = SnapshotStore(peer.data / "raft" / "snapshot")
-    log, _ = bootstrap.load(peer.data, store, cluster_id=identity["cluster"], name=peer.name)
-    log.add(encode_command("later:1:1", 0, command), log.last_index + 1, log.term)
-    log.close()
-    return log.path
+    journal = bootstrap.open_journal(peer.data, cluster_id=None, name=peer.name)
+    journal.add(Call(APPLY_COMMAND, "later:1:1", 0, command).encode(), journal.last_index + 1, journal.term)
+    journal.close()
+    return journal.path

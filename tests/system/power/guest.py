@@ -35,16 +35,16 @@ NOBODY = orchestration("leaderAssigned", [outage("one", 1)], {"selector": {"no":
 
 
 class Group:
-    """A cluster with the same durability everywhere, with the same addresses at each boot."""
+    """A cluster with the same addresses at each boot."""
 
-    def __init__(self, durability: str, count: int, base: int) -> None:
-        self.durability, self.base = durability, base
+    def __init__(self, name: str, count: int, base: int) -> None:
+        self.name, self.base = name, base
         self.upstream = Upstream(base + 30)
-        self.cluster = Cluster(DISK / durability)
+        self.cluster = Cluster(DISK / name)
         self.cluster.root.mkdir(exist_ok=True)
         for number in range(1, count + 1):
-            name = f"{durability}-{number}"
-            peer = self.cluster.peers[name] = PeerProcess(name, self.cluster.root, [self._proxy(number)])
+            peer = PeerProcess(f"{name}-{number}", self.cluster.root, [self._proxy(number)])
+            self.cluster.peers[peer.name] = peer
             peer.api, peer.raft = base + number, base + 10 + number
 
     def _proxy(self, number: int) -> dict[str, str]:
@@ -59,7 +59,7 @@ class Group:
         """All peers, one after the other; they join the first if the cluster is new."""
         first = self.peers[0]
         for peer in self.peers:
-            peer.start(first.api if found and peer is not first else None, ("--durability", self.durability))
+            peer.start(first.api if found and peer is not first else None)
             up = peer.ready if found else lambda peer=peer: _ended(peer) is not None or peer.get("/healthz")
             wait_until(up, PATIENCE, f"{peer.name} is there", LOOK)
 
@@ -75,7 +75,8 @@ class Group:
         return probe(self.base + 21)[2]
 
 
-DISKS, KERNELS = ("disk", 3, 7100), ("process", 1, 7200)
+THREE_PEERS = ("cluster", 3, 7100)
+SINGLE_PEER = ("single", 1, 7200)
 
 
 # ---- load
@@ -86,12 +87,12 @@ def load() -> None:
 
     A peer reads one document of a caller at a time, in a new process, which is dear here: more clients only starve it.
     """
-    groups = [Group(*DISKS), Group(*KERNELS)]
+    groups = [Group(*THREE_PEERS), Group(*SINGLE_PEER)]
     for group in groups:
         group.start(found=True)
     for group in groups:
         group.wait_ready()
-    fault = orchestration("parallel", [outage("long", 600)], {"names": ["disk-1"]}, safety={"deadlineSeconds": 3600})
+    fault = orchestration("parallel", [outage("long", 600)], {"names": ["cluster-1"]}, safety={"deadlineSeconds": 3600})
     groups[0].submit(fault, "fault")
     wait_until(lambda: groups[0].probe() == 503, PATIENCE, "the fault is on")
     say(fault="on", undo=_to_undo(groups[0].peers[0].data))
@@ -110,7 +111,7 @@ def _write(group: Group, client: int) -> None:
         except (OSError, ApiError) as error:
             say(unanswered=task, why=str(error))
             continue
-        say(answered=task, by=group.durability)
+        say(answered=task, by=group.name)
         time.sleep(PACE)
 
 
@@ -129,24 +130,23 @@ def _to_undo(data: Path) -> list[str]:
 def look(answered: str) -> None:
     """Starts everything from what the disk has, and tells what is missing of what was answered before."""
     wanted: dict[str, list[str]] = json.loads(Path(answered).read_text())
-    synced, loose = Group(*DISKS), Group(*KERNELS)
-    say(undo=_to_undo(synced.peers[0].data), when="before")
-    for group in (synced, loose):
+    three, single = Group(*THREE_PEERS), Group(*SINGLE_PEER)
+    say(undo=_to_undo(three.peers[0].data), when="before")
+    for group in (three, single):
         for peer in group.peers:
             peer.log.write_bytes(b"")
         group.start(found=False)
-    wait_until(lambda: _registered_again(synced), PATIENCE, "the peers have registered again", LOOK)
-    synced.wait_ready()
-    say(undo=_to_undo(synced.peers[0].data), when="after", proxy=synced.probe())
-    view = synced.cluster.wait_task("fault", PATIENCE)
+    wait_until(lambda: _registered_again(three), PATIENCE, "the peers have registered again", LOOK)
+    three.wait_ready()
+    say(undo=_to_undo(three.peers[0].data), when="after", proxy=three.probe())
+    view = three.cluster.wait_task("fault", PATIENCE)
     say(fault=view["steps"][0]["runs"][0]["status"], verdict=view["verdict"])
-    for peer in synced.peers:
-        say(peer=peer.name, missing=_missing(peer, wanted["disk"]), output=peer.output())
-    say(hashes=wait_until(lambda: _agreement(synced), PATIENCE, "the peers agree", LOOK))
-    (alone,) = loose.peers
-    wait_until(lambda: alone.ready() or _ended(alone), PATIENCE, "the peer without syncs is ready or has ended", LOOK)
-    lost = _missing(alone, wanted["process"]) if _ended(alone) is None else wanted["process"]
-    say(peer=alone.name, missing=lost, output=alone.output(), ended=_ended(alone))
+    for peer in three.peers:
+        say(peer=peer.name, missing=_missing(peer, wanted["cluster"]), output=peer.output())
+    say(hashes=wait_until(lambda: _agreement(three), PATIENCE, "the peers agree", LOOK))
+    (alone,) = single.peers
+    wait_until(alone.ready, PATIENCE, "the single peer is ready", LOOK)
+    say(peer=alone.name, missing=_missing(alone, wanted["single"]), output=alone.output())
 
 
 def _registered_again(group: Group) -> bool:
@@ -185,7 +185,7 @@ def _agreement(group: Group) -> str:
 
 def clock() -> None:
     """Sets the clock forth and back, under faults."""
-    group = Group("process", 1, 7100)
+    group = Group("single", 1, 7100)
     group.start(found=True)
     group.wait_ready()
     told: list[int | str] = []

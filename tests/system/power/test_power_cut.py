@@ -1,4 +1,4 @@
-"""The power fails during a load of writes: what `--durability` promises, on a real kernel and a real disk."""
+"""The power fails during a load of writes: no acknowledged write is lost, on a real kernel and a real disk."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from tests.system.power.virtual_machine import VirtualMachine, make_disk, missin
 GUEST = "tests.system.power.guest"
 PATIENCE = 400.0
 """Seconds for what takes five on a quiet machine."""
-WRITES = {"disk": 150, "process": 50}
-"""Before the cut, by durability: fifty for each peer."""
+WRITES = {"cluster": 150, "single": 50}
+"""Before the cut, by cluster: fifty for each peer."""
 
 
 @pytest.mark.timeout(1_300)
@@ -28,22 +28,17 @@ def test_what_was_answered_survives_a_power_cut(require: Callable[[bool, str], N
     tasks = {way: [one.what["answered"] for one in said] for way, said in wanted().items()}
     answered.write_text(json.dumps(tasks))
     with VirtualMachine(tmp_path / "second", disk, GUEST, "look", str(answered)) as machine:
-        alone = machine.wait(PATIENCE, peer="process-1").what
-    assert_nothing_lost(machine, tasks["disk"])
+        machine.wait(PATIENCE, peer="single-1")
+    assert_nothing_lost(machine)
     assert_fault_gone(machine, fault["undo"])
-    # Without syncs the end of the log may be lost, never its middle, and never so that the peer does not notice.
-    kept = len(tasks["process"]) - len(alone["missing"])
-    print(f"\nall {len(tasks['disk'])} writes kept with disk, {kept} of {len(tasks['process'])} with process")
-    assert alone["ended"] in (None, 5), alone
-    assert "Traceback" not in alone["output"], alone
 
 
-def assert_nothing_lost(machine: VirtualMachine, tasks: list[str]) -> None:
+def assert_nothing_lost(machine: VirtualMachine) -> None:
     """Every peer starts from what its disk has, all have every write, and they agree."""
-    peers = [one.what for one in machine.said(peer=..., missing=...) if one.what["peer"].startswith("disk")]
-    assert len(peers) == 3
+    peers = [one.what for one in machine.said(peer=..., missing=...)]
+    assert len(peers) == 4
     for peer in peers:
-        assert not peer["missing"], f"{peer['peer']} lost {len(peer['missing'])} of {len(tasks)}"
+        assert not peer["missing"], f"{peer['peer']} lost {peer['missing']}"
         assert "ERROR" not in peer["output"], peer["output"]
         assert "Traceback" not in peer["output"], peer["output"]
     assert machine.said(hashes=...)

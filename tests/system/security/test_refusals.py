@@ -17,7 +17,8 @@ from typing import Any
 import pytest
 
 from raftchaos.consensus import codec
-from raftchaos.consensus.handshake import Identity
+from raftchaos.consensus.transport import handshake
+from raftchaos.consensus.transport.handshake import Hello, PeerIdentity
 from raftchaos.identity.local import socket_of
 from raftchaos.records.files import read_record
 from raftchaos.records.wire import SIZE
@@ -103,13 +104,13 @@ def test_a_clock_that_leaps_for_some_seconds_ends_no_task_and_no_token(
     assert "ci" in [token["name"] for token in peer.get("/api/v1/tokens")["tokens"] if not token["ended"]]
 
 
-def raft_hello(to: PeerProcess, context: ssl.SSLContext, me: Identity) -> Any:
+def raft_hello(to: PeerProcess, context: ssl.SSLContext, me: PeerIdentity) -> Any:
     """What the Raft port of a peer answers to somebody who says that it is `me`; None if it just closes."""
     with (
         socket.create_connection(("127.0.0.1", to.raft), timeout=10) as raw,
         context.wrap_socket(raw) as secure,
     ):
-        secure.sendall(me.hello(to.name))
+        secure.sendall(handshake.encode(Hello(me, to=to.name)))
         try:
             stream = secure.makefile("rb")
             head = stream.read(SIZE.size)
@@ -138,7 +139,7 @@ def test_a_member_cannot_speak_as_another_one(cluster: Cluster) -> None:
         "a data directory that is not its own": ("node-2", theirs["directory"]),
     }
     for lie, (name, directory) in lies.items():
-        me = Identity(theirs["cluster"], name, directory, 99, f"127.0.0.1:{second.raft}")
+        me = PeerIdentity(theirs["cluster"], name, directory, 99, f"127.0.0.1:{second.raft}")
         answer = raft_hello(first, context, me)
         assert answer["type"] == "refused", (lie, answer)
         assert "certificate" in answer["reason"], (lie, answer)
@@ -159,7 +160,7 @@ def test_certificates_of_another_cluster_open_neither_port(cluster: Cluster, tmp
     assert status in (0, 401), said
     assert "node-1" not in said
     theirs = read_record(peer.data / "identity.msgpack", dict)
-    me = Identity(theirs["cluster"], "node-9", theirs["directory"], 99, "127.0.0.1:1")
+    me = PeerIdentity(theirs["cluster"], "node-9", theirs["directory"], 99, "127.0.0.1:1")
     assert raft_hello(peer, raft_context(trusted, foreign), me) is None
     wait_until(lambda: "CA that is not trusted here" in peer.output(), 10, "the peer tells why")
     assert peer.ready()

@@ -16,7 +16,7 @@ from pathlib import Path
 import psutil
 
 from raftchaos import limits
-from raftchaos.consensus.storage import MAGIC
+from raftchaos.consensus.storage.file_format import LOG_HEADER
 from raftchaos.peer.start import JOIN_TOKEN
 from raftchaos.records import sealed
 from tests.system.torture.asking import API_PORT, Answer, Login, ask
@@ -229,7 +229,7 @@ class Machine:
         was done.
         """
         path = self.data / "raft" / "log"
-        start = len(MAGIC)
+        start = len(LOG_HEADER)
         at, body = list(sealed.records(path.read_bytes()[start:], start))[-1]
         record = sealed.record(body)
         torn = record[: max(1, min(len(record) - 1, int(len(record) * part)))]

@@ -159,10 +159,6 @@ class FakePeer:
         return FakeAccess(self)
 
     @property
-    def durability(self) -> str:
-        return "process"
-
-    @property
     def state(self) -> ClusterState:
         return self.machine.state
 

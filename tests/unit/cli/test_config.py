@@ -140,7 +140,6 @@ def test_an_address_that_stands_for_all_needs_one_to_advertise() -> None:
         ({"advertise": "host:80"}, "--advertise"),
         ({"log-level": "loud"}, "log level"),
         ({"environment": "Prod!"}, "--environment"),
-        ({"durability": "paper"}, "process or disk"),
         ({"listen": "127.0.0.1:7481"}, "two ports"),
     ],
 )

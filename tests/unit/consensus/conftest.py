@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import sys
-from collections.abc import AsyncIterator, Iterator
+import contextlib
+from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 
 import pytest
 
-sys.path.insert(0, str(Path(__file__).parent))
-
-from consensus_support import RealCluster, TwinCluster
-from consensus_virtual import VirtualClock, virtual_time
+from tests.unit.consensus.consensus_support import RealCluster, TwinCluster
+from tests.unit.consensus.virtual_cluster import VirtualCluster, virtual_cluster
 
 
 @pytest.fixture
@@ -29,6 +27,7 @@ async def either(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterato
 
 
 @pytest.fixture
-def clock() -> Iterator[VirtualClock]:
-    with virtual_time() as made:
-        yield made
+def make_cluster(tmp_path: Path) -> Iterator[Callable[..., VirtualCluster]]:
+    """A function with the arguments of `VirtualCluster`, except for the folder."""
+    with contextlib.ExitStack() as stack:
+        yield lambda *names, **options: stack.enter_context(virtual_cluster(tmp_path, *names, **options))

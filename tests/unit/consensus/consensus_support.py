@@ -10,15 +10,15 @@ from pathlib import Path
 from typing import Any
 
 from raftchaos.clock import SystemClock
+from raftchaos.consensus.config import Timeouts
 from raftchaos.consensus.replica import Replica, ReplicaConfig
-from raftchaos.consensus.timings import Timings
 from raftchaos.core.interfaces import Entry, ReplicatedLog
 from raftchaos.errors import Conflict
 from raftchaos.subprocesses.launch import free_port
 from tests.in_memory.replica import InMemoryNetwork, InMemoryReplica
 from tests.waiting import until
 
-QUICK = Timings(election_min=0.15, election_max=0.3, append_period=0.03)
+QUICK = Timeouts(election_min=0.15, election_max=0.3, heartbeat=0.03)
 
 
 class Machine:
@@ -48,8 +48,8 @@ class Machine:
 class RealCluster:
     """Replicas on loopback, each with its own directory; may be killed, restarted and cut off."""
 
-    def __init__(self, root: Path, timings: Timings = QUICK, **options: Any) -> None:
-        self.root, self.timings, self.options = root, timings, options
+    def __init__(self, root: Path, timeouts: Timeouts = QUICK, **options: Any) -> None:
+        self.root, self.timeouts, self.options = root, timeouts, options
         self.replicas: dict[str, Replica] = {}
         self.machines: dict[str, Machine] = {}
         self.addresses: dict[str, str] = {}
@@ -66,7 +66,7 @@ class RealCluster:
             data_dir=self.root / name,
             listen=address,
             advertise=address,
-            timings=self.timings,
+            timeouts=self.timeouts,
             **self.options,
         )
 

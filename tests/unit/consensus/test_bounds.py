@@ -5,8 +5,6 @@ from __future__ import annotations
 import contextlib
 from pathlib import Path
 
-import pytest
-
 from tests.unit.consensus.consensus_support import RealCluster, write
 from tests.waiting import until
 
@@ -14,9 +12,8 @@ KEPT = 128 * 1024  # bytes of entries after which a snapshot is due
 SIZE = 2_000
 
 
-@pytest.mark.parametrize("durability", ["process", "disk"])
-async def test_the_raft_log_is_compacted_while_it_is_written(tmp_path: Path, durability: str) -> None:
-    cluster = RealCluster(tmp_path, bytes_before_snapshot=KEPT, durability=durability)
+async def test_the_raft_log_is_compacted_while_it_is_written(tmp_path: Path) -> None:
+    cluster = RealCluster(tmp_path, bytes_before_snapshot=KEPT)
     replica = await cluster.found("a")
     folder = tmp_path / "a" / "raft"
     written = 0
@@ -31,16 +28,9 @@ async def test_the_raft_log_is_compacted_while_it_is_written(tmp_path: Path, dur
         written += 50 * SIZE
         # A snapshot is written aside while more is added: on a slow disk the log is longer for a moment.
         await until(lambda: size() < 3 * KEPT)
-        assert {file.name for file in folder.iterdir()} <= {
-            "log",
-            "log.new",
-            "vote",
-            "vote.new",
-            "snapshot",
-            "snapshot.new",
-        }
+        assert {file.name.partition(".")[0] for file in folder.iterdir()} <= {"log", "vote", "snapshot"}
     assert written > 10 * KEPT
-    assert replica.raft.state.counts["snapshots"] > 3
+    assert replica.node.state.journal.snapshot_index > 800
     await cluster.close()
     await cluster.restart("a")
     await cluster.settled()

@@ -6,10 +6,10 @@ import asyncio
 from typing import Any
 
 import pytest
-from consensus_support import RealCluster, TwinCluster
 
 from raftchaos import limits
 from raftchaos.errors import Busy, Conflict, NoQuorum, NotFound, Refused
+from tests.unit.consensus.consensus_support import RealCluster, TwinCluster
 from tests.waiting import until
 
 Cluster = RealCluster | TwinCluster

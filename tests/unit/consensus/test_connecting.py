@@ -12,16 +12,35 @@ import pytest
 import uvloop
 
 from raftchaos import limits
-from raftchaos.consensus.connection import Connection
-from raftchaos.consensus.handshake import Identity
-from raftchaos.consensus.node import PeerNode
-from raftchaos.consensus.transport import TcpTransport
+from raftchaos.consensus.config import ReplicaConfig
+from raftchaos.consensus.transport import handshake
+from raftchaos.consensus.transport.connection import Connection
+from raftchaos.consensus.transport.handshake import Hello, PeerIdentity
+from raftchaos.consensus.transport.tcp import TcpNetwork
 from raftchaos.identity.certificates import Authority
 from raftchaos.identity.tls import Contexts
 from raftchaos.records import wire
 from raftchaos.subprocesses.launch import free_port
 from tests.unit.identity.issuing import CLUSTER, peer_files
 from tests.waiting import until
+
+
+class LeaderlessReplica:
+    """A `NetworkListener` that knows no leader, and so admits every peer of its cluster."""
+
+    leader = None
+    configuration_index = 0
+    committed_configuration_index = 0
+
+    def on_hello(self, peer: str, committed_configuration_index: int) -> None: ...
+    def on_connected(self, peer: str) -> None: ...
+    def on_disconnected(self, peer: str) -> None: ...
+
+
+def network_of(name: str, tls: Contexts | None = None) -> TcpNetwork:
+    address = f"127.0.0.1:{free_port()}"
+    config = ReplicaConfig(name, CLUSTER, f"directory-of-{name}", 1, Path(), address, address, tls=tls)
+    return TcpNetwork(config, LeaderlessReplica(), random.Random(1))
 
 
 async def given_up_as_it_connects(greeted: bool) -> None:
@@ -31,27 +50,26 @@ async def given_up_as_it_connects(greeted: bool) -> None:
     """
     listening = socket.create_server(("127.0.0.1", 0))  # the kernel alone connects; nobody has to accept
     port = listening.getsockname()[1]
-    me = Identity("test-cluster", "b", "directory-of-b", 1, f"127.0.0.1:{free_port()}")
-    transport = TcpTransport(me, listen=me.address, silence=1.0, rng=random.Random(1))
-    transport.leaderless = lambda: True
-    other = Identity("test-cluster", "a", "directory-of-a", 1, f"127.0.0.1:{port}")
-    attempt = asyncio.create_task(transport._attempt(PeerNode("a", f"127.0.0.1:{port}")))
-    opened, stood = transport.opened, asyncio.Event()
+    transport = network_of("b")
+    other = PeerIdentity(CLUSTER, "a", "directory-of-a", 1, f"127.0.0.1:{port}")
+    transport.add_peer("a", other.address)
+    attempt = asyncio.create_task(transport._connect("a"))
+    opened, stood = transport.on_opened, asyncio.Event()
 
     def stands(connection: Connection) -> None:
         opened(connection)
         if greeted:
-            connection.data_received(other.hello("b"))
-            assert connection.greeted
+            connection.data_received(handshake.encode(Hello(other)))
+            assert connection.is_identified
         stood.set()
         attempt.cancel()
 
-    transport.opened = stands  # type: ignore[method-assign]
+    transport.on_opened = stands  # type: ignore[method-assign]
     try:
         with contextlib.suppress(asyncio.CancelledError):
             await attempt
         assert stood.is_set()
-        assert not transport._connections, "whom it is not connected to it tries again"
+        assert not transport.connections, "whom it is not connected to it tries again"
         async with asyncio.timeout(5):
             await transport.close()
     finally:
@@ -77,21 +95,15 @@ async def _stranger(port: int, sent: bytes) -> None:
 
 
 async def _connects_among_strangers(contexts: dict[str, Contexts] | None) -> None:
-    transports = {}
-    for name in ("a", "b"):
-        me = Identity(CLUSTER, name, f"directory-of-{name}", 1, f"127.0.0.1:{free_port()}")
-        tls = contexts[name] if contexts else None
-        transports[name] = TcpTransport(me, listen=me.address, silence=1.0, rng=random.Random(1), tls=tls)
-        transports[name].leaderless = lambda: True
-    a, b = transports.values()
+    a, b = (network_of(name, contexts[name] if contexts else None) for name in ("a", "b"))
     await a.start()
     port = int(a.identity.address.rpartition(":")[2])
     pieces = (b"", b"\x16\x03\x01\x02", wire.SIZE.pack(1000))  # nothing, half a handshake, half a frame
     strangers = [asyncio.create_task(_stranger(port, sent)) for sent in pieces for _ in range(limits.HANDSHAKES_OPEN)]
     try:
-        b.addNode(PeerNode("a", a.identity.address))
+        b.add_peer("a", a.identity.address)
         await b.start()
-        await until(lambda: "b" in a._connections and "a" in b._connections)
+        await until(lambda: "b" in a.connections and "a" in b.connections)
     finally:
         for one in strangers:
             one.cancel()

@@ -11,17 +11,17 @@ import struct
 from typing import Any
 
 import pytest
-from consensus_support import RealCluster
 from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.address import parse_address
-from raftchaos.consensus import handshake
-from raftchaos.consensus.handshake import Complaints, Hello, Identity
-from raftchaos.consensus.messages import FIELDS, check
+from raftchaos.consensus.transport import handshake
+from raftchaos.consensus.transport.handshake import Hello, PeerIdentity, RejectionLog
+from raftchaos.consensus.transport.messages import SCHEMA, validate
 from raftchaos.core.measures.minutes import MinuteCounts
 from raftchaos.records import wire
 from raftchaos.records.record import pack
+from tests.unit.consensus.consensus_support import RealCluster
 from tests.waiting import until
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
@@ -64,7 +64,7 @@ async def closed(reader: asyncio.StreamReader) -> bytes:
 
 
 def hello(**changes: Any) -> bytes:
-    identity = Identity("test-cluster", "b", "directory-of-b", 7, "127.0.0.1:1")
+    identity = PeerIdentity("test-cluster", "b", "directory-of-b", 7, "127.0.0.1:1")
     who = {name: changes.pop(name) for name in identity.__struct_fields__ if name in changes}
     said = Hello(replace(identity, **who), handshake.PROTOCOL, "a", 0)
     return wire.frame(pack(replace(said, **changes)))
@@ -150,8 +150,8 @@ async def test_a_member_that_sends_nonsense_loses_its_connection_only(
     await cluster.grow("a", "b", "c")
     leader = await cluster.leader()
     follower = cluster.replicas[cluster.followers()[0]]
-    assert follower.transmit(leader.name, {"type": "append", "term": "many"})
-    assert follower.transmit(leader.name, {"type": "os.system"})
+    assert follower.network.send(leader.name, {"type": "ping", "term": "many"})
+    assert follower.network.send(leader.name, {"type": "os.system"})
     await until(lambda: "sent an invalid message" in caplog.text)  # it is back within milliseconds
     await cluster.settled()
     await until(lambda: all(len(each.status().quorum.reachable) == 3 for each in cluster.replicas.values()))
@@ -159,15 +159,15 @@ async def test_a_member_that_sends_nonsense_loses_its_connection_only(
 
 def test_messages_are_checked_field_by_field() -> None:
     good = {
-        "type": "append",
+        "type": "append_entries",
         "term": 1,
-        "commit": 1,
-        "prev": 3,
-        "prev_term": 1,
+        "commit_index": 1,
+        "prevLogIdx": 3,
+        "prevLogTerm": 1,
         "entries": ((b"\x01", 4, 1),),
-        "round": 0,
+        "attempt": 0,
     }
-    assert check(good) is good
+    assert validate(good) is good
     for changes in (
         {"term": -1},
         {"term": "1"},
@@ -177,19 +177,22 @@ def test_messages_are_checked_field_by_field() -> None:
         {"entries": (7,)},
         {"type": "eval"},
         {"type": None},
-        {"round": None},
+        {"attempt": None},
+        {"transmission": "start"},
+        {"serialized": (b"", True, True), "chunk_number": 0},
+        {"serialized": (b"", True), "chunk_number": 0, "entries": ()},
     ):
         with pytest.raises(ValueError):
-            check({**good, **changes})
+            validate({**good, **changes})
     for nothing in (None, 1, (), [], {}, b"x"):
         with pytest.raises(ValueError):
-            check(nothing)
-    for kind, fields in FIELDS.items():
+            validate(nothing)
+    for kind, fields in SCHEMA.items():
         if fields:
             with pytest.raises(ValueError):
-                check({"type": kind})
+                validate({"type": kind})
     with pytest.raises(ValueError):
-        check({"type": "chunk", "term": 1, "key": (1,), "offset": 0, "data": b"", "last": True, "round": 0})
+        validate({"type": "apply_command", "command": b"\x02 is a membership change", "attempt": 1})
 
 
 def test_counts_by_the_minute_are_bounded_and_begin_anew() -> None:
@@ -203,17 +206,17 @@ def test_counts_by_the_minute_are_bounded_and_begin_anew() -> None:
 
 
 def test_a_host_that_sends_many_does_not_fill_the_log(caplog: pytest.LogCaptureFixture) -> None:
-    complaints = Complaints()
+    complaints = RejectionLog()
     with caplog.at_level(logging.WARNING):
         for port in range(1_000):
-            complaints.closed(("10.0.0.1", port), "rude")
+            complaints.record(("10.0.0.1", port), "rude")
     assert len(caplog.records) < 50
     assert "more are not logged for now" in caplog.records[-1].getMessage()
 
 
 def test_a_peer_that_joins_does_not_read_like_a_failure(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.INFO):
-        Complaints().closed(("10.0.0.1", 7000), handshake.NOT_A_MEMBER)
+        RejectionLog().record(("10.0.0.1", 7000), handshake.NOT_A_MEMBER)
     (told,) = caplog.records
     assert told.levelno == logging.INFO
     assert "closed" not in told.getMessage()
@@ -221,6 +224,6 @@ def test_a_peer_that_joins_does_not_read_like_a_failure(caplog: pytest.LogCaptur
 
 
 def test_a_hello_survives_the_wire() -> None:
-    identity = Identity("cluster", "a", "directory", 3, "127.0.0.1:1")
-    found = handshake.parse(identity.hello("b")[wire.SIZE.size :])
+    identity = PeerIdentity("cluster", "a", "directory", 3, "127.0.0.1:1")
+    found = handshake.parse_hello(handshake.encode(Hello(identity, to="b"))[wire.SIZE.size :])
     assert (found.identity, found.to, found.protocol) == (identity, "b", handshake.PROTOCOL)

@@ -8,11 +8,11 @@ import random
 from pathlib import Path
 
 import pytest
-from consensus_support import Machine, RealCluster, write
 
 from raftchaos.consensus.replica import Replica
 from raftchaos.errors import Conflict, NoQuorum, Refused
 from raftchaos.subprocesses.launch import free_port
+from tests.unit.consensus.consensus_support import Machine, RealCluster, write
 from tests.waiting import until
 
 
@@ -30,7 +30,7 @@ async def test_a_new_peer_of_an_old_cluster_starts_from_a_snapshot(tmp_path: Pat
         await cluster.grow("a")
         await write(cluster, 300)
         leader = await cluster.leader()
-        await until(lambda: leader.raft.state.log.first_index > 1)
+        await until(lambda: leader.node.state.journal.first_index > 1)
         await cluster.add("b")
         await cluster.settled()
         assert cluster.machines["b"].commands == cluster.machines["a"].commands
@@ -45,7 +45,7 @@ async def test_a_joiner_waits_to_be_added_and_survives_a_restart_meanwhile(clust
     await cluster.expect("b", leader.members)
     await cluster.stop("b")
     joiner = await cluster.restart("b")
-    assert not joiner.raft.state.is_voter
+    assert not joiner.node.state.is_voter
     with pytest.raises(NoQuorum):
         await joiner.propose("b:1", b"x", timeout=0.1)
     await leader.add_voter("b", cluster.addresses["b"], timeout=5)
@@ -66,7 +66,7 @@ async def test_a_removed_peer_knows_it_and_can_come_back_as_a_new_one(cluster: R
     await leader.remove_member(name, timeout=5)
     await until(lambda: leaving.removed)
     await until(lambda: bool(changes) and changes[-1])
-    await until(lambda: not leader.raft.members.extras)
+    await until(lambda: not leader.node.membership.removed_peers)
     await cluster.stop(name)
     (cluster.root / name).rename(cluster.root / "old")
     await cluster.add(name)
@@ -99,7 +99,7 @@ async def test_a_peer_that_was_away_when_it_was_removed_learns_it(cluster: RealC
     await cluster.stop(name)
     await leader.remove_member(name, timeout=5)
     if long:  # the leader has given up telling it
-        await until(lambda: not leader.raft.members.extras)
+        await until(lambda: not leader.node.membership.removed_peers)
     term = leader.status().term
     back = await cluster.restart(name)
     await until(lambda: back.removed)
@@ -114,19 +114,17 @@ async def test_a_peer_that_had_its_removal_but_not_its_commit_learns_it(cluster:
     name = cluster.followers()[0]
     await cluster.stop(name)
     await leader.remove_member(name, timeout=5)
-    await until(lambda: not leader.raft.members.extras)  # the leader has given up telling it
+    await until(lambda: not leader.node.membership.removed_peers)  # the leader has given up telling it
     machine = cluster.machines[name] = Machine()
     back = cluster.replicas[name] = Replica.open(cluster.config(name), machine, rng=random.Random(name))
-    raft, removal = back.raft, leader.raft.members.configuration_index
-    assert raft.state.log.last_index == removal - 1
-    entry = leader.raft.state.log[removal - leader.raft.state.log.first_index]
-    raft.state.log.add(*entry)
-    raft.members.entry_added(entry)
+    removal = leader.configuration_index
+    assert back.status().last_index == removal - 1
+    back.node.state.journal.add(*leader.node.state.journal[removal - leader.node.state.journal.first_index])
     changes: list[bool] = []
     back.on_change(lambda: changes.append(back.removed))
     await back.start()
     await until(lambda: bool(changes) and changes[-1])
-    assert raft.state.commit_index < removal
+    assert back.status().commit_index < removal
 
 
 async def test_a_leader_that_leaves_hands_over_first(cluster: RealCluster) -> None:
@@ -172,7 +170,7 @@ async def test_a_peer_may_come_back_at_another_address(cluster: RealCluster, nam
     back = await cluster.restart(name)
     await until(lambda: len(back.status().quorum.reachable) == 3)
     other = cluster.replicas["b"]
-    await until(lambda: other.raft.members._nodes[name].address == cluster.addresses[name])
+    await until(lambda: other.network.addresses[name] == cluster.addresses[name])
     await cluster.settled()
 
 
@@ -180,8 +178,9 @@ async def test_an_address_can_be_set_by_hand(cluster: RealCluster) -> None:
     await cluster.grow("a", "b")
     leader = await cluster.leader()
     leader.set_address("b", "127.0.0.1:1")
-    assert leader.raft.state.transport._nodes["b"].address == "127.0.0.1:1"  # type: ignore[attr-defined]
+    assert leader.network.addresses["b"] == "127.0.0.1:1"
     leader.set_address("nobody", "127.0.0.1:1")
+    assert "nobody" not in leader.network.addresses
 
 
 async def test_the_removed_one_of_two_learns_it(cluster: RealCluster) -> None:

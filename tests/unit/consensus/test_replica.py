@@ -13,14 +13,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from consensus_support import Machine, RealCluster, write
 
 from raftchaos import limits
-from raftchaos.consensus import ballot, snapshot_transfer
-from raftchaos.consensus.node import PeerNode
+from raftchaos.consensus.raft import snapshots
 from raftchaos.consensus.replica import Replica
+from raftchaos.consensus.storage import hard_state
 from raftchaos.core.interfaces import Entry
 from raftchaos.errors import Conflict, DataCorrupt, MachineUnusable, NoQuorum, OutcomeUnknown
+from tests.unit.consensus.consensus_support import Machine, RealCluster, write
 from tests.waiting import until
 
 
@@ -87,10 +87,10 @@ async def test_a_founder_that_was_set_back_without_a_trace_leads_no_cluster_of_i
     cluster: RealCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As a virtual machine is: it begins to lead, and hears from the others that they are later."""
-    monkeypatch.setattr(ballot, "place", lambda descriptor: "the same")
+    monkeypatch.setattr(hard_state, "file_identity", lambda descriptor: "the same")
     replica = await set_back_to_when_it_was_alone(cluster, tmp_path)
-    await until(lambda: replica.failure is not None or replica.status().leader in ("b", "c"))
-    assert replica.failure is None or "remove the node" in str(getattr(replica.failure, "hint", ""))
+    await until(lambda: replica.failure is not None)
+    assert "remove the node" in replica.failure.hint
     assert (await cluster.leader()).name in ("b", "c")
 
 
@@ -102,10 +102,9 @@ async def test_a_lagging_peer_gets_a_snapshot(tmp_path: Path) -> None:
         await cluster.stop(lagging)
         await write(cluster, 500, size=2_000)
         leader = await cluster.leader()
-        await until(lambda: leader.raft.state.log.first_index > 100)
+        await until(lambda: leader.node.state.journal.first_index > 100)
         await cluster.restart(lagging)
         await cluster.settled()
-        assert cluster.replicas[lagging].raft.state.counts["installed"] >= 1
         assert cluster.machines[lagging].restores >= 1
         await write(cluster, 10, prefix="v")
         await cluster.settled()
@@ -134,7 +133,7 @@ def few_files(tmp_path: Path) -> Iterator[Path]:
 async def test_a_peer_without_inodes_goes_on_without_a_snapshot_until_there_are_some(
     few_files: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(snapshot_transfer, "NO_ROOM_PAUSE", 0.05)
+    monkeypatch.setattr(snapshots, "RETRY_AFTER_FULL_DISK", 0.05)
     cluster = RealCluster(few_files, entries_before_snapshot=50)
     try:
         alone = await cluster.found("a")
@@ -143,11 +142,11 @@ async def test_a_peer_without_inodes_goes_on_without_a_snapshot_until_there_are_
                 (few_files / str(number)).touch()
         await write(cluster, 200)
         assert alone.failure is None
-        assert alone.raft.snapshots.store.key is None
+        assert alone.node.state.journal.snapshot is None
         for number in range(5):
             (few_files / str(number)).unlink()
         await write(cluster, 1, prefix="v")
-        await until(lambda: alone.raft.state.log.first_index > 1)
+        await until(lambda: alone.node.state.journal.first_index > 1)
     finally:
         await cluster.close()
 
@@ -225,13 +224,13 @@ async def test_a_port_in_use_is_named(cluster: RealCluster) -> None:
 async def test_a_silent_connection_is_dropped(cluster: RealCluster) -> None:
     await cluster.grow("a", "b", "c")
     leader = await cluster.leader()
-    transport = leader.raft.state.transport
+    transport = leader.network
     name = cluster.followers()[0]
-    connection = transport._connections[name]  # type: ignore[attr-defined]
+    connection = transport.connections[name]
     connection._transport.pause_reading()
-    await until(lambda: connection.gone.is_set())
+    await until(lambda: connection.closed.is_set())
     await cluster.settled()
-    assert transport._connections[name] is not connection  # type: ignore[attr-defined]
+    assert transport.connections[name] is not connection
 
 
 async def test_a_peer_that_does_not_read_loses_its_connection(cluster: RealCluster) -> None:
@@ -239,14 +238,14 @@ async def test_a_peer_that_does_not_read_loses_its_connection(cluster: RealClust
     leader = await cluster.leader()
     (name,) = cluster.followers()
     follower = cluster.replicas[name]
-    follower.raft.state.transport._connections[leader.name]._transport.pause_reading()  # type: ignore[attr-defined]
-    connection = leader.raft.state.transport._connections[name]  # type: ignore[attr-defined]
+    follower.network.connections[leader.name]._transport.pause_reading()
+    connection = leader.network.connections[name]
     sent = 0
-    while leader.transmit(name, {"type": "application", "body": {"x": b"x" * 1_000_000}}):
+    while leader.network.send(name, {"type": "application", "body": {"x": b"x" * 1_000_000}}):
         sent += 1
         assert sent < 100
     assert not leader.send(name, {"x": 1})
-    await until(lambda: connection.gone.is_set())
+    await until(lambda: connection.closed.is_set())
     await cluster.settled()
 
 
@@ -256,10 +255,10 @@ async def test_a_full_disk_stops_the_replica_and_says_so(
     await cluster.grow("a", "b", "c")
     leader = await cluster.leader()
 
-    def full() -> None:
+    def full(write: object) -> None:
         raise OSError(28, "No space left on device")
 
-    leader.raft.state.log.flush = full  # type: ignore[method-assign]
+    leader.node.state.journal._write = full  # type: ignore[method-assign]
     with pytest.raises((NoQuorum, OutcomeUnknown)):
         await leader.propose("w:1", b"x")
     await leader.stopped.wait()
@@ -270,7 +269,6 @@ async def test_a_full_disk_stops_the_replica_and_says_so(
     assert leader.status().leader is None
     with pytest.raises(NoQuorum, match="stopped"):
         await leader.propose("w:2", b"x")
-    del leader.raft.state.log.flush
     cluster.replicas.pop(leader.name)
     await leader.close()
     await write(cluster, 5)
@@ -295,7 +293,7 @@ async def test_a_state_that_the_machine_does_not_believe_is_refused(tmp_path: Pa
         await cluster.grow("a")
         await write(cluster, 100)
         replica = cluster.replicas["a"]
-        await until(lambda: replica.raft.snapshots.store.key is not None)
+        await until(lambda: replica.node.state.journal.snapshot_path.exists())
         await cluster.stop("a")
 
         class Unbelieving(Machine):
@@ -340,7 +338,7 @@ async def test_a_message_that_is_too_large_is_not_sent(cluster: RealCluster) -> 
 WRITER = """
 import asyncio, pathlib, sys
 sys.path.insert(0, sys.argv[2])
-from consensus_support import RealCluster
+from tests.unit.consensus.consensus_support import RealCluster
 
 async def main():
     cluster = RealCluster(pathlib.Path(sys.argv[1]), entries_before_snapshot=200)
@@ -358,7 +356,7 @@ async def test_sigkill_loses_nothing_that_was_acknowledged(cluster: RealCluster)
     for round_number in range(3):
         root = cluster.root / str(round_number)
         writer = await asyncio.create_subprocess_exec(
-            sys.executable, "-c", WRITER, str(root), str(Path(__file__).parent), stdout=asyncio.subprocess.PIPE
+            sys.executable, "-c", WRITER, str(root), str(Path(__file__).parents[3]), stdout=asyncio.subprocess.PIPE
         )
         assert writer.stdout is not None
         for _ in range(300 + 77 * round_number):
@@ -395,7 +393,6 @@ async def test_late_answers_to_read_questions_match_nothing(cluster: RealCluster
     (name,) = cluster.followers()
     follower = cluster.replicas[name]
     before = f"{name}:{follower.config.incarnation - 1}:1"
-    leader.transmit(name, {"type": "read_index_reply", "id": before, "index": 1})
+    leader.network.send(name, {"type": "read_index_reply", "id": before, "index": 1})
     index = (await leader.propose("w:1", b"x")).index
     assert await follower.read_barrier(timeout=5) >= index
-    assert PeerNode(name, "") in leader.raft.state.match_index

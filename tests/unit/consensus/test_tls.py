@@ -12,18 +12,19 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from consensus_support import RealCluster
 
 from raftchaos import limits
 from raftchaos.address import parse_address
-from raftchaos.consensus import codec, handshake
+from raftchaos.consensus import codec
 from raftchaos.consensus.config import ReplicaConfig
-from raftchaos.consensus.handshake import Identity, Refusal
+from raftchaos.consensus.transport import handshake
+from raftchaos.consensus.transport.handshake import Hello, PeerIdentity, Refusal
 from raftchaos.identity.certificates import Authority, pem_of
 from raftchaos.identity.tls import Contexts, peer_context, server_context
 from raftchaos.records import wire
 from raftchaos.records.record import pack
 from raftchaos.records.wire import SIZE
+from tests.unit.consensus.consensus_support import RealCluster
 from tests.unit.identity.issuing import peer_files
 from tests.waiting import until
 
@@ -52,8 +53,8 @@ class SecureCluster(RealCluster):
         or None if it did not."""
         reader, writer = await asyncio.open_connection(*parse_address(self.addresses["a"]), ssl=context)
         try:
-            me = Identity(CLUSTER, name, directory or f"directory-of-{name}", 99, "127.0.0.1:1")
-            writer.write(me.hello("a"))
+            me = PeerIdentity(CLUSTER, name, directory or f"directory-of-{name}", 99, "127.0.0.1:1")
+            writer.write(handshake.encode(Hello(me, to="a")))
             async with asyncio.timeout(5):
                 (size,) = SIZE.unpack(await reader.readexactly(SIZE.size))
                 return codec.loads(await reader.readexactly(size)), None
@@ -120,7 +121,7 @@ async def test_a_peer_cannot_speak_as_another(secure: SecureCluster) -> None:
 async def test_a_refusal_is_believed_of_the_peer_that_was_called_only(secure: SecureCluster) -> None:
     await secure.grow("a", "b")
     await secure.stop("b")
-    told = handshake.Refused(handshake.NOT_A_MEMBER, 2**40)
+    told = Refusal(handshake.NOT_A_MEMBER, 2**40)
 
     def refuse(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(wire.frame(pack(told)))
@@ -128,8 +129,8 @@ async def test_a_refusal_is_believed_of_the_peer_that_was_called_only(secure: Se
     host, port = parse_address(secure.addresses["b"])
     authorities, chain = secure.files("c")
     liar = await asyncio.start_server(refuse, host, port, ssl=server_context(authorities, chain, required=True))
-    refused: dict[str, Refusal] = secure.replicas["a"].raft.state.transport.refused_by  # type: ignore[attr-defined]
-    await until(lambda: "b" in refused and "is for c" in refused["b"].why)
+    refused: dict[str, Refusal] = secure.replicas["a"].network.refused_by
+    await until(lambda: "b" in refused and "is for c" in refused["b"].reason)
     assert refused["b"].configuration == 0
     liar.close()
 
@@ -148,10 +149,10 @@ async def test_certificates_and_the_ca_are_replaced_while_the_cluster_works(secu
     leader = await secure.leader()
 
     def connections() -> dict[str, dict[str, object]]:
-        return {name: dict(replica.raft.state.transport._connections) for name, replica in secure.replicas.items()}
+        return {name: dict(replica.network.connections) for name, replica in secure.replicas.items()}
 
     for replica in secure.replicas.values():
-        replica.raft.state.transport.silence = 60.0  # a busy machine must not be the reason for which one is closed
+        replica.network.idle_timeout = 60.0  # a busy machine must not be the reason for which one is closed
     seen = [connections()]
 
     def still() -> bool:
@@ -196,17 +197,17 @@ async def test_half_a_handshake_is_given_up(secure: SecureCluster, monkeypatch: 
     monkeypatch.setattr(limits, "HANDSHAKE", 1.0)
     monkeypatch.setattr(limits, "HANDSHAKES_OPEN", 8)
     await secure.grow("a", "b")
-    transport: Any = secure.replicas["a"].raft.state.transport
+    transport: Any = secure.replicas["a"].network
     silent = [await asyncio.open_connection(*parse_address(secure.addresses["a"])) for _ in range(40)]
     for _, writer in silent:
         writer.write(b"\x16\x03\x01\x02\x00")  # the beginning of a ClientHello, and no more
-    await until(lambda: transport._listener.shaking > 0)
-    assert transport._listener.shaking <= 64
+    await until(lambda: transport._tls_server.shaking > 0)
+    assert transport._tls_server.shaking <= 64
     assert (await (await secure.leader()).propose("w:1", b"x", timeout=5)).result == {"position": 1}
     async with asyncio.timeout(10):
         for reader, writer in silent:
             with contextlib.suppress(ConnectionError):
                 await reader.read()
             writer.close()
-    assert transport._listener.shaking == 0
+    assert transport._tls_server.shaking == 0
     await secure.settled()

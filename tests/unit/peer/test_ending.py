@@ -48,9 +48,8 @@ class Replica(SimpleNamespace):
     """What is looked at to see whether a peer has to end."""
 
     def __init__(self, **fields: Any) -> None:
-        self.doubts: list[str] = []
-        raft = SimpleNamespace(doubts=SimpleNamespace(outdone=lambda: self.doubts.append("copy")))
-        super().__init__(name="a", stopped=asyncio.Event(), raft=raft, **fields)
+        self.data_losses: list[str] = []
+        super().__init__(name="a", stopped=asyncio.Event(), report_data_loss=self.data_losses.append, **fields)
 
 
 def ending(directory: DataDirectory, replica: Any, *nodes: Node) -> Ending:
@@ -70,7 +69,7 @@ def test_a_peer_ends_when_a_copy_of_its_data_directory_was_started_later(tmp_pat
     with pytest.raises(Conflict, match="a later start of a is registered, from a copy of this data directory"):
         ending(directory, replica, later).check()
     directory.close()
-    assert replica.doubts == ["copy"], "it lacks what that start has confirmed"
+    assert len(replica.data_losses) == 1, "it lacks what that start has confirmed"
     again = DataDirectory(tmp_path)
     assert again.begin("a", SystemClock()).incarnation > later.incarnation, "a copy that was restored comes back"
     again.close()

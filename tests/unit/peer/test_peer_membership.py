@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 import socket
 from pathlib import Path
-from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -13,16 +12,15 @@ from msgspec.structs import replace
 from raftchaos.agent.data_directory import DataDirectory, Identity
 from raftchaos.clock import SystemClock
 from raftchaos.config import peer_settings
-from raftchaos.consensus.ballot import COPY
 from raftchaos.consensus.config import ReplicaConfig
-from raftchaos.consensus.entries import Configuration, encode_configuration
-from raftchaos.consensus.messages import check
-from raftchaos.consensus.node import PeerNode
+from raftchaos.consensus.entries import VOTER_CHANGE, MemberChange
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.errors import MachineUnusable
 from raftchaos.model.nodes import Node
 from raftchaos.peer.membership import PeerReplica, is_let_in, open_replica
 from raftchaos.subprocesses.launch import free_port
+from tests.unit.consensus.virtual_cluster import append_entries
+from tests.waiting import until
 
 NEW = Identity("b", "cluster", member=True, voted=False, directory="new", incarnation=1)
 NODE = Node("b", 0, "new", "127.0.0.1:1", "127.0.0.1:2")
@@ -33,25 +31,34 @@ def config(folder: Path) -> ReplicaConfig:
     return ReplicaConfig("b", "cluster", "new", 1, folder, listen=address, advertise=address)
 
 
+def receive_change(replica: PeerReplica, action: str, name: str, *, committed: bool = True) -> None:
+    """Let the replica receive one membership change from the leader a."""
+    index = replica.status().last_index + 1
+    entry = MemberChange(VOTER_CHANGE, action, name, "127.0.0.1:1").encode(), index, 0
+    replica.on_received("a", append_entries(0, (index - 1, 0), [entry], commit=index if committed else 0))
+
+
 async def test_a_newcomer_does_not_take_the_past_of_its_name_for_its_own(tmp_path: Path) -> None:
     replica = PeerReplica.join(config(tmp_path), ReplicatedState(), members={"a": "127.0.0.1:1"})
-    both = {"a": "127.0.0.1:1", "b": "127.0.0.1:2"}
-    replica.raft.members.entry_added((encode_configuration(Configuration(both)), 2, 1))
-    assert replica.raft.state.is_member  # so says what it has of the log: one of its name was, before it was removed
+    receive_change(replica, "add", "a")
+    receive_change(replica, "add", "b")
+    assert replica.is_member  # so says what it has of the log: one of its name was, before it was removed
     assert not is_let_in(replica, NEW)
     replica.nodes = lambda: {"b": replace(NODE, directory="old")}
     assert not is_let_in(replica, NEW)
-    replica.raft.members.entry_added((encode_configuration(Configuration({"a": "127.0.0.1:1"})), 3, 1))
+    receive_change(replica, "rem", "b")
     replica.nodes = lambda: {"b": NODE}
     assert not is_let_in(replica, NEW)
-    replica.raft.members.entry_added((encode_configuration(Configuration(both)), 5, 1))
+    receive_change(replica, "add", "b", committed=False)
+    assert not is_let_in(replica, NEW)
+    receive_change(replica, "add", "c")
     assert is_let_in(replica, NEW)
     await replica.close()
 
 
 async def test_one_that_was_let_in_before_is_a_member(tmp_path: Path) -> None:
     replica = PeerReplica.join(config(tmp_path / "other"), ReplicatedState(), members={"a": "127.0.0.1:1"})
-    replica.raft.members.entry_added((encode_configuration(Configuration({"b": "127.0.0.1:2"})), 2, 1))
+    receive_change(replica, "add", "b", committed=False)
     assert is_let_in(replica, replace(NEW, voted=True))
     await replica.close()
 
@@ -72,32 +79,22 @@ async def test_no_cluster_is_founded_if_a_port_is_taken(tmp_path: Path) -> None:
         directory.close()
 
 
-class Deaf(PeerReplica):
-    """Hands what it would send to another replica."""
-
-    other: PeerReplica
-
-    def transmit(self, peer: str, message: dict[str, Any]) -> bool:
-        """See Replica."""
-        self.other.received("a", check(message))
-        return True
-
-
-@pytest.mark.parametrize(("previous", "doubt"), [(7, ""), (8, ""), (6, COPY), (0, COPY)])
-async def test_a_disk_that_was_set_back_without_a_trace_is_older_than_the_registry(
-    tmp_path: Path, previous: int, doubt: str
+@pytest.mark.parametrize(("previous", "is_rolled_back"), [(7, False), (8, False), (6, True), (0, True)])
+async def test_a_peer_notices_from_the_registry_that_its_disk_was_rolled_back(
+    tmp_path: Path, previous: int, is_rolled_back: bool
 ) -> None:
-    mine = dataclasses.replace(config(tmp_path / "b"), incarnation=9, previous=previous)
-    replica = PeerReplica.join(mine, ReplicatedState(), members={"a": "127.0.0.1:1"})
-    other = Deaf.join(
-        dataclasses.replace(config(tmp_path / "a"), name="a"), ReplicatedState(), members={"b": "127.0.0.1:2"}
-    )
-    other.other, other.nodes = replica, lambda: {"b": replace(NODE, incarnation=7)}
-    other.raft.connected(PeerNode("b", ""))
-    assert replica.raft.state.log.doubt == doubt
-    replica.raft.state.log.set_doubt("")
-    replica.raft.doubts._was_level = True
-    other.raft.connected(PeerNode("b", ""))
-    assert replica.raft.state.log.doubt == "", "a leader knows better"
-    await replica.close()
-    await other.close()
+    own_config = dataclasses.replace(config(tmp_path / "b"), incarnation=9, previous_incarnation=previous)
+    other_config = dataclasses.replace(config(tmp_path / "a"), name="a")
+    replica = PeerReplica.join(own_config, ReplicatedState(), members={"a": other_config.advertise})
+    other = PeerReplica.join(other_config, ReplicatedState(), members={"b": own_config.advertise})
+    other.nodes = lambda: {"b": replace(NODE, incarnation=7)}
+    later_messages = []
+    replica.on_message(lambda sender, message: later_messages.append(message))
+    try:
+        await other.start()
+        await replica.start()
+        await until(lambda: other.send("b", {}) and later_messages)
+        assert replica.recovering == is_rolled_back
+    finally:
+        await replica.close()
+        await other.close()

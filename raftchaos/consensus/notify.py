@@ -1,0 +1,59 @@
+"""The two ways in which other code learns of a replica's progress: callbacks, and waiting for a condition."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from raftchaos.errors import NoQuorum
+
+logger = logging.getLogger(__name__)
+
+
+def call_each(callbacks: Iterable[Callable[..., None]], *arguments: Any) -> None:
+    """Call every callback. An exception is logged, and stops neither the replica nor the other callbacks."""
+    for callback in callbacks:
+        try:
+            callback(*arguments)
+        except Exception:
+            logger.exception("a listener of the replicated log failed")
+
+
+class Waiters:
+    """Coroutines that wait for a condition, which is checked after every tick and every change of status."""
+
+    def __init__(self) -> None:
+        self._conditions: dict[asyncio.Future[None], Callable[[], bool]] = {}
+        self._closed = False
+
+    async def until(self, condition: Callable[[], bool]) -> None:
+        """Return once the condition is true. The caller sets the timeout.
+
+        Raises:
+            NoQuorum: The replica has stopped.
+        """
+        if condition():
+            return
+        if self._closed:
+            raise NoQuorum("this peer is stopping")
+        future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._conditions[future] = condition
+        try:
+            await future
+        finally:
+            del self._conditions[future]
+
+    def check(self) -> None:
+        """Wake every waiter whose condition is true."""
+        for future, condition in self._conditions.items():
+            if not future.done() and condition():
+                future.set_result(None)
+
+    def close(self) -> None:
+        """Fail all present and future waits, because the replica has stopped."""
+        self._closed = True
+        for future in self._conditions:
+            if not future.done():
+                future.set_exception(NoQuorum("this peer is stopping"))

@@ -1,0 +1,192 @@
+"""The rules of Raft that PySyncObj 0.3.17 breaks, enforced from outside.
+
+Each function or class states one rule and what the library does instead. Section numbers refer to the Raft paper, and
+"dissertation" to Ongaro's. `tests/unit/consensus/test_corrections.py` has a test for each that fails without it, and
+`make mutants` checks that it does.
+"""
+
+from __future__ import annotations
+
+from raftchaos.consensus.entries import LogEntry
+from raftchaos.consensus.pysyncobj_adapter import Message
+from raftchaos.consensus.raft.state import RaftState
+from raftchaos.consensus.storage.journal import MemoryJournal
+from raftchaos.errors import MachineUnusable
+
+# Terms and votes
+
+
+def is_from_earlier_term(state: RaftState, message: Message) -> bool:
+    """Rule: a message from an earlier term is rejected (5.1).
+
+    The library's acknowledgments carry no term. A late one would count for entries that have been replaced since.
+    """
+    return bool(message["term"] < state.term)
+
+
+def adopt_later_term(state: RaftState, message: Message) -> None:
+    """Rule: a peer that sees a later term in any message becomes a follower in that term (5.1).
+
+    The library looks only at requests, so a deposed leader would not learn from the replies that it has been replaced.
+    """
+    if message["term"] > state.term:
+        state.library.adopt_term(message["term"])
+
+
+class VoteTally:
+    """Rule: a candidate needs the votes of a majority of distinct voters (5.2).
+
+    The library adds one for every reply, even a repeated one or one from a peer that does not vote.
+    """
+
+    def __init__(self) -> None:
+        self._term = 0
+        self._voters: set[str] = set()
+
+    def is_new_vote(self, state: RaftState, sender: str) -> bool:
+        """Record a vote in the current term, and return whether the library may count it."""
+        if self._term != state.term:
+            self._term = state.term
+            self._voters = set()
+        if sender in self._voters or sender not in state.configuration.voters:
+            return False
+        self._voters.add(sender)
+        return True
+
+
+# The follower's log
+
+
+def keep_matching_entries(journal: MemoryJournal, message: Message) -> None:
+    """Rule: a follower deletes entries only from the first conflict on (5.3).
+
+    The library deletes everything after `prevLogIdx`, so a late or repeated message would delete acknowledged entries.
+    The message, whose previous entry must be in the log, is rewritten to begin at the first entry that the log lacks.
+    """
+    entries: tuple[LogEntry, ...] = message["entries"]
+    matching = 0
+    while matching < len(entries) and journal.contains(*entries[matching][1:]):
+        matching += 1
+    new_entries = entries[matching:]
+    previous_index = new_entries[0][1] - 1 if new_entries else journal.last_index
+    message.update(entries=new_entries, prevLogIdx=previous_index, prevLogTerm=journal.term_at(previous_index))
+
+
+def limit_commit_index(message: Message, verified_index: int) -> None:
+    """Rule: a follower commits only entries that the leader's message has shown to match (figure 2, step 5).
+
+    The library commits up to the end of its own log, which may hold entries of a deposed leader.
+    """
+    message["commit_index"] = min(message["commit_index"], verified_index)
+
+
+def acknowledgeable_index(journal: MemoryJournal, verified_index: int) -> int:
+    """Rule: a follower acknowledges only entries that match the leader's and are on its disk (figure 2).
+
+    The library acknowledges entries as soon as they are in memory.
+    """
+    return min(verified_index, journal.stable_index)
+
+
+def index_after_rejection(state: RaftState) -> int:
+    """Rule: the leader finds the point where the logs agree in few round trips (end of 5.3).
+
+    The library goes back one entry for each rejection. Committed entries always agree, so one round trip is enough.
+    """
+    return state.library.commit_index + 1
+
+
+def protect_committed_entry(state: RaftState, index: int, term: int) -> None:
+    """Rule: a committed entry is never replaced (5.4.3). The library would log a message and replace it.
+
+    Raises:
+        MachineUnusable: The leader has an entry of another term at a committed index, so data was lost somewhere.
+    """
+    if index <= state.library.commit_index and not state.journal.contains(index, term):
+        raise MachineUnusable(
+            f"the leader {state.leader} of term {state.term} has a different entry {index} than this peer, "
+            f"which knows that entries up to {state.library.commit_index} were committed",
+            hint="a data directory was restored from a backup and the histories have diverged: keep a copy of this "
+            "peer's data directory, remove the node, and let it join again with an empty one",
+        )
+
+
+# Snapshots
+
+
+def needs_snapshot(journal: MemoryJournal, index: int, term: int) -> bool:
+    """Rule: a follower whose log includes the snapshot's last entry keeps its log (7).
+
+    The library discards its whole log for every snapshot, so a late one would delete acknowledged entries.
+    """
+    return not journal.contains(index, term)
+
+
+class ChunkSequence:
+    """Rule: a snapshot is assembled from all of its chunks, in order (figure 13).
+
+    The library's chunks have no offsets, so it would join the pieces of interrupted transfers into one file.
+    """
+
+    def __init__(self) -> None:
+        self._expected: tuple[int, int, int] | None = None
+
+    def is_next(self, message: Message) -> bool:
+        """Return whether this chunk begins a transfer or continues the current one, and if so, expect the next."""
+        transfer = message["term"], message["prevLogIdx"]
+        chunk_number = message["chunk_number"]
+        if chunk_number > 0 and (*transfer, chunk_number) != self._expected:
+            return False
+        self._expected = (*transfer, chunk_number + 1)
+        return True
+
+
+# The leader
+
+
+def countable_index(journal: MemoryJournal, acknowledged_index: int) -> int:
+    """Rule: a leader counts itself only for entries that are on its own disk (dissertation, 10.2.1).
+
+    The library always counts itself. It therefore learns of a follower's acknowledgment only as far as the leader has
+    synced its own log.
+    """
+    return min(acknowledged_index, journal.stable_index)
+
+
+def leader_may_tick(state: RaftState) -> bool:
+    """Rule: the same, for the only voter of a cluster.
+
+    The library then commits its whole log in each tick, so it is ticked only while the journal is synced.
+    """
+    return state.journal.is_synced or not state.is_only_voter
+
+
+def sync_before_committing_alone(state: RaftState) -> None:
+    """Rule: a committed entry is on the disks of a majority (5.3).
+
+    The only voter of a cluster wins its election and commits its no-op entry in a single tick of the library. That
+    entry must be synced before anything outside sees the commit.
+    """
+    if state.is_leader and state.library.commit_index > state.journal.stable_index:
+        state.journal.sync()
+
+
+# Membership
+
+
+def previous_change_is_committed(state: RaftState) -> bool:
+    """Rule: a membership change begins only when the previous one is committed (dissertation, 4.1).
+
+    The library has this check but never arms it. Two changes at once allow two majorities without a common voter.
+    """
+    return state.configuration.index <= state.library.commit_index
+
+
+def take_voters_from_log(state: RaftState) -> None:
+    """Rule: a peer uses the newest configuration in its log, committed or not (dissertation, 4.1).
+
+    The library forgets uncommitted changes at a restart, and repeats old ones over newer ones when it applies them.
+    """
+    other_voters = state.configuration.voters.keys() - {state.name}
+    if state.library.other_voters != other_voters:
+        state.library.set_other_voters(other_voters)

@@ -1,0 +1,173 @@
+"""Recovery of a peer whose files were restored from a backup.
+
+Raft assumes that a voter never forgets. Suppose that `a` leads, `b` holds an acknowledged write and `c` lags. If `b` is
+restored from a backup and `a` is cut off, `b` and `c` are a majority that has never seen the write. A restored peer
+therefore neither votes nor counts until it has applied an entry that it proposed after the restore and that the others
+committed without it. Its log then holds everything that it can have acknowledged, and it will deny its vote to any
+candidate that it may have voted for in the forgotten time. This is the idea of the recovery protocol in "Viewstamped
+Replication Revisited" (Liskov and Cowling, 2012, 4.3).
+
+If the other voters are no majority, that entry is never committed, and an operator has to force a new cluster.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable
+from typing import Final
+
+from raftchaos.consensus.pysyncobj_adapter import Message, Role, now
+from raftchaos.consensus.raft.state import LONG_AGO, RaftState
+from raftchaos.errors import MachineUnusable
+
+logger = logging.getLogger(__name__)
+
+CONTACT_TIMEOUT: Final = 2.0
+"""Seconds within which the running members of a cluster connect to a peer that has started."""
+_TERM_GAP: Final = 1_000_000
+"""More terms than a cluster goes through between a backup and its restore."""
+
+
+class DataLossRecovery:
+    """Notices a loss of data, and ends the recovery from it."""
+
+    def __init__(self, state: RaftState, propose_confirmation: Callable[[str], None]) -> None:
+        """Continue a recovery that the journal records.
+
+        Args:
+            state: The node's state.
+            propose_confirmation: Sends the leader a call of `confirm_recovery` with the given request id.
+        """
+        self._state = state
+        self._propose_confirmation = propose_confirmation
+        self._request_id = ""
+        self._proposed_at = LONG_AGO
+        self._confirmed_index = math.inf
+        self._contact_deadline = math.inf
+        self.has_recovered = False
+        """Whether a recovery has ended since this peer started."""
+        if state.journal.recovering:
+            self._begin("its data directory is a copy, or older than it was")
+
+    @property
+    def will_resume_alone(self) -> bool:
+        """Whether this peer is a cluster of one, as far as it can tell, and so has no leader to wait for."""
+        state = self._state
+        return state.is_only_voter and not state.configuration.observers and not state.has_outdated_configuration
+
+    def recovering_voters(self) -> set[str]:
+        """Return the reachable voters that cannot vote until a leader has brought them up to date."""
+        state = self._state
+        names = state.recovering_peers.intersection(state.configuration.voters)
+        if state.is_voter and state.journal.recovering and not self.will_resume_alone:
+            names.add(state.name)
+        return names
+
+    # Noticing a loss. `storage.hard_state` detects a copied folder. A disk that was rolled back as a whole shows no
+    # trace of it, so the other peers report what they know on each new connection.
+
+    def report_data_loss(self, evidence: str) -> None:
+        """Stop voting, because this peer has lost data. `evidence` completes a sentence in the log."""
+        state = self._state
+        if state.journal.recovering:
+            return
+        state.journal.set_recovering(True)
+        if state.role is not Role.FOLLOWER:
+            state.library.adopt_term(state.term + 1)
+        self._begin(evidence)
+        self._announce_status()
+
+    def on_connected(self, peer: str, acknowledged_index: int) -> None:
+        """Send a peer this one's status, and the last entry that it has acknowledged to this leader, if any."""
+        state = self._state
+        if state.journal.recovering:
+            state.network.send(peer, {"type": "recovery_status", "recovering": True})
+        if acknowledged_index >= state.journal.first_index:
+            term = state.journal.term_at(acknowledged_index)
+            state.send(peer, {"type": "last_acknowledged", "index": acknowledged_index, "entry_term": term})
+
+    def on_last_acknowledged(self, leader: str, message: Message) -> None:
+        """Check that the log still has the entry that this peer has acknowledged to the current leader."""
+        if not self._state.journal.contains(message["index"], message["entry_term"]):
+            self.report_data_loss(f"it has acknowledged entry {message['index']} to {leader}, but no longer has it")
+
+    def on_peer_configuration(self, peer: str, committed_index: int) -> None:
+        """Note the index of the newest committed configuration that a connecting peer knows.
+
+        Raises:
+            MachineUnusable: This peer leads alone although the cluster has gained members, so two histories exist.
+        """
+        state = self._state
+        state.newest_committed_configuration = max(state.newest_committed_configuration, committed_index)
+        if state.is_leader and state.is_only_voter and state.has_outdated_configuration:
+            raise MachineUnusable(
+                f"{state.name} runs as the only voter, but {peer} knows that the members have changed since then: "
+                "this data directory was restored from an older backup",
+                hint="keep a copy of the data directory, remove the node, and let it join again with an empty one",
+            )
+
+    def on_status(self, peer: str, message: Message) -> None:
+        """Record whether a peer is recovering, from any message that says so."""
+        peers = self._state.recovering_peers
+        if message["recovering"] != (peer in peers):
+            peers.symmetric_difference_update({peer})
+            self._state.owner.on_status_change()
+
+    def _begin(self, evidence: str) -> None:
+        state = self._state
+        logger.warning("%s will not vote until it has caught up with its cluster: %s", state.name, evidence)
+        self._request_id = f"{state.name}:{state.rng.getrandbits(64):x}"
+        self._confirmed_index = math.inf
+        self._contact_deadline = now() + CONTACT_TIMEOUT
+
+    def _announce_status(self) -> None:
+        state = self._state
+        for peer in sorted(state.connected):
+            state.network.send(peer, {"type": "recovery_status", "recovering": state.journal.recovering})
+        state.owner.on_status_change()
+        state.owner.wake()
+
+    # Ending the recovery
+
+    def on_confirmation_applied(self, request_id: str, index: int) -> None:
+        """Note the entry that ends this peer's recovery."""
+        if request_id == self._request_id:
+            self._confirmed_index = min(self._confirmed_index, index)
+
+    def advance(self) -> None:
+        """Take the next step of a recovery that is in progress."""
+        state = self._state
+        if self._confirmed_index <= state.journal.stable_index:
+            logger.info("%s has caught up with its cluster", state.name)
+            self._finish()
+        elif state.leader is not None:
+            # The request is repeated because it can be lost, or arrive as part of a snapshot.
+            if now() >= self._proposed_at + state.timeouts.election_min:
+                self._proposed_at = now()
+                self._propose_confirmation(self._request_id)
+        elif now() >= self._contact_deadline:
+            self._continue_without_leader()
+
+    def _continue_without_leader(self) -> None:
+        state = self._state
+        if self.will_resume_alone:
+            # Members may have joined after the backup and be down now. If this peer reused one of their terms, they
+            # would take its new entries for their own instead of noticing the conflict.
+            state.library.adopt_term(state.term + _TERM_GAP + state.rng.randrange(_TERM_GAP))
+            logger.info("%s is the only member of its cluster and continues from the restored state", state.name)
+            self._finish()
+            return
+        recovering = self.recovering_voters()
+        if state.is_voter and len(state.configuration.voters) - len(recovering) < state.configuration.majority:
+            self._contact_deadline = math.inf
+            logger.error(
+                "the cluster cannot continue: %s restored from a backup, and the other voters are no majority. Stop "
+                "all peers and run `raftchaos node force-new-cluster` on the one with the newest data",
+                f"{', '.join(sorted(recovering))} {'was' if len(recovering) == 1 else 'were'}",
+            )
+
+    def _finish(self) -> None:
+        self._state.journal.set_recovering(False)
+        self.has_recovered = True
+        self._announce_status()

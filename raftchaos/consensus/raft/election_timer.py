@@ -1,0 +1,118 @@
+"""When to start an election: the election timeout with pre-vote (Ongaro's dissertation, 9.6).
+
+PySyncObj's own timer raises the term at every timeout, so a peer that was cut off would depose a healthy leader when it
+returns. This timer first asks the voters whether they would elect this peer. The election itself is the library's.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.clock import Backoff
+from raftchaos.consensus.pysyncobj_adapter import Message, now
+from raftchaos.consensus.raft.state import LONG_AGO, RaftState
+
+_FIRST_RETRY_AFTER_LEADER_LOSS: Final = 0.02
+"""Seconds until the second pre-vote. The first one fails if the other voters have not yet noticed the loss."""
+
+
+class ElectionTimer:
+    """Decides when this peer becomes a candidate. It never changes term or vote."""
+
+    def __init__(self, state: RaftState) -> None:
+        self._state = state
+        self.deadline = 0.0
+        """The time of the next pre-vote, unless a leader is heard before."""
+        self._leader_heard_at = LONG_AGO
+        self._retries: Backoff | None = None
+        """The short waits between pre-votes after the leader's connection broke."""
+        self._round = 0
+        self._pre_votes: set[str] = set()
+        """The peers that have granted the current round. It is empty when no round is open."""
+        self._transfer_term: int | None = None
+        """The term whose leader has asked this peer to take over."""
+        self.restart()
+        if state.is_only_voter:
+            self.deadline = now()
+
+    def restart(self) -> None:
+        """Wait for a full election timeout, and abandon the current pre-vote."""
+        timeouts = self._state.timeouts
+        self.deadline = now() + self._state.rng.uniform(timeouts.election_min, timeouts.election_max)
+        self.abandon_pre_vote()
+
+    def abandon_pre_vote(self) -> None:
+        """Forget the pre-votes so far, which no longer describe the cluster."""
+        self._pre_votes = set()
+
+    def on_leader_heard(self) -> None:
+        """Postpone the election, because a message of the current leader has arrived."""
+        self.restart()
+        self._leader_heard_at = now()
+        self._retries = None
+
+    def on_leader_disconnected(self, leader: str) -> None:
+        """Campaign soon: the kernel closes a dead process's connections long before a timeout would notice.
+
+        The voters take turns in the order of their names, so that they do not split the vote.
+        """
+        state = self._state
+        rank = sum(name < state.name for name in state.configuration.voters if name != leader)
+        jitter = state.rng.random() * state.timeouts.failover_jitter
+        self.deadline = now() + rank * state.timeouts.failover_step + jitter
+        self._leader_heard_at = LONG_AGO
+        self._retries = Backoff(_FIRST_RETRY_AFTER_LEADER_LOSS, state.timeouts.election_min)
+
+    def on_timeout_now(self, sender: str, message: Message) -> None:
+        """Campaign without a pre-vote, because the leader is transferring its leadership."""
+        if sender == self._state.leader:
+            self._transfer_term = message["term"]
+
+    def election_is_due(self) -> bool:
+        """Return whether to start an election now. When the deadline has passed, this begins a pre-vote."""
+        state = self._state
+        if now() >= self.deadline:
+            self._on_timeout()
+        if not self._pre_votes and self._transfer_term != state.term:
+            return False
+        if not self._may_campaign():
+            return False
+        return self._transfer_term == state.term or state.is_majority(self._pre_votes)
+
+    def _on_timeout(self) -> None:
+        state = self._state
+        self.restart()
+        if self._retries is not None:
+            self.deadline = now() + self._retries.next() * (1 + state.rng.random())
+        if self._may_campaign():
+            self._round += 1
+            self._pre_votes = {state.name}
+            last_term, last_index = state.journal.last_position
+            state.send_to_voters(
+                {"type": "pre_vote", "round": self._round, "last_log_term": last_term, "last_log_index": last_index}
+            )
+        elif now() - self._leader_heard_at > state.timeouts.idle_connection:
+            state.set_leader(None)
+
+    def _may_campaign(self) -> bool:
+        state = self._state
+        if not state.is_voter or state.journal.recovering:
+            return False
+        # With an outdated configuration of one, there would be no other voter to deny the election.
+        return not (state.is_only_voter and state.has_outdated_configuration)
+
+    def on_pre_vote(self, sender: str, message: Message) -> None:
+        """Grant a pre-vote if no leader is alive and the sender's log is up to date. This promises nothing."""
+        state = self._state
+        leader_is_alive = state.leader is not None and now() - self._leader_heard_at < state.timeouts.election_min
+        if state.is_leader or leader_is_alive or state.journal.recovering:
+            return
+        if (message["last_log_term"], message["last_log_index"]) >= state.journal.last_position:
+            state.send(sender, {"type": "pre_vote_granted", "round": message["round"]})
+        elif self._retries is not None and not self._pre_votes:
+            self.deadline = now()  # The voter whose turn it is cannot win, so this one need not wait for it.
+
+    def on_pre_vote_granted(self, sender: str, message: Message) -> None:
+        """Count a pre-vote of the current round."""
+        if self._pre_votes and message["round"] == self._round:
+            self._pre_votes.add(sender)

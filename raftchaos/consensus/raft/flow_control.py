@@ -1,0 +1,301 @@
+"""The leader's side of replication: which followers PySyncObj may send to, and when.
+
+Left alone, the library sends every follower the whole rest of the log with each heartbeat, and sends entries again that
+are still in flight. This module keeps a bounded window for each follower, as etcd's `Progress` and `Inflights` do. It
+also paces the observers: nothing waits for them, so they share a fixed budget of messages per second and get more
+entries per message under load.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from dataclasses import dataclass, field
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.consensus.pysyncobj_adapter import Message, now
+from raftchaos.consensus.raft import corrections
+from raftchaos.consensus.raft.membership import Membership
+from raftchaos.consensus.raft.state import LONG_AGO, RaftState
+
+WINDOW_BYTES: Final = 512 * 1024
+"""A follower gets no more entries while this many bytes are unacknowledged."""
+CONCURRENT_SNAPSHOTS: Final = 4
+"""The library emits a snapshot all at once, so this bounds the leader's memory when many observers lag."""
+OBSERVER_HEARTBEAT_FACTOR: Final = 5
+"""Observers never campaign, so they need only every fifth heartbeat."""
+_TICK_INTERVAL_WITHOUT_FOLLOWERS: Final = 1.0
+_ENTRY_OVERHEAD: Final = 16
+"""Approximate bytes of index, term and framing for each entry, so that empty entries also fill the window."""
+
+
+@dataclass(slots=True)
+class Progress:
+    """The leader's knowledge of one follower."""
+
+    attempt: int
+    """Identifies the messages sent since the leader last went back. A rejection of earlier ones is out of date."""
+    sent_index: int
+    """The library's next index is always this plus one."""
+    match_index: int = 0
+    counted_index: int = 0
+    """The part of `match_index` that the library knows of."""
+    sent_term: int = 0
+    """The term of the entry at `sent_index`, while messages are in flight."""
+    sent_commit_index: int = 0
+    sent_at: float = LONG_AGO
+    snapshot_index: int = 0
+    """The last index of the snapshot sent in this attempt, or 0."""
+    in_flight: deque[tuple[int, int]] = field(default_factory=deque)
+    """The last index and the size in bytes of each unacknowledged message."""
+    in_flight_bytes: int = 0
+
+
+class FlowControl:
+    """Tracks the followers while this peer leads."""
+
+    def __init__(self, state: RaftState, membership: Membership) -> None:
+        self._state = state
+        self._membership = membership
+        self.progress: dict[str, Progress] = {}
+        self._attempts = 0
+        self._urgent: set[str] = set()
+        """Followers that get a message in the next tick, even if they are observers."""
+        self._heartbeat_at = LONG_AGO
+        self._deferred_commit_index = 0
+        self._observer_heartbeat_at = LONG_AGO
+        self._observer_budget_at = LONG_AGO
+        self._observer_commit_index = 0
+
+    # The set of followers
+
+    def begin_term(self) -> None:
+        """Start with every follower at this leader's no-op entry."""
+        self.update_followers(next_index=self._state.no_op_index)
+
+    def end_term(self) -> None:
+        """Forget all followers."""
+        for name in self.progress:
+            self._state.library.remove_follower(name)
+        self.progress.clear()
+        self._urgent.clear()
+
+    def update_followers(self, next_index: int) -> None:
+        """Follow a change of the membership. New followers are first sent the entry at `next_index`."""
+        library = self._state.library
+        followers = {*self._membership.prompt_followers, *self._membership.paced_followers}
+        for name in self.progress.keys() - followers:
+            del self.progress[name]
+            self._urgent.discard(name)
+            library.remove_follower(name)
+        for name in sorted(followers - self.progress.keys()):
+            self._restart(name, next_index, match_index=0)
+
+    def restore_library_progress(self) -> None:
+        """Give the library back the positions that it discards whenever a peer gains or loses its vote."""
+        library = self._state.library
+        for name in library.take_reset_followers():
+            if name in self.progress:
+                library.add_follower(name, self.progress[name].sent_index + 1)
+                self.progress[name].counted_index = 0
+
+    def on_connected(self, name: str) -> None:
+        """Start afresh with a follower. Messages in flight are lost, and it may have been restored from a backup."""
+        if name in self.progress:
+            self._restart(name, self._state.journal.last_index + 1, match_index=0)
+
+    def match_index(self, name: str) -> int:
+        """Return the highest index that a follower has acknowledged in this term, or 0."""
+        progress = self.progress.get(name)
+        return 0 if progress is None else progress.match_index
+
+    def _restart(self, name: str, next_index: int, match_index: int) -> None:
+        self._attempts += 1
+        self.progress[name] = Progress(self._attempts, next_index - 1, match_index)
+        self._state.library.add_follower(name, next_index)
+        self._send_soon(name)
+
+    def _send_soon(self, name: str) -> None:
+        self._urgent.add(name)
+        self._state.owner.wake()
+
+    # Replies
+
+    def on_reply(self, name: str, reply: Message) -> None:
+        """Handle a follower's `next_node_idx` message of the current term."""
+        progress = self.progress.get(name)
+        if progress is None:
+            return
+        next_index = min(reply["next_node_idx"], self._state.journal.last_index + 1)
+        if reply["success"]:
+            self._on_acknowledgment(name, progress, reply, next_index - 1)
+        elif reply["attempt"] == progress.attempt:
+            self._restart(name, next_index, progress.match_index)
+
+    def _on_acknowledgment(self, name: str, progress: Progress, reply: Message, index: int) -> None:
+        state = self._state
+        window_was_full = progress.in_flight_bytes >= WINDOW_BYTES
+        while progress.in_flight and progress.in_flight[0][0] <= index:
+            progress.in_flight_bytes -= progress.in_flight.popleft()[1]
+        if window_was_full and progress.in_flight_bytes < WINDOW_BYTES:
+            self._send_soon(name)
+        if reply["recovering"]:
+            return  # It may have promised a later leader to ignore this one, so it must not count.
+        progress.match_index = max(progress.match_index, index)
+        if name in self._membership.prompt_followers:
+            self._count(name, progress)  # Even without progress, this shows the library that the follower is alive.
+            state.owner.wake()
+
+    def count_acknowledgments(self) -> None:
+        """Pass on the acknowledgments that have waited for this leader's own sync."""
+        for name in self._membership.prompt_followers:
+            progress = self.progress[name]
+            if corrections.countable_index(self._state.journal, progress.match_index) > progress.counted_index:
+                self._count(name, progress)
+
+    def _count(self, name: str, progress: Progress) -> None:
+        library = self._state.library
+        index = corrections.countable_index(self._state.journal, progress.match_index)
+        library.deliver(name, {"type": "next_node_idx", "next_node_idx": index + 1, "reset": False, "success": True})
+        if index > progress.counted_index and index != progress.sent_index:
+            # The library has moved its next index to the acknowledged one, and would send the rest again.
+            library.set_next_index(name, progress.sent_index + 1)
+        progress.counted_index = index
+
+    # Sending
+
+    def next_send_at(self) -> float:
+        """Return when `replicate` next has something to send if nothing else happens."""
+        heartbeat_at = self._heartbeat_at
+        if not self._membership.prompt_followers:
+            heartbeat_at += _TICK_INTERVAL_WITHOUT_FOLLOWERS
+        return min(heartbeat_at, self._observers_due_at())
+
+    def replicate(self) -> None:
+        """Send the entries, commit indexes and heartbeats that are due."""
+        state = self._state
+        current_time = now()
+        due = self._urgent
+        self._urgent = set()
+        due.update(self._due_prompt_followers(current_time))
+        if current_time >= self._observers_due_at():
+            due.update(self._start_observer_round(current_time))
+        if not due:
+            return
+        recipients = self._admit(sorted(due & state.connected), current_time)
+        chunk_number = 0
+        for name, message in state.library.append_entries(recipients):
+            progress = self.progress[name]
+            if "serialized" in message:
+                _, is_first, _ = message["serialized"]
+                chunk_number = 0 if is_first else chunk_number + 1
+                self._label_chunk(name, progress, message, chunk_number)
+            elif message["entries"]:
+                _, last_index, last_term = message["entries"][-1]
+                size = sum(len(entry[0]) + _ENTRY_OVERHEAD for entry in message["entries"])
+                _record_in_flight(progress, last_index, last_term, size)
+            self._send(name, progress, message, current_time)
+            if progress.sent_index < state.journal.last_index and progress.in_flight_bytes < WINDOW_BYTES:
+                self._send_soon(name)
+
+    def _due_prompt_followers(self, current_time: float) -> list[str]:
+        state = self._state
+        silent_since = LONG_AGO
+        if current_time >= self._heartbeat_at:
+            self._heartbeat_at = current_time + state.timeouts.heartbeat
+            silent_since = current_time - state.timeouts.heartbeat / 2
+        last_index = state.journal.last_index
+        commit_index = state.library.commit_index
+        # A new commit index waits for one turn of the event loop. Callers that were just answered often send their
+        # next command in that turn, and then one message carries both.
+        announce_commit = commit_index == self._deferred_commit_index
+        if not announce_commit and self._membership.prompt_followers:
+            self._deferred_commit_index = commit_index
+            state.owner.wake()
+        due = []
+        for name in self._membership.prompt_followers:
+            progress = self.progress[name]
+            lacks_commit = announce_commit and progress.sent_commit_index < commit_index
+            lacks_entries = progress.sent_index < last_index and not self._must_wait(progress)
+            if lacks_entries or lacks_commit or progress.sent_at <= silent_since:
+                due.append(name)
+        return due
+
+    def _observers_due_at(self) -> float:
+        if not self._membership.paced_followers:
+            return math.inf
+        if self._state.library.commit_index > self._observer_commit_index:
+            return self._observer_budget_at
+        return self._observer_heartbeat_at
+
+    def _start_observer_round(self, current_time: float) -> tuple[str, ...]:
+        observers = self._membership.paced_followers
+        self._observer_budget_at = current_time + len(observers) / limits.OBSERVER_MESSAGES
+        self._observer_heartbeat_at = current_time + OBSERVER_HEARTBEAT_FACTOR * self._state.timeouts.heartbeat
+        self._observer_commit_index = self._state.library.commit_index
+        return observers
+
+    def _needs_snapshot(self, progress: Progress) -> bool:
+        return progress.sent_index < self._state.journal.first_index
+
+    def _must_wait(self, progress: Progress, new_snapshots: int = 0) -> bool:
+        if progress.in_flight_bytes >= WINDOW_BYTES:
+            return True
+        return self._needs_snapshot(progress) and self._snapshots_in_flight() + new_snapshots >= CONCURRENT_SNAPSHOTS
+
+    def _snapshots_in_flight(self) -> int:
+        return sum(
+            bool(progress.in_flight) and progress.in_flight[0][0] <= progress.snapshot_index
+            for name, progress in self.progress.items()
+            if name in self._state.connected
+        )
+
+    def _admit(self, followers: list[str], current_time: float) -> list[str]:
+        """Return the followers that may get more of the log, and send the others a bare heartbeat."""
+        admitted = []
+        new_snapshots = 0
+        for name in followers:
+            progress = self.progress[name]
+            if self._must_wait(progress, new_snapshots):
+                self._send(name, progress, self._bare_heartbeat(progress), current_time)
+                continue
+            admitted.append(name)
+            if self._needs_snapshot(progress):
+                new_snapshots += 1
+        return admitted
+
+    def _bare_heartbeat(self, progress: Progress) -> Message:
+        """Return a heartbeat that names the last entry in flight, so that the follower rejects it after a loss."""
+        return {
+            "type": "append_entries",
+            "commit_index": self._state.library.commit_index,
+            "prevLogIdx": progress.sent_index if progress.in_flight else 0,
+            "prevLogTerm": progress.sent_term,
+            "entries": (),
+        }
+
+    def _label_chunk(self, name: str, progress: Progress, message: Message, chunk_number: int) -> None:
+        """Add what the follower's corrections need to know about a chunk: its snapshot and its position in it."""
+        snapshot = self._state.journal.snapshot
+        assert snapshot is not None
+        message.update(prevLogIdx=snapshot.index, prevLogTerm=snapshot.term, entries=(), chunk_number=chunk_number)
+        data, _, is_last = message["serialized"]
+        _record_in_flight(progress, snapshot.index, snapshot.term, len(data))
+        progress.snapshot_index = snapshot.index
+        if is_last:
+            # The library continues at the beginning of its log, which is older than the snapshot by the trail.
+            self._state.library.set_next_index(name, snapshot.index + 1)
+
+    def _send(self, name: str, progress: Progress, message: Message, current_time: float) -> None:
+        progress.sent_at = current_time
+        progress.sent_commit_index = message["commit_index"]
+        message["attempt"] = progress.attempt
+        self._state.send(name, message)
+
+
+def _record_in_flight(progress: Progress, last_index: int, last_term: int, size: int) -> None:
+    progress.sent_index = last_index
+    progress.sent_term = last_term
+    progress.in_flight.append((last_index, size))
+    progress.in_flight_bytes += size

@@ -1,0 +1,82 @@
+"""The follower's side of replication: passing `append_entries` to PySyncObj, and acknowledging what is on disk."""
+
+from __future__ import annotations
+
+from raftchaos.consensus.pysyncobj_adapter import Message, now
+from raftchaos.consensus.raft import corrections
+from raftchaos.consensus.raft.snapshots import Snapshots
+from raftchaos.consensus.raft.state import LONG_AGO, RaftState
+
+
+class Follower:
+    """Handles the messages of the current term's leader."""
+
+    def __init__(self, state: RaftState, snapshots: Snapshots) -> None:
+        self._state = state
+        self._snapshots = snapshots
+        self.leader_commit_index = 0
+        """The highest commit index that a leader has reported. This peer's own may be lower."""
+        self._verified_index = 0
+        """The log is known to match the current leader's up to this index."""
+        self._acknowledged_index = 0
+        self._acknowledged_at = LONG_AGO
+        self._reply_owed = False
+
+    def reset(self) -> None:
+        """Forget the exchange with the leader, because the term or the connection has changed."""
+        self._verified_index = 0
+        self._acknowledged_index = 0
+        self._acknowledged_at = LONG_AGO
+        self._reply_owed = False
+
+    def on_append_entries(self, leader: str, message: Message) -> None:
+        """Append entries or install a snapshot. A rejection is sent at once, an acknowledgment by `acknowledge`."""
+        self.leader_commit_index = max(self.leader_commit_index, message["commit_index"])
+        if "serialized" in message and not self._snapshots.receive_chunk(leader, message):
+            self._reply_owed = True
+            return
+        # Once the log includes the snapshot's last entry, a chunk is handled as a heartbeat for that entry.
+        state = self._state
+        previous_index = message["prevLogIdx"]
+        previous_term = message["prevLogTerm"]
+        verified_index = previous_index + len(message["entries"])
+        corrections.protect_committed_entry(state, previous_index, previous_term)
+        corrections.limit_commit_index(message, verified_index)
+        if state.journal.contains(previous_index, previous_term):
+            corrections.keep_matching_entries(state.journal, message)
+            if message["entries"]:
+                corrections.protect_committed_entry(state, *message["entries"][0][1:])
+        ((_, reply),) = state.library.deliver(leader, message)
+        if reply["success"]:
+            self._verified_index = max(self._verified_index, verified_index)
+            self._reply_owed = True
+        else:
+            reply["next_node_idx"] = corrections.index_after_rejection(state)
+            state.send(leader, {**reply, "attempt": message["attempt"], "recovering": state.journal.recovering})
+
+    def acknowledge(self) -> None:
+        """Report newly synced entries to the leader.
+
+        Without progress, the leader's messages are answered about once per heartbeat. That keeps the leader from
+        taking a follower with a slow disk for a lost one.
+        """
+        state = self._state
+        if state.leader is None:
+            return
+        index = corrections.acknowledgeable_index(state.journal, self._verified_index)
+        current_time = now()
+        keepalive_due = self._reply_owed and current_time >= self._acknowledged_at + state.timeouts.heartbeat / 2
+        if index <= self._acknowledged_index and not keepalive_due:
+            return
+        self._acknowledged_index = index
+        self._acknowledged_at = current_time
+        self._reply_owed = False
+        reply = {
+            "type": "next_node_idx",
+            "next_node_idx": index + 1,
+            "success": True,
+            "reset": False,
+            "attempt": 0,
+            "recovering": state.journal.recovering,
+        }
+        state.send(state.leader, reply)

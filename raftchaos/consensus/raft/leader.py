@@ -1,0 +1,136 @@
+"""Admission control and leadership transfer: which new entries a leader accepts, and when it gives way."""
+
+from __future__ import annotations
+
+import logging
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.consensus.entries import VOTER_CHANGE, MemberChange
+from raftchaos.consensus.pysyncobj_adapter import now
+from raftchaos.consensus.raft import corrections
+from raftchaos.consensus.raft.flow_control import FlowControl
+from raftchaos.consensus.raft.state import RaftState
+from raftchaos.errors import Refused
+
+logger = logging.getLogger(__name__)
+
+MAX_UNCOMMITTED_ENTRIES: Final = 4 * limits.PROPOSALS_IN_FLIGHT
+MAX_UNCOMMITTED_BYTES: Final = limits.LOG_BYTES_BEFORE_SNAPSHOT // 2
+STALLED_DISK: Final = 5.0
+"""Seconds that a leader waits for one sync of its log before it hands over. Busy disks often take a second or two."""
+
+
+class Leader:
+    """Guards the library's command queue while this peer leads."""
+
+    def __init__(self, state: RaftState, flow_control: FlowControl) -> None:
+        self._state = state
+        self._flow_control = flow_control
+        self.queued_entries = 0
+        """Accepted entries that the library will append in its next tick."""
+        self._uncommitted_bytes = 0
+        self._change_queued = False
+        self._stable_index = 0
+        self._disk_progress_at = now()
+        self._transfer_target: str | None = None
+        self._transfer_requested = False
+
+    def begin_term(self) -> None:
+        """Start watching the disk."""
+        self._disk_progress_at = now()
+
+    def on_library_tick(self) -> None:
+        """Note that the library has emptied its queue."""
+        state = self._state
+        self.queued_entries = 0
+        self._change_queued = False
+        if state.is_leader:
+            self._uncommitted_bytes = state.journal.size_after(state.library.commit_index)
+
+    def admit(self, size: int) -> bool:
+        """Reserve space for an entry of `size` bytes, or return False if it must not be appended now.
+
+        A leader that is not connected to a majority accepts nothing, so that its callers get a definite answer.
+        """
+        state = self._state
+        if not state.is_leader or self._transfer_target is not None:
+            return False
+        uncommitted_entries = state.journal.last_index + self.queued_entries - state.library.commit_index
+        if uncommitted_entries >= MAX_UNCOMMITTED_ENTRIES or self._uncommitted_bytes >= MAX_UNCOMMITTED_BYTES:
+            return False
+        if len(state.available_voters()) < state.configuration.majority:
+            return False
+        self.queued_entries += 1
+        self._uncommitted_bytes += size
+        state.owner.wake()
+        return True
+
+    # Membership changes
+
+    @property
+    def can_change_members(self) -> bool:
+        """Whether this peer leads, has committed an entry of its term, and has no other change in progress."""
+        if self._change_queued or self._transfer_target is not None:
+            return False
+        return self._state.leader_ready and corrections.previous_change_is_committed(self._state)
+
+    def change_members(self, change: MemberChange) -> int:
+        """Queue a membership change and return the index that its entry will have.
+
+        Raises:
+            Refused: `can_change_members` is false.
+        """
+        state = self._state
+        if not self.can_change_members:
+            raise Refused("another membership change is in progress", hint="wait a moment and try again")
+        # The library counts a leader towards every majority, so a leader has to hand over before it is removed.
+        assert change.name != state.name
+        self._change_queued = True
+        self.queued_entries += 1
+        if change.kind == VOTER_CHANGE:
+            state.library.queue_voter_change(change)
+        else:
+            state.library.queue_entry(change.encode())
+        state.owner.wake()
+        return state.journal.last_index + self.queued_entries
+
+    # Leadership transfer
+
+    def best_successor(self) -> str | None:
+        """Return the available voter that has acknowledged the most, or None if there is no other."""
+        candidates = self._state.available_voters() - {self._state.name}
+        return max(candidates, key=lambda name: (self._flow_control.match_index(name), name), default=None)
+
+    def begin_transfer(self, successor: str) -> None:
+        """Stop accepting entries, so that the successor can catch up and take over."""
+        self._transfer_target = successor
+        self._transfer_requested = False
+        self._state.owner.wake()
+
+    def end_transfer(self) -> None:
+        """Accept entries again, if this peer still leads."""
+        self._transfer_target = None
+
+    def continue_transfer(self) -> None:
+        """Ask the chosen voter to campaign as soon as it has every entry."""
+        if self._transfer_target is None or self._transfer_requested or self.queued_entries:
+            return
+        outgoing = self._state.library.transfer_leadership(self._transfer_target)
+        self._state.send_all(outgoing)
+        self._transfer_requested = bool(outgoing)
+
+    def hand_over_if_disk_is_stalled(self) -> None:
+        """Ask another voter to take over if this leader's log has not been synced for `STALLED_DISK` seconds."""
+        state = self._state
+        if state.journal.is_synced or state.journal.stable_index != self._stable_index:
+            self._stable_index = state.journal.stable_index
+            self._disk_progress_at = now()
+        if now() - self._disk_progress_at < STALLED_DISK:
+            return
+        self._disk_progress_at = now()
+        successor = self.best_successor()
+        if successor is not None:
+            logger.warning("the log has not been synced for %g s: asking %s to take over", STALLED_DISK, successor)
+            # The library would refuse, because it cannot know that the successor has the unsynced entries.
+            state.send(successor, {"type": "timeout_now"})

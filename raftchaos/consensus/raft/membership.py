@@ -1,0 +1,121 @@
+"""The connections and the followers that result from the configuration in the log.
+
+Voters keep a connection to every member, so that any new leader reaches all of them at once. Observers connect only to
+the voters. A leader also has two kinds of temporary followers: a learner gets the log before it becomes a member, so
+that a majority never waits for an empty peer, and a removed peer gets the log until it has learned of its removal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from raftchaos.consensus.entries import Configuration
+from raftchaos.consensus.pysyncobj_adapter import now
+from raftchaos.consensus.raft.state import RaftState
+
+_REMOVAL_NOTICE_ELECTION_TIMEOUTS: Final = 4
+"""How long a leader tries to reach a removed peer. One that returns later finds its connections refused."""
+_REMOVAL_NOTICE_HEARTBEATS: Final = 3
+"""How long a removed peer that has the committed removal stays connected, so that it also gets the commit index."""
+
+
+@dataclass(slots=True)
+class _RemovedPeer:
+    address: str
+    removal_index: int
+    disconnect_at: float
+
+
+class Membership:
+    """Keeps the network in line with the configuration."""
+
+    def __init__(self, state: RaftState, on_followers_change: Callable[[], None]) -> None:
+        self._state = state
+        self._on_followers_change = on_followers_change
+        self.prompt_followers: tuple[str, ...] = ()
+        """The peers that get each entry at once: the other voters, learners and removed peers."""
+        self.paced_followers: tuple[str, ...] = ()
+        """The other observers."""
+        self.learners: dict[str, str] = {}
+        self.removed_peers: dict[str, _RemovedPeer] = {}
+        self._configuration: Configuration | None = None
+        self._addresses: dict[str, str] = {}
+        self._was_member = False
+
+    @property
+    def voters(self) -> dict[str, str]:
+        """The voters' addresses, or the initial peers of a joining peer whose log names no members yet."""
+        configuration = self._state.configuration
+        return dict(configuration.voters if configuration.index else self._state.journal.initial_peers)
+
+    @property
+    def removal_committed(self) -> bool:
+        """Whether this peer was a member and its log holds its committed removal."""
+        configuration = self._state.configuration
+        is_committed = configuration.index <= self._state.library.commit_index
+        return self._was_member and self._state.name not in configuration and is_committed
+
+    def follow_log(self) -> None:
+        """Put the newest configuration into effect if it has changed."""
+        state = self._state
+        old = self._configuration
+        new = state.configuration
+        if new is old:
+            return
+        self._configuration = new
+        self._was_member = self._was_member or state.name in new
+        if old is not None and state.is_leader:
+            disconnect_at = now() + _REMOVAL_NOTICE_ELECTION_TIMEOUTS * state.timeouts.election_max
+            for name, address in old.members.items():
+                if name not in new:
+                    self.removed_peers[name] = _RemovedPeer(address, new.index, disconnect_at)
+        self._update()
+        state.owner.on_status_change()
+
+    def add_learner(self, name: str, address: str) -> None:
+        """Send the log promptly to a peer that is to become a member, or to an observer that is to vote."""
+        if self.removed_peers.pop(name, None) is not None:
+            self._update()  # The name is being reused, so the old peer's connection and progress must go first.
+        self.learners[name] = address
+        self._update()
+
+    def remove_learner(self, name: str) -> None:
+        """End a learner's special treatment, whether or not it has become a member."""
+        if self.learners.pop(name, None) is not None:
+            self._update()
+
+    def end_term(self) -> None:
+        """Drop the temporary followers, because this peer no longer leads."""
+        self.learners.clear()
+        self.removed_peers.clear()
+        self._update()
+
+    def disconnect_removed_peers(self, match_index: Callable[[str], int]) -> None:
+        """Drop the removed peers that know of their removal or have not been reached in time."""
+        state = self._state
+        for name, peer in list(self.removed_peers.items()):
+            if peer.removal_index <= min(state.library.commit_index, match_index(name)):
+                notice = _REMOVAL_NOTICE_HEARTBEATS * state.timeouts.heartbeat
+                peer.disconnect_at = min(peer.disconnect_at, now() + notice)
+            if now() >= peer.disconnect_at:
+                del self.removed_peers[name]
+                self._update()
+
+    def _update(self) -> None:
+        state = self._state
+        prompt = {name: peer.address for name, peer in self.removed_peers.items()} | self.learners | self.voters
+        observers = dict(state.configuration.observers) if state.is_voter else {}
+        addresses = observers | prompt
+        addresses.pop(state.name, None)
+        for name in sorted(self._addresses.keys() - addresses.keys()):
+            state.network.remove_peer(name)
+        for name, address in sorted(addresses.items()):
+            # The network may have learned a newer address than the log's, which only a change in the log replaces.
+            if self._addresses.get(name) != address:
+                state.network.add_peer(name, address)
+        self._addresses = addresses
+        self.prompt_followers = tuple(sorted(prompt.keys() - {state.name}))
+        self.paced_followers = tuple(sorted(addresses.keys() - prompt.keys()))
+        self._on_followers_change()

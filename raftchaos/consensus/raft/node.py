@@ -1,0 +1,345 @@
+"""The Raft node, which routes messages to PySyncObj and fixes the order of work in a tick."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from pathlib import Path
+
+from raftchaos import limits
+from raftchaos.consensus.config import ReplicaConfig
+from raftchaos.consensus.entries import CALL, Call
+from raftchaos.consensus.pysyncobj_adapter import Message, Outgoing, PySyncObjRaft, Role
+from raftchaos.consensus.raft import corrections
+from raftchaos.consensus.raft.data_loss_recovery import DataLossRecovery
+from raftchaos.consensus.raft.election_timer import ElectionTimer
+from raftchaos.consensus.raft.flow_control import FlowControl
+from raftchaos.consensus.raft.follower import Follower
+from raftchaos.consensus.raft.leader import Leader
+from raftchaos.consensus.raft.membership import Membership
+from raftchaos.consensus.raft.read_index import ReadIndex
+from raftchaos.consensus.raft.snapshots import Snapshots
+from raftchaos.consensus.raft.state import Network, RaftOwner, RaftState
+from raftchaos.consensus.raft.state_machine import ReplicatedCommands
+from raftchaos.consensus.storage.journal import MemoryJournal
+from raftchaos.core.interfaces import Entry
+
+_REQUESTS_OF_LEADERS_AND_CANDIDATES = ("append_entries", "ping", "pre_vote", "request_vote")
+_MESSAGES_WITHOUT_TICK = ("ping", "next_node_idx")
+"""A ping is answered at once. For replies, flow control asks for a tick unless they come from observers."""
+
+
+class RaftNode:
+    """Runs PySyncObj for one peer. It is not thread-safe.
+
+    The owner calls `tick` once before the first message, after every `wake`, and at `next_tick_at`. An exception from
+    any method means that the node can no longer keep Raft's promises, and it must not be used again.
+    """
+
+    def __init__(
+        self,
+        config: ReplicaConfig,
+        *,
+        owner: RaftOwner,
+        network: Network,
+        journal: MemoryJournal,
+        snapshot_working_file: Path,
+        rng: random.Random,
+        wall_clock: Callable[[], float],
+    ) -> None:
+        """Continue from the journal. The owner's state machine must already hold the journal's snapshot."""
+        state = RaftState(config.name, journal, network, owner, config.timeouts, rng)
+        self.state = state
+        self._wall_clock = wall_clock
+        self._commands = ReplicatedCommands(self._apply_command, self._apply_recovery_confirmation)
+        self._snapshots = Snapshots(
+            state,
+            snapshot_working_file,
+            max_entries=config.entries_before_snapshot,
+            max_bytes=config.bytes_before_snapshot,
+        )
+        state.library = PySyncObjRaft(
+            config.name,
+            journal=journal,
+            consumer=self._commands,
+            check_quorum_timeout=config.timeouts.check_quorum,
+            on_role_change=self._record_role,
+            snapshot_path=snapshot_working_file,
+            write_snapshot=self._snapshots.write,
+            read_snapshot=self._snapshots.read,
+        )
+        self.membership = Membership(state, self._on_followers_change)
+        self.flow_control = FlowControl(state, self.membership)
+        self.leader = Leader(state, self.flow_control)
+        self.follower = Follower(state, self._snapshots)
+        self.election_timer = ElectionTimer(state)
+        self.read_index = ReadIndex(state)
+        self.recovery = DataLossRecovery(state, self._propose_recovery_confirmation)
+        self._votes = corrections.VoteTally()
+        self._handled_role = Role.FOLLOWER
+        self._handled_term = journal.term
+        self._forwarding_attempts: dict[str, int] = {}
+        """The commands in the library's queue that may be forwarded, by request id."""
+        self._catch_up_index: int | None = None
+        self._handlers: dict[str, Callable[[str, Message], None]] = {
+            "append_entries": self._on_append_entries,
+            "next_node_idx": self._on_next_node_idx,
+            "request_vote": self._on_request_vote,
+            "response_vote": self._on_response_vote,
+            "timeout_now": self.election_timer.on_timeout_now,
+            "pre_vote": self.election_timer.on_pre_vote,
+            "pre_vote_granted": self.election_timer.on_pre_vote_granted,
+            "ping": self.read_index.on_ping,
+            "pong": self.read_index.on_pong,
+            "last_acknowledged": self.recovery.on_last_acknowledged,
+            "later_term": lambda sender, message: None,  # Adopting its term is all that it asks for.
+        }
+        """The handlers of the messages that belong to a term."""
+        self.membership.follow_log()
+
+    @property
+    def caught_up(self) -> bool:
+        """Whether this peer has applied everything that was committed when it first found a leader."""
+        return self._catch_up_index is not None and self.state.library.applied_index >= self._catch_up_index
+
+    # The tick
+
+    def tick(self) -> None:
+        """Do all work that is due, for all messages and commands since the last tick."""
+        state = self.state
+        if state.is_leader:
+            self._tick_as_leader()
+        else:
+            self._tick_as_follower_or_candidate()
+        if state.is_leader:
+            self._send_as_leader()
+        # The leader has sent its entries by now, so its own sync overlaps with those of its followers.
+        state.journal.flush()
+        if not state.is_leader:
+            self.follower.acknowledge()
+        if state.journal.recovering:
+            self.recovery.advance()
+        state.owner.on_tick()
+
+    def next_tick_at(self) -> float:
+        """Return when the next tick is due if nothing happens before."""
+        if self.state.is_leader:
+            return self.flow_control.next_send_at()
+        return self.election_timer.deadline
+
+    def _tick_as_leader(self) -> None:
+        self.flow_control.count_acknowledgments()
+        if corrections.leader_may_tick(self.state):
+            self._run_library(self.state.library.tick)
+
+    def _tick_as_follower_or_candidate(self) -> None:
+        state = self.state
+        state.journal.flush()  # The leader is waiting for this sync, so it starts before entries are applied.
+        self._run_library(state.library.tick)
+        # The only voter will sync its no-op entry itself, which it cannot do while a thread is writing.
+        if self.election_timer.election_is_due() and not (state.is_only_voter and state.journal.is_writing):
+            self._run_library(state.library.start_election)
+            corrections.sync_before_committing_alone(state)
+
+    def _run_library(self, library_tick: Callable[[], Outgoing]) -> None:
+        state = self.state
+        outgoing = library_tick()
+        self._snapshots.raise_swallowed_error()
+        for recipient, message in outgoing:
+            if message["type"] == "apply_command":
+                self._send_forwarded_command(recipient, message)
+            else:
+                state.send(recipient, message)
+        self._forwarding_attempts.clear()
+        self.leader.on_library_tick()
+        corrections.take_voters_from_log(state)
+        self.membership.follow_log()
+        self._handle_role_change()
+        self.flow_control.restore_library_progress()
+        self._snapshots.request_if_due()
+
+    def _send_as_leader(self) -> None:
+        if self.membership.removed_peers:
+            self.membership.disconnect_removed_peers(self.flow_control.match_index)
+        self.flow_control.replicate()
+        self.leader.continue_transfer()
+        self.leader.hand_over_if_disk_is_stalled()
+        self.read_index.advance()
+        if self._catch_up_index is None:
+            self._catch_up_index = self.state.no_op_index
+
+    # Roles and terms
+
+    def _record_role(self, role: Role) -> None:
+        """Run inside the library, which must not be called back. `_handle_role_change` does the rest."""
+        self.state.role = role
+        if role is Role.LEADER:
+            self.state.no_op_index = self.state.journal.last_index + 1
+
+    def _handle_role_change(self) -> None:
+        state = self.state
+        if state.role is self._handled_role and state.term == self._handled_term:
+            return
+        was_leader = self._handled_role is Role.LEADER
+        # A new term alone does not postpone a follower's election, or a candidate that cannot win could block it.
+        if state.role is not Role.FOLLOWER or was_leader:
+            self.election_timer.restart()
+        else:
+            self.election_timer.abandon_pre_vote()
+        self._handled_role = state.role
+        self._handled_term = state.term
+        self.follower.reset()
+        if was_leader:
+            self.flow_control.end_term()
+            self.membership.end_term()
+            self.leader.end_transfer()
+            self.read_index.end_term()
+        if state.is_leader:
+            self.flow_control.begin_term()
+            self.leader.begin_term()
+        state.leader = state.name if state.is_leader else None
+        state.owner.on_status_change()
+        state.owner.wake()
+
+    def _on_followers_change(self) -> None:
+        if self._handled_role is Role.LEADER and self.state.is_leader:
+            self.flow_control.update_followers(next_index=self.state.journal.last_index + 1)
+
+    def report_data_loss(self, evidence: str) -> None:
+        """Stop voting until this peer has caught up; see `DataLossRecovery.report_data_loss`."""
+        self.recovery.report_data_loss(evidence)
+        self._handle_role_change()
+
+    # Commands
+
+    def append_command(self, request_id: str, command: bytes) -> bool:
+        """Append a command as the leader, stamped with its wall clock. False means that it certainly was not."""
+        if not self.leader.admit(len(command)):
+            return False
+        self._commands.apply_command(request_id, self._wall_ms(), command)
+        return True
+
+    def forward_command(self, request_id: str, command: bytes, attempt: int) -> None:
+        """Have the library forward a command to the leader, whose refusal would name `attempt`."""
+        self._forwarding_attempts[request_id] = attempt
+        self._commands.apply_command(request_id, self._wall_ms(), command)
+        self.state.owner.wake()
+
+    def _propose_recovery_confirmation(self, request_id: str) -> None:
+        self._forwarding_attempts[request_id] = 0
+        self._commands.confirm_recovery(request_id, self._wall_ms(), b"")
+        self.state.owner.wake()
+
+    def _send_forwarded_command(self, leader: str, message: Message) -> None:
+        """Forward only what was meant to be forwarded.
+
+        A leader that has just been deposed may still have its own decisions and membership changes in the queue.
+        """
+        if not message["command"].startswith(CALL):
+            return
+        attempt = self._forwarding_attempts.pop(Call.decode(message["command"]).request_id, None)
+        if attempt is not None:
+            self.state.network.send(leader, {**message, "attempt": attempt})
+
+    def _on_forwarded_command(self, sender: str, message: Message) -> None:
+        """Queue another peer's command. Only a refusal is answered, because success shows in the log."""
+        call = Call.decode(message["command"])
+        fits = len(call.command) <= limits.COMMAND and 0 < len(call.request_id) <= limits.REQUEST_ID
+        if fits and self.leader.admit(len(call.command)):
+            self.state.library.queue_entry(call._replace(wall_ms=self._wall_ms()).encode())
+        else:
+            refusal = {"type": "command_refused", "request_id": call.request_id, "attempt": message["attempt"]}
+            self.state.network.send(sender, refusal)
+
+    def _wall_ms(self) -> int:
+        return int(self._wall_clock() * 1000)
+
+    def _apply_command(self, request_id: str, wall_ms: int, command: bytes) -> None:
+        index = self.state.library.applied_index + 1
+        self.state.owner.apply(Entry(index, self.state.journal.term_at(index), request_id, wall_ms, command))
+
+    def _apply_recovery_confirmation(self, request_id: str) -> None:
+        self.recovery.on_confirmation_applied(request_id, self.state.library.applied_index + 1)
+
+    # The network
+
+    def on_connected(self, peer: str) -> None:
+        """Handle a new connection to a peer."""
+        state = self.state
+        state.connected.add(peer)
+        state.owner.on_peer_connected(peer)
+        self.recovery.on_connected(peer, self.flow_control.match_index(peer))
+        self.flow_control.on_connected(peer)
+        if peer in state.configuration.voters:
+            self.read_index.ping_voters()
+        state.owner.on_status_change()
+
+    def on_disconnected(self, peer: str) -> None:
+        """Handle the end of a connection."""
+        state = self.state
+        state.connected.discard(peer)
+        state.recovering_peers.discard(peer)
+        if peer == state.leader:
+            state.leader = None
+            state.leader_disconnects += 1
+            self.follower.reset()
+            self.election_timer.on_leader_disconnected(peer)
+            state.owner.wake()
+        state.owner.on_status_change()
+
+    def on_message(self, sender: str, message: Message) -> None:
+        """Handle a message that has passed `transport.messages.validate`."""
+        kind = message["type"]
+        if kind in self._handlers:
+            self._on_message_of_term(sender, message)
+        elif kind == "apply_command":
+            self._on_forwarded_command(sender, message)
+        elif kind == "recovery_status":
+            self.recovery.on_status(sender, message)
+        else:
+            self.state.owner.on_peer_message(sender, message)
+
+    def _on_message_of_term(self, sender: str, message: Message) -> None:
+        state = self.state
+        kind = message["type"]
+        if corrections.is_from_earlier_term(state, message):
+            if kind in _REQUESTS_OF_LEADERS_AND_CANDIDATES:
+                state.send(sender, {"type": "later_term"})
+            return
+        corrections.adopt_later_term(state, message)
+        self._handle_role_change()
+        self._handlers[kind](sender, message)
+        self._handle_role_change()
+        if kind not in _MESSAGES_WITHOUT_TICK:
+            state.owner.wake()
+
+    def _on_append_entries(self, leader: str, message: Message) -> None:
+        state = self.state
+        if state.role is Role.CANDIDATE:
+            # The library would step down as well, but the follower's state has to be reset before the message.
+            heartbeat = {"type": "append_entries", "term": state.term, "commit_index": 0}
+            state.library.deliver(leader, heartbeat)
+            self._handle_role_change()
+        state.set_leader(leader)
+        self.election_timer.on_leader_heard()
+        if self._catch_up_index is None:
+            self._catch_up_index = message["commit_index"]
+        self.follower.on_append_entries(leader, message)
+        self.membership.follow_log()
+
+    def _on_next_node_idx(self, follower: str, message: Message) -> None:
+        self.recovery.on_status(follower, message)
+        self.flow_control.on_reply(follower, message)
+
+    def _on_request_vote(self, candidate: str, message: Message) -> None:
+        # Even an observer votes when asked: the candidate may know of a promotion that this peer has not received yet.
+        state = self.state
+        if state.journal.recovering:
+            return
+        if vote := state.library.deliver(candidate, message):
+            self.election_timer.restart()
+            state.send_all(vote)
+
+    def _on_response_vote(self, voter: str, message: Message) -> None:
+        if self._votes.is_new_vote(self.state, voter):
+            self.state.library.deliver(voter, message)

@@ -1,0 +1,78 @@
+"""Linearizable reads without a write to the log: the ReadIndex protocol (Ongaro's dissertation, 6.4).
+
+A deposed leader may not know that it has been replaced. Before it answers a read, it therefore pings the voters, and
+waits until a majority has answered in its own term. Concurrent reads share one round of pings.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import NamedTuple
+
+from raftchaos.consensus.pysyncobj_adapter import Message
+from raftchaos.consensus.raft.state import RaftState
+
+ReadCallback = Callable[[int | None], None]
+"""Receives the index that a read must wait for, or None if this peer does not lead."""
+
+
+class _PendingRead(NamedTuple):
+    round: int
+    commit_index: int
+    callback: ReadCallback
+
+
+class ReadIndex:
+    """The leader's rounds of confirmation, and the voters' answers to them."""
+
+    def __init__(self, state: RaftState) -> None:
+        self._state = state
+        self._pending: deque[_PendingRead] = deque()
+        self._round = 0
+        self._answered_round: dict[str, int] = {}
+
+    def confirm(self, callback: ReadCallback) -> None:
+        """Call back once a round that begins after this call has confirmed the leadership, or once it has ended."""
+        state = self._state
+        if not state.is_leader:
+            callback(None)
+            return
+        # Until its no-op entry is committed, a new leader's commit index may be behind its predecessor's.
+        index = max(state.library.commit_index, state.no_op_index)
+        self._pending.append(_PendingRead(self._round + 1, index, callback))
+        state.owner.wake()
+
+    def advance(self) -> None:
+        """Start a round if a read waits for one, and answer the reads that are confirmed."""
+        state = self._state
+        if self._pending and self._pending[-1].round > self._round:
+            self.ping_voters()
+        while self._pending and state.leader_ready and self._is_confirmed(self._pending[0].round):
+            read = self._pending.popleft()
+            read.callback(read.commit_index)
+
+    def ping_voters(self) -> None:
+        """Start a new round if any read is waiting. Its answers also confirm all earlier rounds."""
+        if self._pending:
+            self._round += 1
+            self._state.send_to_voters({"type": "ping", "round": self._round})
+
+    def end_term(self) -> None:
+        """Fail all waiting reads, because this peer no longer leads."""
+        self._answered_round.clear()
+        while self._pending:
+            self._pending.popleft().callback(None)
+
+    def _is_confirmed(self, round_number: int) -> bool:
+        answered = {name for name, latest in self._answered_round.items() if latest >= round_number}
+        return self._state.is_majority(answered | {self._state.name})
+
+    def on_ping(self, leader: str, message: Message) -> None:
+        """Confirm that this peer knows of no later term. A recovering peer may have forgotten one."""
+        if not self._state.journal.recovering:
+            self._state.send(leader, {"type": "pong", "round": message["round"]})
+
+    def on_pong(self, sender: str, message: Message) -> None:
+        """Record a voter's answer."""
+        self._answered_round[sender] = max(self._answered_round.get(sender, 0), message["round"])

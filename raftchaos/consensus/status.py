@@ -1,0 +1,91 @@
+"""The views of a `RaftNode` that the API, the metrics and the agent read."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from raftchaos.consensus.raft.node import RaftNode
+from raftchaos.consensus.transport.handshake import NOT_A_MEMBER, Refusal
+from raftchaos.core.interfaces import LogFigures, ReplicaStatus
+from raftchaos.model.api.cluster import Quorum
+
+
+def replica_status(node: RaftNode, *, stopped: bool, removed: bool) -> ReplicaStatus:
+    """Return the node's status. A replica that has stopped has no leader and reaches no voter."""
+    state = node.state
+    leader = None if stopped else state.leader
+    if stopped:
+        role = "follower"
+    elif state.name in state.configuration.observers:
+        role = "observer"
+    else:
+        role = state.role.name.lower()
+    return ReplicaStatus(
+        name=state.name,
+        role=role,
+        term=state.term,
+        leader=leader,
+        commit_index=state.library.commit_index,
+        applied_index=state.library.applied_index,
+        last_index=state.journal.last_index + node.leader.queued_entries,
+        quorum=_quorum(node, stopped=stopped),
+        ready=node.caught_up and leader is not None and not removed,
+        leader_ready=state.leader_ready and not stopped,
+        observers=tuple(sorted(state.configuration.observers)),
+    )
+
+
+def _quorum(node: RaftNode, *, stopped: bool) -> Quorum:
+    state = node.state
+    voters = tuple(sorted(state.configuration.voters))
+    reachable: tuple[str, ...] = ()
+    recovering: tuple[str, ...] = ()
+    if not stopped:
+        reachable = tuple(name for name in voters if name in state.connected or name == state.name)
+        if state.recovering_peers or state.journal.recovering:
+            recovering = tuple(sorted(node.recovery.recovering_voters()))
+    missing = max(0, state.configuration.majority - len(reachable) + len(recovering))
+    return Quorum(voters, reachable, has_quorum=missing == 0, missing=missing, recovering=recovering)
+
+
+def log_figures(node: RaftNode) -> LogFigures:
+    """Return the measurements for the metrics."""
+    state = node.state
+    commit_index = max(state.library.commit_index, node.follower.leader_commit_index)
+    return LogFigures(
+        entries=len(state.journal),
+        apply_lag=max(0, commit_index - state.library.applied_index),
+        election_timeout=state.timeouts.election_min,
+        links={name: name in state.connected for name in sorted(node.membership.voters) if name != state.name},
+    )
+
+
+def replication_lag(node: RaftNode) -> dict[str, int]:
+    """Return how many committed entries each other member has not acknowledged. Only a leader knows this."""
+    state = node.state
+    if not state.is_leader:
+        return {}
+    commit_index = state.library.commit_index
+    return {
+        name: max(0, commit_index - node.flow_control.match_index(name))
+        for name in sorted(state.configuration.members)
+        if name != state.name
+    }
+
+
+def is_refused_as_member(node: RaftNode, refused_by: Mapping[str, Refusal]) -> bool:
+    """Return whether most of the other voters refuse this peer's connections because it is not a member.
+
+    A voter with an older configuration does not count: it may not know yet that this peer has joined.
+    """
+    if not refused_by:
+        return False
+    other_voters = node.membership.voters.keys() - {node.state.name}
+    refusals = [
+        name
+        for name, refusal in refused_by.items()
+        if name in other_voters
+        and refusal.reason == NOT_A_MEMBER
+        and refusal.configuration >= node.state.configuration.index
+    ]
+    return 2 * len(refusals) > len(other_voters)

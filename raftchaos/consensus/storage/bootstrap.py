@@ -1,0 +1,103 @@
+"""Creating and opening the files of a replica."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from raftchaos.consensus.entries import FIRST_ENTRY, NO_OP, VOTER_CHANGE, Configuration, LogEntry, MemberChange
+from raftchaos.consensus.storage.hard_state import HardStateFile
+from raftchaos.consensus.storage.snapshot import Snapshot
+from raftchaos.consensus.storage.wal import Batch, DurableJournal, LogHeader, encode_log
+from raftchaos.errors import Conflict, MachineUnusable
+from raftchaos.files import corrupt, sync_folder, write_new
+
+_LOWEST_SNAPSHOT_INDEX: Final = 3
+"""A log that begins with a snapshot must not include entry 1, or joining peers would match it without the snapshot."""
+
+
+def raft_directory(data_dir: Path) -> Path:
+    """Return the folder that holds the replica's files."""
+    return data_dir / "raft"
+
+
+def exists(data_dir: Path) -> bool:
+    """Return whether the data directory has belonged to a replica, even if some of its files are missing now."""
+    return raft_directory(data_dir).exists()
+
+
+def create_founder(data_dir: Path, *, cluster_id: str, name: str, address: str) -> None:
+    """Create the files of the only voter of a new cluster. Raises the errors of `create_files`."""
+    add_self = MemberChange(VOTER_CHANGE, "add", name, address)
+    create_files(data_dir, cluster_id=cluster_id, name=name, entries=[FIRST_ENTRY, (add_self.encode(), 2, 0)])
+
+
+def create_joiner(data_dir: Path, *, cluster_id: str, name: str, peers: Mapping[str, str]) -> None:
+    """Create the files of a peer that will get the log from one of `peers`. Raises the errors of `create_files`."""
+    create_files(data_dir, cluster_id=cluster_id, name=name, entries=[FIRST_ENTRY], initial_peers=peers)
+
+
+def create_from_state(data_dir: Path, *, cluster_id: str, name: str, address: str, state: bytes, index: int) -> None:
+    """Create the files of the only voter of a new cluster that begins with a saved state.
+
+    `index` is the last entry that the state includes. Raises the errors of `create_files`.
+    """
+    index = max(index, _LOWEST_SNAPSHOT_INDEX)
+    snapshot = Snapshot((NO_OP, index - 1, 0), (NO_OP, index, 0), Configuration({name: address}, {}, index), state)
+    create_files(data_dir, cluster_id=cluster_id, name=name, entries=[], snapshot=snapshot)
+
+
+def create_files(
+    data_dir: Path,
+    *,
+    cluster_id: str,
+    name: str,
+    entries: Sequence[LogEntry],
+    initial_peers: Mapping[str, str] | None = None,
+    snapshot: Snapshot | None = None,
+) -> None:
+    """Create all files of a replica in one step, so that an interrupted start leaves nothing that looks damaged.
+
+    Raises:
+        Conflict: The data directory already holds a replica.
+        MachineUnusable: The files cannot be written.
+    """
+    directory = raft_directory(data_dir)
+    if directory.exists():
+        raise Conflict(f"{directory} exists already: this peer has been part of a cluster")
+    header = LogHeader(cluster_id, name, dict(initial_peers or {}), 0 if snapshot is None else snapshot.index)
+    staging = data_dir / "raft.new"
+    try:
+        if staging.exists():
+            shutil.rmtree(staging)
+        staging.mkdir(mode=0o700, parents=True)
+        HardStateFile.create(staging / "vote")
+        write_new(staging / "log", encode_log(header, Batch(sequence=0, commit_index=1, entries=list(entries))))
+        if snapshot is not None:
+            write_new(staging / "snapshot", snapshot.encode())
+        sync_folder(staging)
+        staging.rename(directory)
+        sync_folder(data_dir)
+    except OSError as error:
+        raise MachineUnusable(
+            f"cannot write the data directory {data_dir}: {error.strerror or error}",
+            hint="choose another one with --data-dir, or correct its permissions",
+        ) from error
+
+
+def open_journal(data_dir: Path, *, cluster_id: str | None, name: str) -> DurableJournal:
+    """Open the journal of a data directory. A `cluster_id` of None accepts any cluster.
+
+    Raises:
+        DataCorrupt: A file is damaged or missing. The error names it.
+        MachineUnusable: A file cannot be accessed or has another format version.
+    """
+    directory = raft_directory(data_dir)
+    if not directory.is_dir():
+        raise corrupt(directory, "it is missing, but this peer has been part of a cluster")
+    try:
+        return DurableJournal(directory, cluster_id=cluster_id, name=name)
+    except OSError as error:
+        raise MachineUnusable(f"cannot open {directory}: {error.strerror or error}") from error

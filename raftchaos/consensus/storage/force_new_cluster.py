@@ -1,0 +1,76 @@
+"""Turning the files of one stopped peer into a new cluster, like etcd's `--force-new-cluster`."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from raftchaos.consensus.entries import VOTER_CHANGE, MemberChange
+from raftchaos.consensus.storage import bootstrap
+from raftchaos.consensus.storage.wal import DurableJournal
+from raftchaos.errors import MachineUnusable, Refused
+
+
+@dataclass(frozen=True, slots=True)
+class LogSummary:
+    """The facts that an operator needs to choose the peer to continue from."""
+
+    cluster_id: str
+    members: dict[str, str]
+    """The name and Raft address of every voter and observer in the peer's newest configuration."""
+    last_index: int
+    commit_index: int
+    """The highest index that the peer knows to be committed. Later entries may or may not have been."""
+
+
+def summarize_log(data_dir: Path, *, name: str) -> LogSummary:
+    """Describe the log of a stopped peer.
+
+    Raises:
+        DataCorrupt: A file is damaged.
+        MachineUnusable: A file cannot be accessed.
+        Refused: The peer is not a member according to its own log.
+    """
+    with _member_journal(data_dir, name) as journal:
+        members = journal.configuration.members
+        return LogSummary(journal.header.cluster_id, members, journal.last_index, journal.commit_index)
+
+
+def force_new_cluster(data_dir: Path, *, name: str, cluster_id: str) -> None:
+    """Make a stopped peer the only member of the new cluster `cluster_id`, with everything that its log holds.
+
+    Uncommitted entries are included, because another peer may have acknowledged them. The operation can be repeated
+    after an interruption. Raises the errors of `summarize_log`.
+    """
+    with _member_journal(data_dir, name) as journal:
+        configuration = journal.configuration
+        changes = [configuration.removal_of(member) for member in sorted(configuration.members) if member != name]
+        if name in configuration.observers:
+            changes.insert(0, MemberChange(VOTER_CHANGE, "add", name, configuration.observers[name]))
+        journal.setCurrentTerm(journal.term + 1, name)
+        for change in changes:
+            journal.add(change.encode(), journal.last_index + 1, journal.term)
+        journal.setRaftCommitIndex(journal.last_index)
+        journal.move_to_cluster(cluster_id)
+        journal.sync()
+        # Whatever this peer has forgotten belonged to the old cluster.
+        journal.set_recovering(False)
+
+
+@contextlib.contextmanager
+def _member_journal(data_dir: Path, name: str) -> Iterator[DurableJournal]:
+    journal = bootstrap.open_journal(data_dir, cluster_id=None, name=name)
+    try:
+        if name not in journal.configuration:
+            raise Refused(
+                f"{name} never became a member of its cluster, or was removed from it: "
+                "it has no state to continue with",
+                hint="choose another survivor, or restore a backup",
+            )
+        yield journal
+    except OSError as error:
+        raise MachineUnusable(f"cannot write {journal.path}: {error.strerror or error}") from error
+    finally:
+        journal.close(discard_changes=True)

@@ -1,0 +1,178 @@
+"""The file `vote`: Raft's term and vote, and the evidence that the folder has not been restored from a backup.
+
+The file has two slots of one sector each, and every write replaces the older one in place. A voter can therefore vote
+even when its disk is full, and an interrupted write leaves the previous state intact.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+import struct
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from raftchaos import files
+from raftchaos.consensus.storage.file_format import HARD_STATE_HEADER, check_version
+from raftchaos.records import sealed
+from raftchaos.records.record import Record, pack, unpack
+
+SLOT_SIZE: Final = 512
+"""One sector, which a disk writes completely or not at all."""
+SLOT_DISTANCE: Final = 4096
+"""The physical block size of current disks. Writing one slot must not rewrite the other."""
+
+# From statx(2). Python's os.stat does not report a file's birth time on Linux.
+_STATX_BTIME: Final = 0x800
+_AT_EMPTY_PATH: Final = 0x1000
+_STATX_SIZE: Final = 256
+_STATX_BTIME_OFFSET: Final = 80
+
+
+class HardState(Record, frozen=True):
+    """The content of one slot."""
+
+    write_count: int = 0
+    """Identifies the newer slot."""
+    term: int = 0
+    voted_for: str | None = None
+    recovering: bool = False
+    """Whether the files may lack something that this peer has promised. A restart does not clear it."""
+    file_id: str = ""
+    """The `file_identity` of the file that this state was written to. In a copy it no longer matches."""
+    log_sequence: int = 0
+    """The sequence number of the log's last batch at the last start or clean stop. An older log has a lower one."""
+
+    def encode(self) -> bytes:
+        """Return the content of a slot."""
+        return sealed.seal(HARD_STATE_HEADER, pack(self)).ljust(SLOT_SIZE, b"\0")
+
+    @classmethod
+    def decode(cls, slot: bytes) -> HardState:
+        """Parse a slot.
+
+        Raises:
+            ValueError: The slot is damaged.
+        """
+        if not slot.startswith(HARD_STATE_HEADER):
+            raise ValueError(f"it does not begin with {HARD_STATE_HEADER!r}")
+        for _, body in sealed.records(slot[len(HARD_STATE_HEADER) :], len(HARD_STATE_HEADER)):
+            return unpack(body, cls)
+        raise ValueError("its record is incomplete")
+
+
+def file_identity(descriptor: int) -> str:
+    """Return the inode number and birth time of an open file. Every copy of the file differs in one of them."""
+    birth_ns = 0
+    result = ctypes.create_string_buffer(_STATX_SIZE)
+    statx = getattr(ctypes.CDLL(None), "statx", None)
+    if statx is not None and statx(descriptor, b"", _AT_EMPTY_PATH, _STATX_BTIME, result) == 0:
+        (filled_fields,) = struct.unpack_from("=I", result, 0)
+        if filled_fields & _STATX_BTIME:
+            seconds, nanoseconds = struct.unpack_from("=qI", result, _STATX_BTIME_OFFSET)
+            birth_ns = seconds * 10**9 + nanoseconds
+    return f"{os.fstat(descriptor).st_ino}-{birth_ns}"
+
+
+def _create(path: Path, state: HardState) -> tuple[int, HardState]:
+    """Write and sync a new file with the state in both slots. Return its descriptor and the state as written."""
+    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
+    try:
+        state = replace(state, write_count=state.write_count + 1, file_id=file_identity(descriptor))
+        slot = state.encode()
+        files.write_all(descriptor, slot.ljust(SLOT_DISTANCE, b"\0") + slot)
+        os.fsync(descriptor)
+    except BaseException:
+        os.close(descriptor)
+        raise
+    return descriptor, state
+
+
+class HardStateFile:
+    """The open file. Every change is on disk when its method returns, or the method raises OSError."""
+
+    def __init__(self, path: Path) -> None:
+        """Read the file without changing it.
+
+        Raises:
+            DataCorrupt: The file is missing, or both slots are damaged.
+            MachineUnusable: The file has another format version.
+        """
+        self.path = path
+        try:
+            self._descriptor = os.open(path, os.O_RDWR)
+        except FileNotFoundError:
+            raise files.corrupt(path, "it is missing, but other files of this peer exist") from None
+        try:
+            self.state = self._read()
+        except BaseException:
+            self.close()
+            raise
+
+    @staticmethod
+    def create(path: Path) -> None:
+        """Write the file of a peer that has never started."""
+        descriptor, _ = _create(path, HardState())
+        os.close(descriptor)
+
+    def _read(self) -> HardState:
+        slots = [os.pread(self._descriptor, SLOT_SIZE, offset) for offset in (0, SLOT_DISTANCE)]
+        states = []
+        problems = []
+        for slot in slots:
+            try:
+                states.append(HardState.decode(slot))
+            except ValueError as error:
+                problems.append(str(error))
+        if not states:
+            check_version(self.path, slots[0], HARD_STATE_HEADER)
+            raise files.corrupt(self.path, problems[0])
+        newest = max(states, key=lambda state: state.write_count)
+        if problems:  # The damaged slot may have held a later vote.
+            return replace(newest, recovering=True)
+        return newest
+
+    def detect_restore(self, log_sequence: int) -> None:
+        """Mark the peer as recovering if this file is a copy or the log is older than it was. Called at each start."""
+        is_copy = self.state.file_id != file_identity(self._descriptor)
+        log_is_older = log_sequence < self.state.log_sequence
+        self.recreate(recovering=self.state.recovering or is_copy or log_is_older, log_sequence=log_sequence)
+
+    def recreate(self, **changes: Any) -> None:
+        """Replace the file with a new one, so that even a backup that is copied over it in place is detected."""
+        new_path = self.path.with_name(self.path.name + ".new")
+        new_path.unlink(missing_ok=True)
+        try:
+            descriptor, state = _create(new_path, replace(self.state, **changes))
+        except OSError as error:
+            new_path.unlink(missing_ok=True)
+            if error.errno not in files.NO_ROOM:
+                raise
+            self.update(file_id=file_identity(self._descriptor), **changes)
+            return
+        os.close(self._descriptor)
+        self._descriptor = descriptor
+        self.state = state
+        new_path.rename(self.path)
+        files.sync_folder(self.path.parent)
+
+    def update(self, **changes: Any) -> None:
+        """Change fields of the state in place."""
+        state = replace(self.state, **changes)
+        if state == self.state:
+            return
+        state = replace(state, write_count=state.write_count + 1)
+        offset = SLOT_DISTANCE * (state.write_count % 2)
+        if os.pwrite(self._descriptor, state.encode(), offset) != SLOT_SIZE:
+            raise OSError(errno.EIO, "the vote was written only in part", str(self.path))
+        os.fdatasync(self._descriptor)
+        self.state = state
+
+    def close(self) -> None:
+        """Release the file. Calling this again has no effect."""
+        if self._descriptor >= 0:
+            os.close(self._descriptor)
+            self._descriptor = -1

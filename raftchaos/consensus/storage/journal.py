@@ -1,0 +1,191 @@
+"""The log, the snapshot and the hard state in memory, behind PySyncObj's `Journal` interface."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from pysyncobj.journal import Journal
+
+from raftchaos.consensus.entries import MEMBER_CHANGES, NO_MEMBERS, Configuration, LogEntry, MemberChange
+from raftchaos.consensus.storage.snapshot import Snapshot
+
+TRAILING_ENTRIES = 1_000
+"""Entries that stay in memory after a compaction, so that a follower that lags a little needs no snapshot."""
+TRAILING_BYTES = 4 * 1024 * 1024
+"""The largest total size of those entries."""
+
+
+class MemoryJournal(Journal):
+    """A journal that stores nothing. `wal.DurableJournal` adds the files.
+
+    The methods with camel-case names are those that PySyncObj calls. Their positions count from the oldest entry in
+    memory, whereas an index identifies an entry in the whole cluster.
+    """
+
+    def __init__(self, entries: Sequence[LogEntry], snapshot: Snapshot | None = None) -> None:
+        """Begin with the given entries, which follow the snapshot if there is one."""
+        self.entries: list[LogEntry] = []
+        """The log without gaps. It is empty only while PySyncObj installs a snapshot."""
+        self.snapshot = snapshot
+        self.term = 0
+        self.voted_for: str | None = None
+        self.commit_index = 1
+        """The highest index known to be committed. After a restart it may be lower than it was."""
+        self.recovering = False
+        """Whether this peer may have promised more than the journal holds; see `raft.data_loss_recovery`."""
+        self.initial_peers: dict[str, str] = {}
+        """The names and addresses that a joining peer contacts until its log names the members."""
+        self.trailing_entries = TRAILING_ENTRIES
+        self.bytes_since_snapshot = 0
+        self.configurations = [NO_MEMBERS]
+        """The configuration as of the snapshot, followed by one for each later change."""
+        if snapshot is not None:
+            self.entries = [snapshot.previous_entry, snapshot.last_entry]
+            self.configurations = [snapshot.configuration]
+            self.commit_index = snapshot.index
+        for entry in entries:
+            self._append(entry)
+        self.stable_index = self.last_index
+        """Entries up to this index survive a power cut. No acknowledgment may go beyond it."""
+
+    @property
+    def first_index(self) -> int:
+        """The index of the oldest entry in memory."""
+        return self.entries[0][1]
+
+    @property
+    def last_index(self) -> int:
+        """The index of the newest entry."""
+        return self.entries[-1][1]
+
+    @property
+    def last_position(self) -> tuple[int, int]:
+        """The term and index of the newest entry. Of two logs, the more up-to-date one has the greater position."""
+        _, index, term = self.entries[-1]
+        return term, index
+
+    @property
+    def snapshot_index(self) -> int:
+        """The last index that the snapshot includes, or 0 if there is no snapshot."""
+        return 0 if self.snapshot is None else self.snapshot.index
+
+    @property
+    def is_synced(self) -> bool:
+        """Whether every entry is stable."""
+        return self.stable_index >= self.entries[-1][1]
+
+    @property
+    def is_writing(self) -> bool:
+        """Whether a `flush` is still in progress."""
+        return False
+
+    @property
+    def configuration(self) -> Configuration:
+        """The newest configuration, which is in force whether or not it is committed."""
+        return self.configurations[-1]
+
+    def configuration_at(self, index: int) -> Configuration:
+        """Return the configuration as of an entry that is not older than the snapshot."""
+        for configuration in reversed(self.configurations):
+            if configuration.index <= index:
+                return configuration
+        return self.configurations[0]
+
+    def term_at(self, index: int) -> int:
+        """Return the term of an entry between `first_index` and `last_index`."""
+        return self.entries[index - self.entries[0][1]][2]
+
+    def contains(self, index: int, term: int) -> bool:
+        """Return whether the log has this entry. Compacted entries were committed, so they match every leader's."""
+        if index < self.entries[0][1]:
+            return True
+        return index <= self.entries[-1][1] and self.term_at(index) == term
+
+    def size_after(self, index: int) -> int:
+        """Return the total size in bytes of the payloads after an entry."""
+        return sum(len(entry[0]) for entry in self.entries[max(0, index + 1 - self.first_index) :])
+
+    def set_snapshot(self, snapshot: Snapshot) -> None:
+        """Adopt a snapshot that PySyncObj has taken or installed. It is stored by the next `flush`."""
+        self.snapshot = snapshot
+        later_configurations = [each for each in self.configurations if each.index > snapshot.index]
+        self.configurations = [snapshot.configuration, *later_configurations]
+        self.bytes_since_snapshot = self.size_after(snapshot.index)
+
+    def set_recovering(self, recovering: bool) -> None:
+        """Record durably whether this peer is recovering from a loss of data."""
+        self.recovering = recovering
+
+    def flush(self) -> None:
+        """Start making all changes durable. `stable_index` advances when they are."""
+        self.stable_index = self.last_index
+
+    def sync(self) -> None:
+        """Make all changes durable before returning. No `flush` may be in progress."""
+        self.stable_index = self.last_index
+
+    def close(self, *, discard_changes: bool = False) -> None:
+        """Store the remaining changes, unless they are to be discarded, and release the files."""
+
+    def _append(self, entry: LogEntry) -> None:
+        payload, index, _ = entry
+        self.entries.append(entry)
+        self.bytes_since_snapshot += len(payload)
+        if payload.startswith(MEMBER_CHANGES):
+            self.configurations.append(self.configuration.after(MemberChange.decode(payload), index))
+
+    # PySyncObj's interface
+
+    def add(self, command: bytes, idx: int, term: int) -> None:
+        """Append an entry."""
+        self._append((command, idx, term))
+
+    def deleteEntriesFrom(self, entryFrom: int) -> None:
+        """Delete the entry at this position and all later ones, together with their membership changes."""
+        del self.entries[entryFrom:]
+        self.stable_index = min(self.stable_index, self.last_index)
+        while self.configuration.index > self.last_index:
+            self.configurations.pop()
+
+    def deleteEntriesTo(self, entryTo: int) -> None:
+        """Forget the entries before this position, except for a bounded trail."""
+        position = max(0, entryTo - self.trailing_entries)
+        trail_bytes = sum(len(entry[0]) for entry in self.entries[position:entryTo])
+        while trail_bytes > TRAILING_BYTES:
+            trail_bytes -= len(self.entries[position][0])
+            position += 1
+        del self.entries[:position]
+
+    def clear(self) -> None:
+        """Delete all entries, because the leader's snapshot replaces them."""
+        self.entries = []
+        self.configurations = [NO_MEMBERS]
+        self.stable_index = 0
+
+    def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
+        """Record term and vote durably."""
+        self.term = term
+        self.voted_for = votedForNodeId
+
+    def getCurrentTerm(self) -> int:
+        """Return the recorded term."""
+        return self.term
+
+    def getVotedForNodeId(self) -> str | None:
+        """Return the candidate that this peer voted for in that term."""
+        return self.voted_for
+
+    def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
+        """Record the commit index. It need not be durable, because the next leader repeats it."""
+        self.commit_index = raftCommitIndex
+
+    def getRaftCommitIndex(self) -> int:
+        """Return the recorded commit index."""
+        return self.commit_index
+
+    def __getitem__(self, position: Any) -> Any:
+        return self.entries[position]
+
+    def __len__(self) -> int:
+        return len(self.entries)

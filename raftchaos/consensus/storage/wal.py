@@ -1,0 +1,368 @@
+"""The durable journal: a write-ahead log with group commit, and the snapshot that it follows.
+
+The file `log` holds a header and then one checksummed record (`records.sealed`) for each batch of changes. One thread
+at a time writes and syncs a batch; entries that are added meanwhile form the next one, so the event loop never waits
+for the log. A *checkpoint* stores a new snapshot and replaces the log with the entries after it. Both files are written
+under other names and then renamed, so a crash at any moment leaves every acknowledged entry on disk.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from raftchaos import files
+from raftchaos.consensus.entries import LogEntry
+from raftchaos.consensus.storage.file_format import LOG_HEADER, SNAPSHOT_HEADER, check_version
+from raftchaos.consensus.storage.hard_state import HardStateFile
+from raftchaos.consensus.storage.journal import MemoryJournal
+from raftchaos.consensus.storage.snapshot import Snapshot
+from raftchaos.records import sealed
+from raftchaos.records.record import Record, pack, unpack
+
+logger = logging.getLogger(__name__)
+
+RunInThread = Callable[[Callable[[], None], Callable[[], None]], None]
+"""Runs the first function in a thread and, if it raised nothing, the second one on the event loop."""
+
+
+def run_inline(work: Callable[[], None], on_success: Callable[[], None]) -> None:
+    """Implement `RunInThread` for callers that have no event loop."""
+    work()
+    on_success()
+
+
+class LogHeader(Record, frozen=True):
+    """The first record of the log."""
+
+    cluster_id: str
+    name: str
+    initial_peers: dict[str, str]
+    snapshot_index: int
+    """The entries in the file follow this index."""
+
+
+class Batch(Record, frozen=True):
+    """The changes that one sync made durable."""
+
+    sequence: int
+    """A number that grows with every batch of this peer, also across checkpoints."""
+    commit_index: int
+    entries: list[LogEntry]
+    """New entries. They replace all earlier ones from the index of the first one on."""
+
+
+def encode_log(header: LogHeader, batch: Batch) -> bytes:
+    """Return the content of a log file that holds one batch."""
+    return LOG_HEADER + sealed.record(pack(header)) + sealed.record(pack(batch))
+
+
+class _LogContent(NamedTuple):
+    header: LogHeader
+    merged_batches: Batch
+    valid_bytes: int
+
+
+def _read_log(path: Path) -> _LogContent:
+    try:
+        data = path.read_bytes()
+    except FileNotFoundError:
+        raise files.corrupt(path, "it is missing, but other files of this peer exist") from None
+    check_version(path, data, LOG_HEADER)
+    try:
+        return _parse_log(data)
+    except ValueError as error:
+        raise files.corrupt(path, str(error)) from None
+
+
+def _parse_log(data: bytes) -> _LogContent:
+    if not data.startswith(LOG_HEADER):
+        raise ValueError(f"it does not begin with {LOG_HEADER!r}")
+    records = list(sealed.records(data[len(LOG_HEADER) :], len(LOG_HEADER)))
+    if len(records) < 2:
+        raise ValueError("its header or its first batch is missing")
+    header = unpack(records[0][1], LogHeader)
+    entries: list[LogEntry] = []
+    for _, body in records[1:]:
+        batch = unpack(body, Batch)
+        for entry in batch.entries:
+            position = entry[1] - header.snapshot_index - 1
+            if not 0 <= position <= len(entries):
+                raise ValueError(f"entry {entry[1]} follows entry {header.snapshot_index + len(entries)}")
+            entries[position:] = [entry]
+    last_index = header.snapshot_index + len(entries)
+    if batch.commit_index > last_index:
+        raise ValueError(f"it ends with entry {last_index}, but entry {batch.commit_index} was committed")
+    return _LogContent(header, replace(batch, entries=entries), valid_bytes=records[-1][0])
+
+
+def _read_snapshot(path: Path) -> Snapshot | None:
+    try:
+        data = path.read_bytes()
+    except FileNotFoundError:
+        return None
+    check_version(path, data, SNAPSHOT_HEADER)
+    try:
+        return Snapshot.decode(data)
+    except ValueError as error:
+        raise files.corrupt(path, str(error)) from None
+
+
+@dataclass(frozen=True, slots=True)
+class _Checkpoint:
+    snapshot: Snapshot | None
+    log_content: bytes
+    required: bool
+    """Whether the old log can no longer be continued. If it can, a full disk only postpones the checkpoint."""
+
+
+@dataclass(slots=True)
+class PendingWrite:
+    """The work of the writing thread."""
+
+    batch_record: bytes
+    checkpoint: _Checkpoint | None
+    last_index: int
+    """The index up to which the log is stable afterwards. A truncation in the meantime lowers it."""
+    complete: bool = False
+
+
+class DurableJournal(MemoryJournal):
+    """A journal in the files of a folder. Methods that write raise OSError, after which it must not be used."""
+
+    def __init__(self, directory: Path, *, cluster_id: str | None, name: str) -> None:
+        """Load the files. Nothing is changed unless all of them pass their checks.
+
+        Args:
+            directory: The folder that `bootstrap` created.
+            cluster_id: The cluster that the files must belong to, or None to accept any.
+            name: The peer that the files must belong to.
+
+        Raises:
+            DataCorrupt: A file is damaged, missing, or belongs to another peer. The error names the file.
+            MachineUnusable: A file has another format version.
+        """
+        self.path = directory / "log"
+        self.snapshot_path = directory / "snapshot"
+        self.run_in_thread: RunInThread = run_inline
+        self.pending_write: PendingWrite | None = None
+        self._descriptor = -1
+        self._unwritten: list[LogEntry] = []
+        self._commit_index_due = False
+        self._checkpoint_due = False
+
+        self.header, stored, valid_bytes = _read_log(self.path)
+        self._check_owner(cluster_id, name)
+        snapshot = _read_snapshot(self.snapshot_path)
+        later_entries = self._entries_after(snapshot, stored.entries)
+        try:
+            super().__init__(later_entries or [], snapshot)
+        except ValueError as error:
+            raise files.corrupt(self.path, f"a membership change is invalid: {error}") from None
+        self._checkpoint_required = later_entries is None
+        self.initial_peers = self.header.initial_peers
+        self.commit_index = max(self.commit_index, stored.commit_index)
+        self._written_commit_index = self.commit_index
+        self._sequence = stored.sequence
+
+        self._hard_state = HardStateFile(directory / "vote")
+        try:
+            self._resume(valid_bytes)
+        except BaseException:
+            self.close(discard_changes=True)
+            raise
+
+    def _check_owner(self, cluster_id: str | None, name: str) -> None:
+        header = self.header
+        if header.name != name or cluster_id not in (None, header.cluster_id):
+            raise files.corrupt(
+                self.path,
+                f"it belongs to peer {header.name!r} of cluster {header.cluster_id}, "
+                f"expected {name!r} of {cluster_id or header.cluster_id}",
+            )
+
+    def _entries_after(self, snapshot: Snapshot | None, entries: list[LogEntry]) -> list[LogEntry] | None:
+        """Return the entries that follow the snapshot, or None if the log does not lead up to it.
+
+        The log is older than the snapshot if the peer stopped between the two renames of a checkpoint.
+        """
+        covered = (0 if snapshot is None else snapshot.index) - self.header.snapshot_index
+        if covered < 0:
+            problem = "it is missing" if snapshot is None else f"it ends with entry {snapshot.index}"
+            first_index = self.header.snapshot_index + 1
+            raise files.corrupt(self.snapshot_path, f"{problem}, but the log begins with entry {first_index}")
+        if snapshot is None or covered == 0:
+            return entries
+        if covered <= len(entries) and entries[covered - 1][2] == snapshot.term:
+            return entries[covered:]
+        return None
+
+    def _resume(self, valid_bytes: int) -> None:
+        self.term = self._hard_state.state.term
+        self.voted_for = self._hard_state.state.voted_for
+        if self.term < self.term_at(self.last_index):
+            raise files.corrupt(self._hard_state.path, f"its term {self.term} is older than the last entry of the log")
+        self._descriptor = os.open(self.path, os.O_WRONLY | os.O_APPEND)
+        torn_bytes = os.fstat(self._descriptor).st_size - valid_bytes
+        if torn_bytes:
+            logger.warning("%s: cut off an incomplete last record of %d bytes", self.path, torn_bytes)
+            os.ftruncate(self._descriptor, valid_bytes)
+        # A killed process may have left changes that only the kernel has.
+        os.fdatasync(self._descriptor)
+        files.sync_folder(self.path.parent)
+        self._hard_state.detect_restore(self._sequence)
+        self.recovering = self._hard_state.state.recovering
+
+    # Changes
+
+    def add(self, command: bytes, idx: int, term: int) -> None:
+        """Append an entry, which the next `flush` writes."""
+        super().add(command, idx, term)
+        self._unwritten.append(self.entries[-1])
+
+    def deleteEntriesFrom(self, entryFrom: int) -> None:
+        """Delete the entry at this position and all later ones. On disk, the entries added next replace them."""
+        super().deleteEntriesFrom(entryFrom)
+        self._unwritten = [entry for entry in self._unwritten if entry[1] <= self.last_index]
+        if self.pending_write is not None:
+            self.pending_write.last_index = min(self.pending_write.last_index, self.last_index)
+
+    def clear(self) -> None:
+        """Delete all entries. The files keep them until the checkpoint of the leader's snapshot is complete."""
+        super().clear()
+        self._checkpoint_required = True
+        if self.pending_write is not None:
+            self.pending_write.last_index = 0
+
+    def set_snapshot(self, snapshot: Snapshot) -> None:
+        """Adopt a snapshot. The next `flush` writes a checkpoint."""
+        super().set_snapshot(snapshot)
+        self._checkpoint_due = True
+
+    def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
+        """Sync term and vote before returning, so that no message can depend on a term that a crash would undo."""
+        self._hard_state.update(term=term, voted_for=votedForNodeId)
+        super().setCurrentTerm(term, votedForNodeId)
+
+    def set_recovering(self, recovering: bool) -> None:
+        """Sync the flag before returning."""
+        self._hard_state.update(recovering=recovering)
+        super().set_recovering(recovering)
+
+    def onOneSecondTimer(self) -> None:
+        """Store the commit index now and then, so that a restarted peer shows its state before it finds a leader."""
+        self._commit_index_due = self.commit_index != self._written_commit_index
+
+    def move_to_cluster(self, cluster_id: str) -> None:
+        """Make this the journal of another cluster. The next `flush` replaces the log in one step."""
+        self.header = replace(self.header, cluster_id=cluster_id, initial_peers={})
+        self._checkpoint_required = True
+
+    # Writing
+
+    def flush(self) -> None:
+        """Start writing and syncing all changes in a thread, unless the previous batch is still being written."""
+        if self.pending_write is None and self._has_changes():
+            self._write_batch(self.run_in_thread)
+
+    def sync(self) -> None:
+        """Write and sync all changes in the calling thread. No batch may be in progress."""
+        assert self.pending_write is None
+        if self._has_changes():
+            self._write_batch(run_inline)
+
+    @property
+    def is_writing(self) -> bool:
+        """Whether a batch is in progress."""
+        return self.pending_write is not None
+
+    def _has_changes(self) -> bool:
+        return bool(self._unwritten) or self._commit_index_due or self._checkpoint_due or self._checkpoint_required
+
+    def _write_batch(self, run: RunInThread) -> None:
+        self._sequence += 1
+        batch = Batch(self._sequence, self.commit_index, self._unwritten)
+        checkpoint = None
+        if self._checkpoint_due or self._checkpoint_required:
+            header = replace(self.header, snapshot_index=self.snapshot_index)
+            later_entries = self.entries[self.snapshot_index + 1 - self.first_index :]
+            log_content = encode_log(header, replace(batch, entries=later_entries))
+            checkpoint = _Checkpoint(self.snapshot, log_content, self._checkpoint_required)
+        write = PendingWrite(sealed.record(pack(batch)), checkpoint, self.last_index)
+        self.pending_write = write
+        self._unwritten = []
+        self._written_commit_index = self.commit_index
+        self._commit_index_due = False
+        self._checkpoint_due = False
+        self._checkpoint_required = False
+        run(lambda: self._write(write), self._finish_write)
+
+    def _write(self, write: PendingWrite) -> None:
+        """Run in the writing thread, which owns the descriptor until it is done."""
+        if write.checkpoint is not None and self._stage(write.checkpoint):
+            self._switch_files(write.checkpoint)
+        else:
+            files.write_all(self._descriptor, write.batch_record)
+            os.fdatasync(self._descriptor)
+        write.complete = True
+
+    def _stage(self, checkpoint: _Checkpoint) -> bool:
+        """Write the files of a checkpoint under temporary names. Return False if it has to be postponed."""
+        try:
+            if checkpoint.snapshot is not None:
+                files.write_new(_staged(self.snapshot_path), checkpoint.snapshot.encode())
+            files.write_new(_staged(self.path), checkpoint.log_content)
+        except OSError as error:
+            _staged(self.snapshot_path).unlink(missing_ok=True)
+            _staged(self.path).unlink(missing_ok=True)
+            if checkpoint.required or error.errno not in files.NO_ROOM:
+                raise
+            logger.warning("no disk space for a snapshot, so the log keeps growing: %s", error.strerror)
+            return False
+        return True
+
+    def _switch_files(self, checkpoint: _Checkpoint) -> None:
+        if checkpoint.snapshot is not None:
+            # The snapshot must be durable before the log that replaces its entries.
+            _staged(self.snapshot_path).rename(self.snapshot_path)
+            files.sync_folder(self.path.parent)
+        _staged(self.path).rename(self.path)
+        files.sync_folder(self.path.parent)
+        old_descriptor = self._descriptor
+        self._descriptor = os.open(self.path, os.O_WRONLY | os.O_APPEND)
+        os.close(old_descriptor)
+
+    def _finish_write(self) -> None:
+        assert self.pending_write is not None
+        self.stable_index = max(self.stable_index, self.pending_write.last_index)
+        self.pending_write = None
+
+    def close(self, *, discard_changes: bool = False) -> None:
+        """Sync the remaining changes and release the files. The writing thread must have ended.
+
+        Args:
+            discard_changes: Write nothing, because the replica has failed and its memory cannot be trusted.
+        """
+        try:
+            if self.pending_write is not None and self.pending_write.complete:
+                self._finish_write()
+            # After a failed write the end of the file is unknown, so nothing may be appended.
+            if self._descriptor >= 0 and self.pending_write is None and not discard_changes:
+                self.onOneSecondTimer()
+                self.sync()
+                self._hard_state.recreate(log_sequence=self._sequence)
+        finally:
+            self._hard_state.close()
+            if self._descriptor >= 0:
+                os.close(self._descriptor)
+                self._descriptor = -1
+
+
+def _staged(path: Path) -> Path:
+    return path.with_name(path.name + ".new")

@@ -1,0 +1,122 @@
+"""The first frame in each direction of a connection, in which a peer identifies itself or refuses the other."""
+
+from __future__ import annotations
+
+import logging
+import time
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct
+
+from raftchaos.address import parse_address
+from raftchaos.core.measures.minutes import MinuteCounts
+from raftchaos.errors import UsageError
+from raftchaos.records import wire
+from raftchaos.records.record import pack, unpack
+
+logger = logging.getLogger(__name__)
+
+PROTOCOL: Final = 2
+"""The version of `messages.SCHEMA` and of the entries in it. Peers with different versions do not connect."""
+MAX_HELLO_BYTES: Final = 4_096
+NOT_A_MEMBER: Final = "not a member of this cluster"
+"""The refusal from which a peer that was away learns of its removal."""
+_LOGGED_PER_HOST_AND_MINUTE: Final = 20
+
+_NonEmpty = Annotated[str, Meta(min_length=1)]
+
+
+class PeerIdentity(Struct, frozen=True):
+    """A peer as it presents itself. `config.ReplicaConfig` explains the fields."""
+
+    cluster_id: _NonEmpty
+    name: _NonEmpty
+    directory_id: _NonEmpty
+    incarnation: int
+    address: _NonEmpty
+
+
+class Hello(Struct, frozen=True, tag="hello"):
+    """The introduction of either side."""
+
+    identity: PeerIdentity
+    protocol: int = PROTOCOL
+    to: str | None = None
+    """The name of the peer that the connecting side expects."""
+    committed_configuration: int = 0
+    """The index of the newest configuration that the sender knows to be committed."""
+
+
+class Refusal(Struct, frozen=True, tag="refused"):
+    """The answer of a side that does not accept the connection."""
+
+    reason: str
+    configuration: int = 0
+    """The index of the configuration on which the refusal is based."""
+
+
+class HandshakeRefused(Exception):
+    """Raised when either side does not accept the connection."""
+
+    def __init__(self, reason: str, configuration: int = 0) -> None:
+        super().__init__(reason)
+        self.refusal = Refusal(reason, configuration)
+
+
+def encode(greeting: Hello | Refusal) -> bytes:
+    """Return the frame that holds a hello or a refusal."""
+    return wire.frame(pack(greeting))
+
+
+def parse_hello(body: bytes) -> Hello:
+    """Parse the body of a connection's first frame.
+
+    Raises:
+        HandshakeRefused: The frame holds a refusal.
+        ValueError: The frame holds neither a hello nor a refusal.
+    """
+    greeting: Hello | Refusal = unpack(body, Hello | Refusal)  # type: ignore[arg-type]  # msgspec accepts unions.
+    if isinstance(greeting, Refusal):
+        raise HandshakeRefused(greeting.reason[:200], greeting.configuration)
+    try:
+        parse_address(greeting.identity.address)
+    except UsageError as error:
+        raise ValueError(str(error)) from None
+    return greeting
+
+
+def check_compatible(hello: Hello, own_identity: PeerIdentity) -> None:
+    """Raise HandshakeRefused unless the sender is another peer of this cluster and speaks this protocol."""
+    if hello.protocol != PROTOCOL:
+        raise HandshakeRefused(f"found protocol {hello.protocol}, expected {PROTOCOL}")
+    if hello.identity.cluster_id != own_identity.cluster_id:
+        raise HandshakeRefused("the cluster ids differ")
+    if hello.to not in (None, own_identity.name):
+        raise HandshakeRefused(f"this is {own_identity.name}, not {hello.to}")
+    if hello.identity.name == own_identity.name:
+        raise HandshakeRefused(f"another peer already has the name {own_identity.name}")
+
+
+class RejectionLog:
+    """Logs why connections were closed, limited per host and minute so that a scanner cannot fill the log."""
+
+    def __init__(self) -> None:
+        self._counts = MinuteCounts()
+
+    def record(self, socket_address: Any, reason: str, detail: str = "") -> None:
+        """Log that the connection from a socket address was closed."""
+        is_known = isinstance(socket_address, tuple)
+        host = str(socket_address[0]) if is_known else "unknown address"
+        count = self._counts.note(host, time.monotonic())
+        if count > _LOGGED_PER_HOST_AND_MINUTE:
+            return
+        if count == _LOGGED_PER_HOST_AND_MINUTE:
+            logger.warning("closed many connections to the Raft port from %s; more are not logged for now", host)
+            return
+        source = f"{host}:{socket_address[1]}" if is_known else host
+        if reason == NOT_A_MEMBER:
+            logger.info("%s is not a member yet: this is normal while a peer joins, and it tries again", source)
+        elif detail:
+            logger.warning("closed a connection to the Raft port from %s: %s (%s)", source, reason, detail)
+        else:
+            logger.warning("closed a connection to the Raft port from %s: %s", source, reason)

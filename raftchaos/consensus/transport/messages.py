@@ -1,0 +1,95 @@
+"""The schema of every message between peers. Nothing else reaches PySyncObj, which does not validate its input."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from raftchaos.consensus.entries import Call
+
+_Fields = dict[str, type | tuple[type, ...]]
+
+LIBRARY_MESSAGES: Final[dict[str, _Fields]] = {
+    "request_vote": {"term": int, "last_log_term": int, "last_log_index": int},
+    "response_vote": {"term": int},
+    "append_entries": {"term": int, "commit_index": int, "prevLogIdx": int, "prevLogTerm": int, "entries": tuple},
+    "next_node_idx": {"next_node_idx": int, "reset": bool, "success": bool},
+    "timeout_now": {"term": int},
+    "apply_command": {"command": bytes},
+}
+"""PySyncObj's messages with their own fields."""
+
+_ADDED_FIELDS: Final[dict[str, _Fields]] = {
+    "append_entries": {"attempt": int},
+    "next_node_idx": {"term": int, "attempt": int, "recovering": bool},
+    "apply_command": {"attempt": int},
+}
+
+_OWN_MESSAGES: Final[dict[str, _Fields]] = {
+    "pre_vote": {"term": int, "round": int, "last_log_term": int, "last_log_index": int},
+    "pre_vote_granted": {"term": int, "round": int},
+    "later_term": {"term": int},
+    "ping": {"term": int, "round": int},
+    "pong": {"term": int, "round": int},
+    "command_refused": {"request_id": str, "attempt": int},
+    "read_index": {"id": str},
+    "read_index_reply": {"id": str, "index": (int, type(None))},
+    "recovery_status": {"recovering": bool},
+    "last_acknowledged": {"term": int, "index": int, "entry_term": int},
+    "last_start": {"directory": str, "incarnation": int},
+    "remove_me": {},
+    "application": {"body": dict},
+}
+
+SCHEMA: Final = {
+    kind: fields | _ADDED_FIELDS.get(kind, {}) for kind, fields in LIBRARY_MESSAGES.items()
+} | _OWN_MESSAGES
+_CHUNK_FIELDS: Final[_Fields] = {"serialized": tuple, "chunk_number": int}
+
+
+def validate(message: Any) -> dict[str, Any]:
+    """Return the message if it has exactly the fields of one of the types in `SCHEMA`.
+
+    Raises:
+        ValueError: The message is malformed. The error says how.
+    """
+    if not isinstance(message, dict):
+        raise ValueError(f"a message is a map, found a {type(message).__name__}")
+    kind = message.get("type")
+    if not isinstance(kind, str) or kind not in SCHEMA:
+        raise ValueError(f"unknown type of message {str(kind)[:40]!r}")
+    fields = SCHEMA[kind]
+    is_chunk = kind == "append_entries" and "serialized" in message
+    if is_chunk:
+        fields = fields | _CHUNK_FIELDS
+    _validate_fields(kind, message, fields)
+    if is_chunk:
+        if tuple(map(type, message["serialized"])) != (bytes, bool, bool) or message["entries"]:
+            raise ValueError("a snapshot chunk consists of data and two flags, and has no entries")
+    elif kind == "append_entries":
+        _validate_entries(message["prevLogIdx"], message["entries"])
+    elif kind == "apply_command":
+        Call.decode(message["command"])
+    return message
+
+
+def _validate_fields(kind: str, message: dict[str, Any], fields: _Fields) -> None:
+    for name, expected_type in fields.items():
+        value = message.get(name, ...)
+        if not isinstance(value, expected_type):
+            raise ValueError(f"{name!r} in a {kind!r} message is missing or has the wrong type")
+        if expected_type is int and value < 0:  # type: ignore[operator]  # It was just checked to be an int.
+            raise ValueError(f"{name!r} in a {kind!r} message is negative")
+    # The library acts on optional fields of its own, such as those of a split entry.
+    if len(message) != len(fields) + 1:
+        raise ValueError(f"a {kind!r} message has unknown fields")
+
+
+def _validate_entries(previous_index: int, entries: tuple[Any, ...]) -> None:
+    for expected_index, entry in enumerate(entries, previous_index + 1):
+        if not isinstance(entry, tuple) or len(entry) != 3:
+            raise ValueError("an entry consists of payload, index and term")
+        payload, index, term = entry
+        if not isinstance(payload, bytes) or not payload or type(index) is not int or type(term) is not int:
+            raise ValueError("an entry consists of payload, index and term")
+        if index != expected_index:
+            raise ValueError(f"found entry {index}, expected {expected_index}")

@@ -1,0 +1,422 @@
+"""The connections of one peer to the others.
+
+A new connection has to identify itself in time, in one small frame, as a peer of this cluster; nothing that it sends
+before has any effect. Each peer has at most one current connection. Frames are delivered only from that one, and
+nothing is sent again on the next.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import random
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final, Protocol
+
+from raftchaos import limits
+from raftchaos.address import parse_address
+from raftchaos.clock import Backoff
+from raftchaos.consensus import codec
+from raftchaos.consensus.config import ReplicaConfig
+from raftchaos.consensus.transport import handshake, messages
+from raftchaos.consensus.transport.connection import KEEPALIVE, Connection
+from raftchaos.consensus.transport.handshake import HandshakeRefused, Hello, PeerIdentity, Refusal, RejectionLog
+from raftchaos.errors import MachineUnusable, UsageError
+from raftchaos.identity.tls_listener import TlsListener, unfailing
+
+logger = logging.getLogger(__name__)
+
+CONNECT_TIMEOUT: Final = 0.25
+"""Seconds for a plain TCP connection. A new attempt is quicker than the kernel, which repeats a SYN after a second."""
+HANDSHAKE_TIMEOUT: Final = 1.0
+"""Seconds for a TLS connection, and again for the hello."""
+FIRST_RETRY: Final = 0.05
+LONGEST_RETRY: Final = 0.4
+LOWER_NAME_DELAY: Final = 1.0
+"""Of two peers, the one with the higher name connects. The other tries this much later, in case it has moved."""
+_ACCEPT_LOOP_TURNS: Final = 4
+"""Turns of the event loop within which an accepted socket gets its protocol object."""
+
+
+class NetworkListener(Protocol):
+    """The replica, as the network sees it. If one of the `on_` methods raises, `on_failure` gets the exception."""
+
+    @property
+    def leader(self) -> str | None:
+        """The current leader, if it is known."""
+
+    @property
+    def configuration_index(self) -> int:
+        """The index of the newest configuration."""
+
+    @property
+    def committed_configuration_index(self) -> int:
+        """The index of the newest committed configuration."""
+
+    def on_hello(self, peer: str, committed_configuration_index: int) -> None:
+        """Handle the hello of an authenticated peer of this cluster, before it is admitted or refused."""
+
+    def on_connected(self, peer: str) -> None:
+        """Handle a new current connection."""
+
+    def on_disconnected(self, peer: str) -> None:
+        """Handle the end of the current connection."""
+
+    def on_received(self, peer: str, message: dict[str, Any]) -> None:
+        """Handle a validated message."""
+
+    def on_status_change(self) -> None:
+        """Handle a change of `TcpNetwork.refused_by`."""
+
+    def on_failure(self, error: Exception) -> None:
+        """Stop the replica."""
+
+
+class TcpNetwork:
+    """Implements `raft.state.Network` with asyncio. Call `start` before use and `close` after."""
+
+    def __init__(self, config: ReplicaConfig, listener: NetworkListener, rng: random.Random) -> None:
+        self.identity = PeerIdentity(
+            config.cluster_id, config.name, config.directory_id, config.incarnation, config.advertise
+        )
+        self.rejections = RejectionLog()
+        self.refused_by: dict[str, Refusal] = {}
+        """The reason for which each peer refused the last attempt to connect."""
+        self.addresses: dict[str, str] = {}
+        """The members to stay connected to."""
+        self.connections: dict[str, Connection] = {}
+        """The current connection to each peer."""
+        self.idle_timeout = config.timeouts.idle_connection
+        self._listen_address = config.listen
+        self._tls = config.tls
+        self._listener = listener
+        self._rng = rng
+        self._directory_ids: dict[str, str] = {}
+        # These two are dicts rather than sets because their order matters.
+        self._unidentified: dict[Connection, None] = {}
+        self._open_connections: dict[Connection, None] = {}
+        self._connect_tasks: dict[str, asyncio.Task[None]] = {}
+        self._canceled_tasks: set[asyncio.Task[None]] = set()
+        self._keepalive_task: asyncio.Task[None] | None = None
+        self._plain_server: asyncio.Server | None = None
+        self._tls_server: TlsListener | None = None
+        self._closed = False
+
+    # Starting and closing
+
+    async def start(self) -> None:
+        """Bind the Raft port and begin to connect.
+
+        Raises:
+            MachineUnusable: The address cannot be bound.
+        """
+        host, port = parse_address(self._listen_address, any_port=True)
+        loop = asyncio.get_running_loop()
+        factory: Callable[[], asyncio.Protocol] = partial(Connection, self, None)
+        try:
+            if self._tls is not None:
+                self._tls_server = TlsListener(self._tls.server, factory, complain=self._on_tls_failure)
+                await self._tls_server.start(host, port, backlog=limits.HANDSHAKES_OPEN)
+            else:
+                factory = unfailing(factory)
+                self._plain_server = await loop.create_server(factory, host, port, backlog=limits.HANDSHAKES_OPEN)
+        except OSError as error:
+            raise MachineUnusable(
+                f"cannot listen for other peers on {self._listen_address}: {error.strerror or error}",
+                hint="another process may use the port; choose a free one with --raft-listen HOST:PORT",
+            ) from error
+        self._keepalive_task = loop.create_task(self._check_connections())
+        for name in self.addresses:
+            self._start_connecting(name)
+
+    async def close(self) -> None:
+        """Close the port and all connections, and wait until they are closed."""
+        self._abort_connections()
+        if self._plain_server is not None:
+            # asyncio leaks a socket that it is accepting while the server closes.
+            for listening_socket in self._plain_server.sockets:
+                asyncio.get_running_loop().remove_reader(listening_socket)
+            await _finish_accepting()
+            self._plain_server.close()
+            await self._plain_server.wait_closed()
+            await _finish_accepting()
+        await asyncio.gather(*self._tasks(), return_exceptions=True)
+        self._connect_tasks.clear()
+        if self._tls_server is not None:
+            await self._tls_server.wait_closed()
+        while self._open_connections:
+            await next(iter(self._open_connections)).closed.wait()
+
+    def abort(self) -> None:
+        """Close the port and all connections without waiting."""
+        self._abort_connections()
+        if self._plain_server is not None:
+            self._plain_server.close()
+
+    def _tasks(self) -> list[asyncio.Task[None]]:
+        tasks = [*self._connect_tasks.values(), *self._canceled_tasks]
+        if self._keepalive_task is not None:
+            tasks.append(self._keepalive_task)
+        return tasks
+
+    def _abort_connections(self) -> None:
+        self._closed = True
+        for task in self._tasks():
+            task.cancel()
+        if self._tls_server is not None:
+            self._tls_server.close()
+        for connection in list(self._open_connections):
+            connection.abort()
+
+    # The replica's interface
+
+    def add_peer(self, name: str, address: str) -> None:
+        """Keep a connection to this peer from now on, or change its address."""
+        self.addresses[name] = address
+        if self._keepalive_task is not None:
+            self._start_connecting(name)
+
+    def remove_peer(self, name: str) -> None:
+        """Close the connection to this peer and stop accepting it as a member."""
+        self.addresses.pop(name, None)
+        self._directory_ids.pop(name, None)
+        self.refused_by.pop(name, None)
+        task = self._connect_tasks.pop(name, None)
+        if task is not None:
+            task.cancel()
+            self._canceled_tasks.add(task)
+            task.add_done_callback(self._canceled_tasks.discard)
+        if name in self.connections:
+            self.connections[name].close()
+
+    def send(self, name: str, message: dict[str, Any]) -> bool:
+        """Send a message, and return False if that was not possible."""
+        connection = self.connections.get(name)
+        return connection is not None and connection.send(codec.dumps(message))
+
+    def unsent_bytes(self, name: str) -> int:
+        """Return the number of bytes that wait to be sent to a peer."""
+        connection = self.connections.get(name)
+        return 0 if connection is None else connection.unsent_bytes
+
+    # Outgoing connections
+
+    def _start_connecting(self, name: str) -> None:
+        if name not in self._connect_tasks and not self._closed:
+            self._connect_tasks[name] = asyncio.get_running_loop().create_task(self._stay_connected(name))
+
+    async def _stay_connected(self, name: str) -> None:
+        backoff = Backoff(FIRST_RETRY, LONGEST_RETRY)
+        delay = LOWER_NAME_DELAY if self.identity.name < name else 0.0
+        await asyncio.sleep(delay)
+        while True:
+            if name in self.connections:
+                await self.connections[name].closed.wait()
+                backoff.reset()
+                await asyncio.sleep(delay)
+            else:
+                await self._connect(name)
+                await asyncio.sleep(backoff.next() * (0.5 + self._rng.random()))
+
+    async def _connect(self, name: str) -> None:
+        context = None if self._tls is None else self._tls.client
+        connection = Connection(self, name)
+        connected_in_time = False
+        try:
+            host, port = parse_address(self.addresses[name])
+            async with asyncio.timeout(HANDSHAKE_TIMEOUT if context else CONNECT_TIMEOUT):
+                await asyncio.get_running_loop().create_connection(
+                    lambda: connection, host, port, ssl=context, server_hostname=name if context else None
+                )
+            connected_in_time = True
+            async with asyncio.timeout(HANDSHAKE_TIMEOUT):
+                await connection.handshake_ended.wait()
+        except (OSError, TimeoutError, UsageError) as error:
+            self._report_tls_problem(name, error)
+        finally:
+            # A hello can be processed in the same turn of the loop in which the attempt times out.
+            if not (connected_in_time and connection.is_identified):
+                connection.abandon()
+
+    def _report_tls_problem(self, name: str, error: BaseException | None) -> None:
+        """Log a failed attempt if TLS caused it. Unlike a peer that is down, such a problem does not go away."""
+        if self._tls is None or self._closed or name in self.connections or name not in self.addresses:
+            return
+        if error is not None:
+            reason = self._tls.explain(error)
+        elif name in self.refused_by:
+            return
+        else:
+            # In TLS 1.3 a server rejects a certificate after the handshake, and asyncio does not send the alert.
+            reason = "it closed the connection after the TLS handshake; if it refused our certificate, its log says why"
+        if reason and self.refused_by.get(name) != Refusal(reason):
+            self.refused_by[name] = Refusal(reason)
+            logger.warning("cannot connect to %s at %s: %s", name, self.addresses[name], reason)
+
+    def _on_tls_failure(self, socket_address: object, error: BaseException) -> None:
+        assert self._tls is not None
+        self.rejections.record(socket_address, self._tls.explain(error) or "it did not finish its TLS handshake")
+
+    # The handshake
+
+    def on_opened(self, connection: Connection) -> None:
+        """Introduce this peer on an outgoing connection, or wait for the hello on an incoming one."""
+        self._open_connections[connection] = None
+        if self._closed:
+            connection.abort()
+        elif connection.is_outgoing:
+            self._send_hello(connection, to=connection.peer)
+        else:
+            if len(self._unidentified) >= limits.HANDSHAKES_OPEN:
+                oldest = next(iter(self._unidentified))
+                reason = "too many connections that have not identified themselves"
+                self.rejections.record(oldest.socket_address, reason)
+                oldest.abort()
+            self._unidentified[connection] = None
+
+    def on_first_frame(self, connection: Connection, body: bytes) -> bool:
+        """Check the other side's hello, and return whether this becomes the peer's current connection."""
+        try:
+            hello = self._authenticate(connection, body)
+            if not self._notify(self._listener.on_hello, hello.identity.name, hello.committed_configuration):
+                return False
+            self._admit(connection, hello.identity)
+        except ValueError as error:
+            self.rejections.record(connection.socket_address, "it does not speak raftchaos", str(error)[:200])
+            return False
+        except HandshakeRefused as error:
+            self._on_refusal(connection, error.refusal)
+            return False
+        if not connection.is_outgoing:
+            connection.peer = hello.identity.name
+            self._send_hello(connection, to=None)
+        connection.peer_incarnation = hello.identity.incarnation
+        self._unidentified.pop(connection, None)
+        return self._make_current(connection, hello.identity.name)
+
+    def _send_hello(self, connection: Connection, to: str | None) -> None:
+        hello = Hello(self.identity, to=to, committed_configuration=self._listener.committed_configuration_index)
+        connection.write(handshake.encode(hello))
+
+    def _authenticate(self, connection: Connection, body: bytes) -> Hello:
+        try:
+            hello = handshake.parse_hello(body)
+        except HandshakeRefused:
+            # A refusal can make this peer believe that it was removed, so it must come from the peer that was called.
+            if connection.peer is not None:
+                self._check_certificate(connection, connection.peer, directory_id=None)
+            raise
+        handshake.check_compatible(hello, self.identity)
+        self._check_certificate(connection, hello.identity.name, hello.identity.directory_id)
+        if self._tls is not None and self._tls.revoked(hello.identity.directory_id):
+            raise HandshakeRefused(handshake.NOT_A_MEMBER)
+        return hello
+
+    def _check_certificate(self, connection: Connection, name: str, directory_id: str | None) -> None:
+        if self._tls is None:
+            return
+        if problem := self._tls.misnamed(connection.certificate, self.identity.cluster_id, name, directory_id):
+            raise HandshakeRefused(problem)
+
+    def _admit(self, connection: Connection, peer: PeerIdentity) -> None:
+        """Raise HandshakeRefused unless the peer is a member, or may be one that this peer does not know of yet.
+
+        A peer without a leader may have missed any number of membership changes. A member that has joined since then
+        may be the leader, or may need this peer's vote.
+        """
+        may_be_outdated = self._listener.leader is None
+        if connection.peer not in (None, peer.name):
+            raise HandshakeRefused(f"expected {connection.peer}, but {peer.name} answered")
+        if peer.name not in self.addresses:
+            if not may_be_outdated or len(self.connections.keys() - self.addresses.keys()) >= limits.NODES:
+                raise HandshakeRefused(handshake.NOT_A_MEMBER)
+            return
+        if self._directory_ids.get(peer.name, peer.directory_id) != peer.directory_id and not may_be_outdated:
+            raise HandshakeRefused(f"the name {peer.name} belongs to another data directory; remove the old peer first")
+        self._directory_ids[peer.name] = peer.directory_id
+        if not connection.is_outgoing:
+            self.addresses[peer.name] = peer.address
+
+    def _on_refusal(self, connection: Connection, refusal: Refusal) -> None:
+        if connection.peer is None:
+            self.rejections.record(connection.socket_address, refusal.reason)
+            connection.write(handshake.encode(Refusal(refusal.reason, self._listener.configuration_index)))
+        elif connection.peer not in self.connections:
+            self.refused_by[connection.peer] = refusal
+            self._listener.on_status_change()
+
+    def _make_current(self, connection: Connection, name: str) -> bool:
+        old = self.connections.get(name)
+        if old is not None:
+            # If both peers have connected at once, both keep the connection that the higher name opened.
+            preferred_is_outgoing = self.identity.name > name
+            old_is_preferred = old.is_outgoing == preferred_is_outgoing != connection.is_outgoing
+            if old_is_preferred and old.peer_incarnation == connection.peer_incarnation and not old.is_closing:
+                return False
+            self._forget(old)
+            old.abort()
+        self.connections[name] = connection
+        self.refused_by.pop(name, None)
+        return self._notify(self._listener.on_connected, name)
+
+    # Established connections
+
+    def on_frame(self, connection: Connection, body: bytes) -> bool:
+        """Deliver a message. Return False if it is invalid or the connection has been replaced."""
+        if connection.peer is None or self.connections.get(connection.peer) is not connection:
+            return False
+        try:
+            message = messages.validate(codec.loads(body))
+        except ValueError as error:
+            reason = f"{connection.peer} sent an invalid message"
+            self.rejections.record(connection.socket_address, reason, str(error)[:200])
+            return False
+        return self._notify(self._listener.on_received, connection.peer, message)
+
+    def on_closed(self, connection: Connection, error: Exception | None) -> None:
+        """Forget a connection that has ended."""
+        if connection.peer is not None and connection.was_established and not connection.is_identified:
+            self._report_tls_problem(connection.peer, error)
+        self._open_connections.pop(connection, None)
+        self._forget(connection)
+
+    def _forget(self, connection: Connection) -> None:
+        self._unidentified.pop(connection, None)
+        if connection.peer is not None and self.connections.get(connection.peer) is connection:
+            del self.connections[connection.peer]
+            self._notify(self._listener.on_disconnected, connection.peer)
+
+    def _notify(self, callback: Callable[..., None], *arguments: Any) -> bool:
+        """Call the replica unless it has stopped, and return whether it still runs."""
+        if self._closed:
+            return False
+        try:
+            callback(*arguments)
+        except Exception as error:  # noqa: BLE001 - The replica stops and reports it, whatever it is.
+            self._listener.on_failure(error)
+            return False
+        return True
+
+    async def _check_connections(self) -> None:
+        """Send keepalives, and close connections that are silent, unidentified, or from peers that are no members."""
+        interval = self.idle_timeout / 4
+        while True:
+            await asyncio.sleep(interval)
+            current_time = asyncio.get_running_loop().time()
+            for name, connection in list(self.connections.items()):
+                if current_time - connection.received_at > self.idle_timeout:
+                    connection.abort()
+                elif name not in self.addresses and self._listener.leader not in (None, name):
+                    connection.close()  # Its next attempt is refused, which tells it that it is not a member.
+                elif current_time - connection.written_at > interval:
+                    connection.write(KEEPALIVE)
+            for connection in list(self._unidentified):
+                if current_time + interval - connection.opened_at > limits.HANDSHAKE:
+                    self.rejections.record(connection.socket_address, "it did not identify itself in time")
+                    connection.abort()
+
+
+async def _finish_accepting() -> None:
+    for _ in range(_ACCEPT_LOOP_TURNS):
+        await asyncio.sleep(0)

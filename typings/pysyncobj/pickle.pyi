@@ -1,6 +1,0 @@
-from typing import Any
-
-dump: Any
-dumps: Any
-load: Any
-loads: Any
