@@ -49,9 +49,10 @@ class MembershipChanges:
     async def _wait_until_applied(self, term: int, index: int) -> None:
         try:
             await self._wait_as_leader(term, lambda: self._state.library.applied_index >= index)
-        except Conflict:
+        except (Conflict, NoQuorum):
             raise OutcomeUnknown(
-                "leadership changed during the membership change", hint="see `raftchaos node list`, then try again"
+                "this peer stopped leading during the membership change",
+                hint="see `raftchaos node list`, then try again",
             ) from None
 
     # Adding
@@ -157,9 +158,13 @@ class MembershipChanges:
         while state.name in state.configuration and asyncio.get_running_loop().time() < deadline:
             if state.leader is not None and not state.is_leader:
                 state.network.send(state.leader, {"type": "remove_me"})
-            with contextlib.suppress(TimeoutError):
+            try:
                 async with asyncio.timeout(_REMOVAL_REQUEST_INTERVAL):
                     await self._waiters.until(lambda: state.name not in state.configuration)
+            except TimeoutError:
+                continue
+            except NoQuorum:
+                raise OutcomeUnknown(f"{state.name} stopped after it had requested its removal") from None
         if state.name in state.configuration and not self._is_removed():
             raise OutcomeUnknown(f"the removal of {state.name} was requested, but not confirmed within {timeout:g} s")
 

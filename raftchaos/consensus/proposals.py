@@ -124,6 +124,7 @@ class Proposals:
     def _submit(self, proposal: _Proposal) -> None:
         state = self._node.state
         if state.leader is None or self._closed:
+            proposal.route = None
             return
         self._attempts += 1
         proposal.last_attempt = self._attempts

@@ -155,6 +155,7 @@ class Replica:
         """Stop without notice to the other peers, and leave complete files."""
         self._driver.stop()
         self._proposals.close("this peer is stopping")
+        self.node.read_index.fail_all()
         self.waiters.close()
         await self.network.close()
         await self._driver.wait_for_writes()
@@ -175,6 +176,7 @@ class Replica:
         self._driver.stop()
         self.network.abort()
         self._proposals.close(f"this peer's replica has stopped ({self.failure})")
+        self.node.read_index.fail_all()
         self.waiters.close()
         self.stopped.set()
         self.on_status_change()

@@ -136,6 +136,7 @@ MUTANTS = (
     correction("the only voter waits for its sync", "leader_may_tick", "return True"),
     correction("the only voter syncs its no-op", "sync_before_committing_alone", "pass"),
     correction("one membership change at a time", "previous_change_is_committed", "return True"),
+    correction("a change is synced before it is sent", "may_send_entries", "return True"),
     correction("voters follow from the log", "take_voters_from_log", "pass"),
     Mutant("a deposed leader forwards no decisions", "consensus.raft.node:RaftNode._send_forwarded_command", "attempt",
            CORRECTIONS, "True"),
@@ -186,7 +187,7 @@ MUTANTS = (
     Mutant("only a member ends as removed", "peer.ending:Ending.removed", "voted", REPLACED,
            "return self._replica.removed"),
     Mutant("who is declined looks whether to end", "consensus.transport.tcp:TcpNetwork._on_refusal", "on_status_change",
-           f"{TRANSCRIPT}[a_peer_that_was_away_while_it_was_removed]", "pass"),
+           "unit/consensus/test_members.py::test_a_peer_that_had_its_removal_but_not_its_commit_learns_it", "pass"),
     Mutant("a promotion is answered when it is done", "agent.membership:Membership._promote", "add_voter", OBSERVERS,
            "pass"),
     # ---- what a peer runs

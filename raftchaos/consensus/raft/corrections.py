@@ -182,6 +182,15 @@ def previous_change_is_committed(state: RaftState) -> bool:
     return state.configuration.index <= state.library.commit_index
 
 
+def may_send_entries(state: RaftState) -> bool:
+    """Rule: a peer whose removal is uncommitted may be needed as the next leader (dissertation, 4.2.2).
+
+    The library cannot lead without counting itself, so such a peer does not campaign. If it had its removal and the
+    leader lost that entry in a crash, neither could win. A leader therefore syncs a change before it sends it.
+    """
+    return state.configuration.index <= state.journal.stable_index
+
+
 def take_voters_from_log(state: RaftState) -> None:
     """Rule: a peer uses the newest configuration in its log, committed or not (dissertation, 4.1).
 

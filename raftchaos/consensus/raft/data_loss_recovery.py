@@ -44,7 +44,7 @@ class DataLossRecovery:
         self._request_id = ""
         self._proposed_at = LONG_AGO
         self._confirmed_index = math.inf
-        self._contact_deadline = math.inf
+        self._contact_deadline: float | None = None
         self.has_recovered = False
         """Whether a recovery has ended since this peer started."""
         if state.journal.recovering:
@@ -100,12 +100,15 @@ class DataLossRecovery:
         """
         state = self._state
         state.newest_committed_configuration = max(state.newest_committed_configuration, committed_index)
-        if state.is_leader and state.is_only_voter and state.has_outdated_configuration:
+        if not (state.is_only_voter and state.has_outdated_configuration):
+            return
+        if state.is_leader:
             raise MachineUnusable(
                 f"{state.name} runs as the only voter, but {peer} knows that the members have changed since then: "
                 "this data directory was restored from an older backup",
                 hint="keep a copy of the data directory, remove the node, and let it join again with an empty one",
             )
+        self.report_data_loss(f"it is the only voter in its own log, but {peer} knows of later members")
 
     def on_status(self, peer: str, message: Message) -> None:
         """Record whether a peer is recovering, from any message that says so."""
@@ -119,7 +122,7 @@ class DataLossRecovery:
         logger.warning("%s will not vote until it has caught up with its cluster: %s", state.name, evidence)
         self._request_id = f"{state.name}:{state.rng.getrandbits(64):x}"
         self._confirmed_index = math.inf
-        self._contact_deadline = now() + CONTACT_TIMEOUT
+        self._contact_deadline = None
 
     def _announce_status(self) -> None:
         state = self._state
@@ -138,6 +141,8 @@ class DataLossRecovery:
     def advance(self) -> None:
         """Take the next step of a recovery that is in progress."""
         state = self._state
+        if self._contact_deadline is None:  # The wait begins only now, after the log has been replayed.
+            self._contact_deadline = now() + CONTACT_TIMEOUT
         if self._confirmed_index <= state.journal.stable_index:
             logger.info("%s has caught up with its cluster", state.name)
             self._finish()

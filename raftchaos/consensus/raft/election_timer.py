@@ -32,7 +32,11 @@ class ElectionTimer:
         self._transfer_term: int | None = None
         """The term whose leader has asked this peer to take over."""
         self.restart()
-        if state.is_only_voter:
+        self.expire_if_only_voter()
+
+    def expire_if_only_voter(self) -> None:
+        """Skip the timeout if this peer can elect itself, because there is no leader to wait for."""
+        if self._state.is_only_voter and self._may_campaign():
             self.deadline = now()
 
     def restart(self) -> None:
@@ -91,7 +95,8 @@ class ElectionTimer:
             state.send_to_voters(
                 {"type": "pre_vote", "round": self._round, "last_log_term": last_term, "last_log_index": last_index}
             )
-        elif now() - self._leader_heard_at > state.timeouts.idle_connection:
+        # A leader that has stepped down stays connected, and tells no one.
+        if now() - self._leader_heard_at > state.timeouts.idle_connection:
             state.set_leader(None)
 
     def _may_campaign(self) -> bool:

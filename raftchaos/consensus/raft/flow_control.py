@@ -59,6 +59,8 @@ class FlowControl:
         self._state = state
         self._membership = membership
         self.progress: dict[str, Progress] = {}
+        self.highest_acknowledged: dict[str, int] = {}
+        """The most that each follower has acknowledged in this term. Unlike `Progress`, it outlives connections."""
         self._attempts = 0
         self._urgent: set[str] = set()
         """Followers that get a message in the next tick, even if they are observers."""
@@ -79,6 +81,7 @@ class FlowControl:
         for name in self.progress:
             self._state.library.remove_follower(name)
         self.progress.clear()
+        self.highest_acknowledged.clear()
         self._urgent.clear()
 
     def update_followers(self, next_index: int) -> None:
@@ -87,6 +90,7 @@ class FlowControl:
         followers = {*self._membership.prompt_followers, *self._membership.paced_followers}
         for name in self.progress.keys() - followers:
             del self.progress[name]
+            self.highest_acknowledged.pop(name, None)
             self._urgent.discard(name)
             library.remove_follower(name)
         for name in sorted(followers - self.progress.keys()):
@@ -143,6 +147,7 @@ class FlowControl:
         if reply["recovering"]:
             return  # It may have promised a later leader to ignore this one, so it must not count.
         progress.match_index = max(progress.match_index, index)
+        self.highest_acknowledged[name] = max(self.highest_acknowledged.get(name, 0), index)
         if name in self._membership.prompt_followers:
             self._count(name, progress)  # Even without progress, this shows the library that the follower is alive.
             state.owner.wake()
@@ -240,7 +245,7 @@ class FlowControl:
         return progress.sent_index < self._state.journal.first_index
 
     def _must_wait(self, progress: Progress, new_snapshots: int = 0) -> bool:
-        if progress.in_flight_bytes >= WINDOW_BYTES:
+        if progress.in_flight_bytes >= WINDOW_BYTES or not corrections.may_send_entries(self._state):
             return True
         return self._needs_snapshot(progress) and self._snapshots_in_flight() + new_snapshots >= CONCURRENT_SNAPSHOTS
 

@@ -119,6 +119,7 @@ class RaftNode:
             self.follower.acknowledge()
         if state.journal.recovering:
             self.recovery.advance()
+            self.election_timer.expire_if_only_voter()
         state.owner.on_tick()
 
     def next_tick_at(self) -> float:
@@ -193,7 +194,7 @@ class RaftNode:
             self.flow_control.end_term()
             self.membership.end_term()
             self.leader.end_transfer()
-            self.read_index.end_term()
+            self.read_index.fail_all()
         if state.is_leader:
             self.flow_control.begin_term()
             self.leader.begin_term()
@@ -268,10 +269,8 @@ class RaftNode:
         state = self.state
         state.connected.add(peer)
         state.owner.on_peer_connected(peer)
-        self.recovery.on_connected(peer, self.flow_control.match_index(peer))
+        self.recovery.on_connected(peer, self.flow_control.highest_acknowledged.get(peer, 0))
         self.flow_control.on_connected(peer)
-        if peer in state.configuration.voters:
-            self.read_index.ping_voters()
         state.owner.on_status_change()
 
     def on_disconnected(self, peer: str) -> None:

@@ -10,8 +10,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple
 
-from raftchaos.consensus.pysyncobj_adapter import Message
-from raftchaos.consensus.raft.state import RaftState
+from raftchaos.consensus.pysyncobj_adapter import Message, now
+from raftchaos.consensus.raft.state import LONG_AGO, RaftState
 
 ReadCallback = Callable[[int | None], None]
 """Receives the index that a read must wait for, or None if this peer does not lead."""
@@ -30,6 +30,7 @@ class ReadIndex:
         self._state = state
         self._pending: deque[_PendingRead] = deque()
         self._round = 0
+        self._round_started_at = LONG_AGO
         self._answered_round: dict[str, int] = {}
 
     def confirm(self, callback: ReadCallback) -> None:
@@ -46,19 +47,18 @@ class ReadIndex:
     def advance(self) -> None:
         """Start a round if a read waits for one, and answer the reads that are confirmed."""
         state = self._state
-        if self._pending and self._pending[-1].round > self._round:
-            self.ping_voters()
+        if not self._pending:
+            return
+        # A round is repeated because a voter may have missed it: it was disconnected, recovering, or not yet a voter.
+        if self._pending[-1].round > self._round or now() >= self._round_started_at + state.timeouts.heartbeat:
+            self._round += 1
+            self._round_started_at = now()
+            state.send_to_voters({"type": "ping", "round": self._round})
         while self._pending and state.leader_ready and self._is_confirmed(self._pending[0].round):
             read = self._pending.popleft()
             read.callback(read.commit_index)
 
-    def ping_voters(self) -> None:
-        """Start a new round if any read is waiting. Its answers also confirm all earlier rounds."""
-        if self._pending:
-            self._round += 1
-            self._state.send_to_voters({"type": "ping", "round": self._round})
-
-    def end_term(self) -> None:
+    def fail_all(self) -> None:
         """Fail all waiting reads, because this peer no longer leads."""
         self._answered_round.clear()
         while self._pending:

@@ -290,3 +290,15 @@ def test_a_truncated_membership_change_is_undone(make_cluster: MakeCluster) -> N
     assert (peer.state.library.other_voters, set(peer.addresses)) == ({"a"}, {"a"})
     peer.receive("c", append_entries(2, START, [(NO_OP, 5, 2)]))
     assert (peer.state.library.other_voters, set(peer.addresses)) == ({"a", "c"}, {"a", "c"})
+
+
+def test_a_leader_that_crashes_while_it_removes_the_other_voter_is_replaced(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster("ab")
+    cluster.start("ab")
+    leader = cluster.elect("a")
+    leader.journal.stalled = True
+    leader.node.leader.change_members(leader.state.configuration.removal_of("b"))
+    cluster.run(0.2)
+    cluster.crash("a")
+    cluster.start("a")
+    cluster.run_until(cluster.leader)

@@ -99,6 +99,8 @@ def test_the_leader_notices_a_rollback_that_left_no_trace(make_cluster: MakeClus
     cluster.write("acknowledged")
     cluster.run(0.1)
     restore(cluster, "b", backups, detected=False)
+    cluster.disconnect("a", "b")  # The first report is lost with its connection.
+    cluster.heal()
     cluster.run_until(lambda: cluster["b"].journal.recovering)
     cluster.run_until(lambda: not cluster["b"].journal.recovering)
 
@@ -133,7 +135,7 @@ def test_a_restored_single_peer_starts_in_a_term_that_it_cannot_have_used(make_c
     cluster.disks["a"].recovering = True
     cluster.start("a")
     assert "force-new-cluster" not in quorum_error(cluster["a"])
-    cluster.run_until(cluster.leader, timeout=CONTACT_TIMEOUT + 1.5)
+    cluster.run_until(cluster.leader, timeout=CONTACT_TIMEOUT + 0.7)
     cluster.write("w")
     assert cluster["a"].state.term > 1_000
 
@@ -145,6 +147,14 @@ def test_a_single_peer_does_not_lead_once_it_knows_of_later_members(make_cluster
     cluster["a"].node.recovery.on_peer_configuration("b", committed_index=9)
     cluster.run(60)
     assert cluster.leaders == {}
+
+
+def test_a_single_peer_that_hears_of_later_members_just_before_it_leads_does_not_vote(
+    make_cluster: MakeCluster,
+) -> None:
+    peer = VirtualPeer(make_cluster("a"), "a")
+    peer.node.recovery.on_peer_configuration("b", committed_index=9)
+    assert peer.journal.recovering
 
 
 def test_a_single_leader_stops_when_it_learns_of_later_members(make_cluster: MakeCluster) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
+from raftchaos.consensus.entries import VOTER_CHANGE, MemberChange
 from raftchaos.consensus.pysyncobj_adapter import Message
 from raftchaos.consensus.raft import leader as leader_module
 from tests.unit.consensus.virtual_cluster import (
@@ -138,3 +139,22 @@ def test_a_read_needs_answers_to_a_later_ping_and_an_entry_of_the_term(make_clus
     assert read_indexes == [6, 6]
     leader.receive("c", {"type": "later_term", "term": 2})
     assert read_indexes == [6, 6, None]
+
+
+def test_a_read_is_confirmed_by_a_voter_that_missed_the_first_ping(led_by_a: VirtualCluster) -> None:
+    led_by_a.crash("c")
+    leader = led_by_a["a"]
+    read_indexes: list[int | None] = []
+    leader.node.read_index.confirm(read_indexes.append)
+    leader.tick()
+    leader.node.leader.change_members(MemberChange(VOTER_CHANGE, "add", "x", "x:1"))
+    led_by_a.run_until(lambda: read_indexes, timeout=0.2)
+    assert read_indexes != [None]
+
+
+def test_a_voter_forgets_a_leader_that_has_stepped_down(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster("abcde")
+    cluster.start("abcde")
+    cluster.elect("a")
+    cluster.isolate("ab")
+    cluster.run_until(lambda: cluster["b"].state.leader is None, timeout=3)

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.consensus.replica import Replica
-from raftchaos.errors import Conflict, NoQuorum, Refused
+from raftchaos.errors import Conflict, NoQuorum, OutcomeUnknown, Refused
 from raftchaos.subprocesses.launch import free_port
 from tests.unit.consensus.consensus_support import Machine, RealCluster, write
 from tests.waiting import until
@@ -192,3 +192,15 @@ async def test_the_removed_one_of_two_learns_it(cluster: RealCluster) -> None:
     await until(lambda: leaving.removed)
     assert leader.status().quorum.voters == (leader.name,)
     await leader.propose("w:1", b"alone")
+
+
+async def test_a_leader_that_stops_does_not_claim_that_a_pending_change_was_not_made(cluster: RealCluster) -> None:
+    await cluster.grow("a", "b", "c")
+    leader = await cluster.leader()
+    for name in cluster.followers():
+        cluster.replicas[name]._driver.stop()  # They stay connected, and acknowledge nothing.
+    removal = asyncio.create_task(leader.remove_member(cluster.followers()[0], timeout=30))
+    await asyncio.sleep(0)
+    await cluster.stop(leader.name)
+    with pytest.raises(OutcomeUnknown):
+        await removal
