@@ -1,21 +1,19 @@
-"""What the recording of a peer, or of all peers, shows: anomalies, insights, health, correlations, impact of a task."""
+"""What the recording of a peer shows: anomalies, insights, health, correlations, impact of a task."""
 
 from __future__ import annotations
 
 import time
-from functools import partial
 from typing import TYPE_CHECKING
 
 import click
 
 from raftchaos.cli.connection import ask
 from raftchaos.cli.names import TASKS, by_id
-from raftchaos.cli.options import client_options, scope_option
+from raftchaos.cli.options import client_options
 from raftchaos.cli.output import moment, plain, show, table
 
 if TYPE_CHECKING:
     from raftchaos.cli.tables import Table
-    from raftchaos.client.analytics import Scope
     from raftchaos.model.api.analytics import Anomalies, Anomaly, HealthScore, Impact, Recorded
 
 HOURS = click.option(
@@ -28,24 +26,23 @@ _LOOKED_AT = 130.0
 
 @click.command("anomalies")
 @HOURS
-@scope_option
 @client_options
-def anomalies(hours: float, scope: Scope, peers: str, output: str) -> None:
+def anomalies(hours: float, peers: str, output: str) -> None:
     """Show the anomalies at a peer: those that no fault explains first, then the worst first.
 
     \b
     Example:
       raftchaos analytics anomalies --hours 24 --peer 127.0.0.1:7482
-      raftchaos analytics anomalies --scope cluster
     """
-    found = ask(peers, lambda client: client.anomalies(time.time() - hours * 3600, scope=scope))
-    rows = table("id", "type", "metric", "nodes", "severity", "expected", "since", "until", "explained by")
+    found = ask(peers, lambda client: client.anomalies(time.time() - hours * 3600))
+    rows = table("id", "type", "metric", "node", "severity", "expected", "since", "until", "explained by")
     for one in found.anomalies:
         expected = "yes" if one.expected else "[red]no[/]"
         until = moment(one.closed_at) if one.closed_at else "open"
         causes = plain(", ".join(dict.fromkeys(run.partition("/")[0] for run in one.explained_by)))
-        nodes, severity = plain(", ".join(one.nodes) or one.node), f"{one.severity:.2f}"
-        rows.add_row(one.id, one.type, _where(one), nodes, severity, expected, moment(one.opened_at), until, causes)
+        node = plain(one.node)
+        severity = f"{one.severity:.2f}"
+        rows.add_row(one.id, one.type, _where(one), node, severity, expected, moment(one.opened_at), until, causes)
     _show_or_say(output, found, rows, _nothing_unusual(found, hours))
 
 
@@ -61,36 +58,34 @@ def _nothing_unusual(found: Anomalies, hours: float) -> str:
 
 
 @click.command("insights")
-@scope_option
 @client_options
-def insights(scope: Scope, peers: str, output: str) -> None:
+def insights(peers: str, output: str) -> None:
     """Show what a peer predicts for its metrics, what to do about it, and how accurate it was before.
 
     \b
     Example:
       raftchaos analytics insights
     """
-    found = ask(peers, lambda client: client.insights(scope=scope))
+    found = ask(peers, lambda client: client.insights())
     rows = table("node", "metric", "for", "predicted", "95 %", "actual", "error", "recommendation")
     for one in found.insights[:50]:
         came = "" if one.actual is None else f"{one.actual:.4g}"
         error = "" if one.error_ratio is None else f"{one.error_ratio:.2f}"
         cells = moment(one.due_at), f"{one.predicted:.4g}", f"{one.low:.4g} to {one.high:.4g}", came, error
-        rows.add_row(plain(one.node or found.node), plain(one.metric), *cells, plain(one.recommendation))
+        rows.add_row(plain(found.node), plain(one.metric), *cells, plain(one.recommendation))
     _show_or_say(output, found, rows, "no predictions yet: they need half an hour of recording")
 
 
 @click.command("health")
-@scope_option
 @client_options
-def health(scope: Scope, peers: str, output: str) -> None:
+def health(peers: str, output: str) -> None:
     """Show the health score of a peer's node in the last minute, and what lowers it.
 
     \b
     Example:
       raftchaos analytics health
     """
-    found = ask(peers, lambda client: client.health(scope=scope))
+    found = ask(peers, lambda client: client.health())
     rows = table("component", "measured", "points", "weight", "impact")
     if score := found.health:
         for factor in score.factors:
@@ -98,9 +93,6 @@ def health(scope: Scope, peers: str, output: str) -> None:
             rows.add_row(factor.component, f"{factor.value:.4g}", points, weight, f"{factor.impact:+.2f}")
         unknown = ", ".join(_UNKNOWN.get(name, name) for name in score.unknown)
         rows.title = f"{plain(score.target)}: {health_words(score)}" + (f"; no data: {unknown}" if unknown else "")
-        if score.nodes:
-            told = (f"{plain(node)} {'-' if one is None else f'{one:.2f}'}" for node, one in score.nodes.items())
-            rows.caption = ", ".join(told)
     _show_or_say(output, found, rows, "no health score yet: nothing is recorded")
 
 
@@ -136,16 +128,15 @@ def resilience(peers: str, output: str) -> None:
 
 @click.command("correlations")
 @HOURS
-@scope_option
 @client_options
-def correlations(hours: float, scope: Scope, peers: str, output: str) -> None:
+def correlations(hours: float, peers: str, output: str) -> None:
     """Show which metrics of a peer moved together, and which one moved first.
 
     \b
     Example:
       raftchaos analytics correlations --hours 6
     """
-    found = ask(peers, lambda client: client.correlations(time.time() - hours * 3600, scope=scope))
+    found = ask(peers, lambda client: client.correlations(time.time() - hours * 3600))
     rows = table("first", "then", "lag", "correlation", "p", "meaning")
     for one in found.correlations:
         cells = f"{one.lag_seconds:g} s", f"{one.coefficient:+.2f}", f"{one.p_value:.2g}"
@@ -155,16 +146,15 @@ def correlations(hours: float, scope: Scope, peers: str, output: str) -> None:
 
 @click.command("impact")
 @click.argument("task", shell_complete=TASKS)
-@scope_option
 @client_options
-def impact(task: str, scope: Scope, peers: str, output: str) -> None:
+def impact(task: str, peers: str, output: str) -> None:
     """Show what a task did to latency and errors, as a peer recorded it.
 
     \b
     Example:
       raftchaos analytics impact checkout-latency-1a2b3c4d
     """
-    found = ask(peers, lambda client: by_id(client, task, partial(client.impact, scope=scope)))
+    found = ask(peers, lambda client: by_id(client, task, client.impact))
     rows = table("metric", "during the task", "afterwards")
     for one in found.impact:
         rows.add_row(plain(one.metric), plain(one.sentence), plain(lasting_words(one)))
@@ -184,13 +174,7 @@ def lasting_words(one: Impact) -> str:
 
 def _show_or_say(output: str, found: Recorded, rows: Table, otherwise: str) -> None:
     """The table, or in words why it has no row."""
-    who = found.node if found.nodes is None else "cluster"
-    show(output, found, rows if rows.row_count else f"{plain(who)}: {otherwise}", *who_did_not(found))
-
-
-def who_did_not(found: Recorded) -> list[str]:
-    """A line for each peer whose recording is not in the answer."""
-    return [f"[yellow]{plain(one.name)} did not answer[/]: {plain(one.reason)}" for one in found.unanswered or ()]
+    show(output, found, rows if rows.row_count else f"{plain(found.node)}: {otherwise}")
 
 
 def _where(one: Anomaly) -> str:

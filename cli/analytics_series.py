@@ -3,19 +3,14 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.cli.analytics_peer import who_did_not
 from raftchaos.cli.connection import ask
 from raftchaos.cli.moments import moment_of
-from raftchaos.cli.options import client_options, scope_option
+from raftchaos.cli.options import client_options
 from raftchaos.cli.output import moment, plain, show, table
 from raftchaos.errors import UsageError
-
-if TYPE_CHECKING:
-    from raftchaos.client.analytics import Scope
 
 _HOUR = 3600.0
 _ROWS = 24  # of a table of expected readings
@@ -27,16 +22,15 @@ METRIC = click.argument("metric", metavar="METRIC")
 @METRIC
 @click.option("--horizon", type=click.IntRange(1, 10_080), metavar="N", default=30, show_default=True,
               help="How many minutes to forecast.")  # fmt: skip
-@scope_option
 @client_options
-def forecast(metric: str, horizon: int, scope: Scope, peers: str, output: str) -> None:
+def forecast(metric: str, horizon: int, peers: str, output: str) -> None:
     """Forecast the next minutes of a metric, with intervals that hold 80 and 95 % of its readings.
 
     \b
     Example:
       raftchaos analytics forecast latency_p95 --horizon 60
     """
-    answer = ask(peers, lambda client: client.forecast(metric, horizon, scope=scope))
+    answer = ask(peers, lambda client: client.forecast(metric, horizon))
     found = answer.forecast
     rows = table("time", "expected", "80 %", "95 %", "naive", right=("expected", "naive"))
     every = -(-len(found.expected) // _ROWS)
@@ -45,7 +39,7 @@ def forecast(metric: str, horizon: int, scope: Scope, peers: str, output: str) -
         rows.add_row(moment(one.at), f"{one.value:.5g}", middle, wide, f"{one.naive:.5g}")
     failed = [f"{name} was left out: {why}" for name, why in found.failures.items()]
     told = [plain(line) for line in (*found.notes, *failed, f"by {found.models}")]
-    show(output, answer, rows, *told, *who_did_not(answer))
+    show(output, answer, rows, *told)
 
 
 @click.command("trend")
@@ -53,9 +47,8 @@ def forecast(metric: str, horizon: int, scope: Scope, peers: str, output: str) -
 @click.option("--until", metavar="TIME", help="Only readings before this time (default: now).")
 @click.option("--since", metavar="TIME", help="Only readings from this time on: ISO 8601, or seconds since the epoch "
               "(default: an hour before --until).")  # fmt: skip
-@scope_option
 @client_options
-def trend(metric: str, since: str | None, until: str | None, scope: Scope, peers: str, output: str) -> None:
+def trend(metric: str, since: str | None, until: str | None, peers: str, output: str) -> None:
     """Show whether a metric rises, falls, stays or swings, how fast, how certain that is, and where it changed.
 
     \b
@@ -67,7 +60,7 @@ def trend(metric: str, since: str | None, until: str | None, scope: Scope, peers
     begin = end - _HOUR if begin is None else begin
     if begin >= end:
         raise UsageError(f"found a time from {begin:.0f} to {end:.0f}, expected a start before its end")
-    answer = ask(peers, lambda client: client.trend(metric, begin, end, scope=scope))
+    answer = ask(peers, lambda client: client.trend(metric, begin, end))
     found = answer.trend
     rows = table("direction", "confidence", "an hour", "95 %", "p", "readings", "independent", right=("confidence",))
     interval = f"{found.rate_low:.4g} to {found.rate_high:.4g}"
@@ -78,4 +71,4 @@ def trend(metric: str, since: str | None, until: str | None, scope: Scope, peers
     changes = [
         f"changed at {moment(one.at)}: {one.before:.5g} before, {one.after:.5g} after" for one in found.change_points
     ]
-    show(output, answer, rows, *map(plain, (*changes, found.sentence)), *who_did_not(answer))
+    show(output, answer, rows, *map(plain, (*changes, found.sentence)))

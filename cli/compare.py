@@ -43,8 +43,6 @@ def command(first: str, second: str, fail_on: str | None, peers: str, output: st
       raftchaos compare checkout-latency-1a2b3c4d checkout-latency-5e6f7a8b --fail-on worse
       raftchaos compare 2026-03-01T10:00Z..2026-03-01T11:00Z 2026-03-02T10:00Z..2026-03-02T11:00Z
     """
-    from raftchaos.cli.analytics_peer import who_did_not
-
     found = ask(peers, lambda client: _compare(client, first, second))
     told = found.comparison
     rows = table("measure", plain(first), plain(second), "change", "95 %", "verdict", right=("change", "95 %"))
@@ -54,7 +52,8 @@ def command(first: str, second: str, fail_on: str | None, peers: str, output: st
         values = [f"{side:.4g} {one.unit}".strip() for side in (one.first, one.second)]
         verdict = f"[{STYLES[one.verdict]}]{one.verdict}[/]"
         rows.add_row(one.measure, *values, f"{change.value:+.3g}", span, verdict)
-    show(output, found, rows, *who_did_not(found))
+    missing = [f"[yellow]{plain(node.name)} did not answer[/]: {plain(node.reason)}" for node in found.unanswered]
+    show(output, found, rows, *missing)
     if fail_on is None:
         return 0
     return WORSE if told.worse else 0 if told.certain else UNCERTAIN

@@ -129,14 +129,3 @@ def peer_option(function: F) -> F:
 def client_options(function: F) -> F:
     """Adds what every command takes that asks a peer."""
     return peer_option(output_option(function))
-
-
-def scope_option(function: F) -> F:
-    """Adds `--scope node|cluster`."""
-    return click.option(
-        "--scope",
-        type=click.Choice(["node", "cluster"]),
-        default="node",
-        show_default=True,
-        help="Use the recording of the asked peer, or of all peers.",
-    )(function)

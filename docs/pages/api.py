@@ -12,7 +12,7 @@ from raftchaos.api.route import Route
 from raftchaos.api.routes import PREFIX, ROUTES
 
 _TABLE: Final = re.compile(r"(?<=\n\|---\|---\|---\|---\|---\|\n)(\|.*\n)*")
-_EVERYWHERE: Final = {"consistency", "atLeast", "scope"}
+_EVERYWHERE: Final = {"consistency", "atLeast"}
 """Parameters that the page explains once."""
 
 

@@ -243,13 +243,13 @@ class AdvancedAnalyticsEngine:
             metric, self.calm(metric, self.analytics.series(metric, start, max(start, end), MINUTE, whole=True))
         )
 
-    def calm(self, metric: str, series: Series, faults: Iterable[Span] = ()) -> Series:
-        """What is predicted from: a gap in place of each fault, also of those that are not recorded here (`faults`).
+    def calm(self, metric: str, series: Series) -> Series:
+        """What is predicted from: a gap in place of each fault.
         Readings of the machine stay as they are: a disk that a fault fills is full. Raises UsageError while a fault is
         felt, as nobody knows how it continues after it."""
         if metric in GAUGES:
             return series
-        trouble = troubled([*self._faults(), *((first, last) for first, last in faults)], math.inf, math.inf)
+        trouble = troubled(self._faults(), math.inf, math.inf)
         calm = without(series, trouble, math.inf, math.inf)
         felt = np.isfinite(series.values) & np.isnan(calm.values)
         if felt[-1:].any() or 3 * felt.sum() > len(felt):

@@ -1,9 +1,8 @@
-"""The handlers that ask this peer's analyst about its own recording, or about those of all peers (`scope=cluster`)."""
+"""The handlers that ask this peer's analyst about its own recording."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -26,12 +25,12 @@ HOUR = 3600.0
 
 async def anomalies(context: Context, request: web.Request) -> web.StreamResponse:
     """List anomalies; those that no fault explains come first."""
-    return await _asked(context, request, "anomalies", since=_time(request, "since", context.clock.wall() - HOUR))
+    return await _asked(context, "anomalies", since=_time(request, "since", context.clock.wall() - HOUR))
 
 
 async def metrics(context: Context, request: web.Request) -> web.StreamResponse:
     """List the names of the recorded metrics."""
-    return await _asked(context, request, "metrics")
+    return await _asked(context, "metrics")
 
 
 async def series(context: Context, request: web.Request) -> web.StreamResponse:
@@ -44,35 +43,29 @@ async def series(context: Context, request: web.Request) -> web.StreamResponse:
             hint="ask for a shorter time or a longer step",
         )
     metric = request.match_info["metric"]
-    return await _asked(context, request, "series", metric=metric, start=start, end=end, step=step or None)
+    return await _asked(context, "series", metric=metric, start=start, end=end, step=step or None)
 
 
 async def trend(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the trend of a metric."""
     start, end = _range(context, request)
-    return await _asked(context, request, "trend", metric=request.match_info["metric"], start=start, end=end)
+    return await _asked(context, "trend", metric=request.match_info["metric"], start=start, end=end)
 
 
 async def forecast(context: Context, request: web.Request) -> web.StreamResponse:
     """Forecast the next minutes of a metric."""
     horizon = number_parameter(request, "horizon", 30, least=1, most=limits.FORECAST_MINUTES)
-    fields: dict[str, Any] = {"metric": request.match_info["metric"], "horizon": horizon}
-    if _of_all(request):  # a peer knows its own faults only
-        now_ms = context.now_ms()
-        fields["faults"] = other_faults(context.services.state, "", now_ms / 1000 - 48 * HOUR, now_ms)
-    return await _asked(context, request, "forecast", **fields)
+    return await _asked(context, "forecast", metric=request.match_info["metric"], horizon=horizon)
 
 
 async def insights(context: Context, request: web.Request) -> web.StreamResponse:
     """List predictions with recommendations, and how accurate past ones were."""
-    return await _asked(context, request, "insights")
+    return await _asked(context, "insights")
 
 
 async def health(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the health score of the node with its factors."""
     own = context.services.health_score()
-    if _of_all(request):
-        return JsonResponse(await asked_of_all(context, "health", {"own": own}))
     return answer(HealthAnswer(node=context.services.name, now_ms=context.now_ms(), health=own))
 
 
@@ -87,7 +80,7 @@ async def correlations(context: Context, request: web.Request) -> web.StreamResp
     """List metrics that move together, and which moves first."""
     start, end = _range(context, request)
     lag = number_parameter(request, "maxLagMinutes", 10, least=0, most=limits.LAG_MINUTES)
-    return await _asked(context, request, "correlations", start=start, end=end, max_lag=lag)
+    return await _asked(context, "correlations", start=start, end=end, max_lag=lag)
 
 
 async def impact(context: Context, request: web.Request) -> web.StreamResponse:
@@ -96,7 +89,7 @@ async def impact(context: Context, request: web.Request) -> web.StreamResponse:
     task, now_ms = request.match_info["id"], context.now_ms()
     start, end = faults_on(find_task(seen.state, task, now_ms), now_ms)
     faults = other_faults(seen.state, task, start - 6 * max(HOUR, end - start), now_ms)
-    return await _asked(context, request, "impact", start=start, end=end, faults=faults)
+    return await _asked(context, "impact", start=start, end=end, faults=faults)
 
 
 async def sums(context: Context, request: web.Request) -> web.StreamResponse:
@@ -115,40 +108,22 @@ async def comparison(context: Context, request: web.Request) -> web.StreamRespon
     sides = [side_of(seen.state, name, now_ms) for name in names]
     if names[0] == names[1]:
         raise UsageError(f"found {names[0]!r:.100} twice, expected two tasks that differ")
-    return JsonResponse(await asked_of_all(context, "comparison", {"sides": sides}, [side.nodes for side in sides]))
-
-
-async def _asked(context: Context, request: web.Request, what: str, **fields: Any) -> web.StreamResponse:
-    if _of_all(request):
-        return JsonResponse(await asked_of_all(context, what, fields))
-    return JsonResponse(await context.services.analyst.ask(what, **fields))
-
-
-def _of_all(request: web.Request) -> bool:
-    """Whether to ask all peers. Raises UsageError for an unknown scope."""
-    scope = request.query.get("scope", "node")
-    if scope not in ("node", "cluster"):
-        raise UsageError(f"found scope={scope[:60]!r} in the query, expected node or cluster")
-    return scope == "cluster"
-
-
-async def asked_of_all(
-    context: Context, what: str, fields: dict[str, Any], nodes: Sequence[Collection[str] | None] = (None,)
-) -> bytes:
-    """The answer from the recordings of all peers, or of `nodes` for each thing needed, as JSON. It names the peers
-    that did not answer, and why."""
     services = context.services
-    needs = msgspec.json.decode(await services.analyst.ask("needs", question=what, fields=fields), type=list[Need])
-    gathered = [await services.peers.ask(*need, only) for need, only in zip(needs, nodes, strict=True)]
-    return await services.analyst.ask(
-        "together",
-        question=what,
-        fields=fields,
+    needs = msgspec.json.decode(await services.analyst.ask("comparison_needs", sides=sides), type=list[Need])
+    gathered = [await services.peers.ask(*need, side.nodes) for need, side in zip(needs, sides, strict=True)]
+    return await _asked(
+        context,
+        "comparison",
+        sides=sides,
         queries=[need.query for need in needs],
-        answers=[one.answers for one in gathered],
-        unanswered={name: why for one in gathered for name, why in one.unanswered.items()},
-        here=[one is None or services.name in one for one in nodes],
+        answers=[replies.answers for replies in gathered],
+        unanswered={name: reason for replies in gathered for name, reason in replies.unanswered.items()},
+        here=[side.nodes is None or services.name in side.nodes for side in sides],
     )
+
+
+async def _asked(context: Context, what: str, **fields: Any) -> web.StreamResponse:
+    return JsonResponse(await context.services.analyst.ask(what, **fields))
 
 
 def _range(context: Context, request: web.Request) -> tuple[float, float]:

@@ -11,10 +11,11 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from raftchaos.api.analytics import asked_of_all
+from raftchaos import limits
 from raftchaos.api.context import Context, answer, look
 from raftchaos.api.requests import number_parameter
 from raftchaos.api.tasks_view import ended_task, find_task
+from raftchaos.core.anomaly_merge import merge_anomalies
 from raftchaos.core.callers import caller_share
 from raftchaos.core.history import FinishedTask, load
 from raftchaos.core.judging.steady_state import LATEST
@@ -85,12 +86,29 @@ async def _anomalies(context: Context, task: TaskView) -> tuple[Anomaly, ...] | 
     if not task.started_ms:
         return ()
     since = task.started_ms // 60_000 * 60
+    services = context.services
     try:
-        found = msgspec.json.decode(await asked_of_all(context, "anomalies", {"since": float(since)}), type=Anomalies)
+        own = await services.analyst.ask("anomalies", since=float(since))
+        others = await services.peers.ask("anomalies", {"since": str(since)})
     except RaftchaosError as error:
         LOGGER.warning("a report lacks anomalies: %s", error)
         return None
-    return tuple(one for one in found.anomalies if since <= one.opened_at <= task.ended_ms / 1000)
+    merged = await ASIDE.aside(caller_share(), anomalies_of_peers, {**others.answers, services.name: own})
+    return tuple(anomaly for anomaly in merged if since <= anomaly.opened_at <= task.ended_ms / 1000)
+
+
+def anomalies_of_peers(answers: Mapping[str, bytes]) -> list[Anomaly]:
+    """Merge the JSON answers of peers, given by node name. An invalid answer, or that of another node, is skipped."""
+    by_node = {}
+    for node, data in answers.items():
+        try:
+            decoded = msgspec.json.decode(data, type=Anomalies)
+        except (ValueError, RecursionError) as error:
+            LOGGER.warning("a report lacks the anomalies of %s: %.200s", node, error)
+            continue
+        if decoded.node == node:
+            by_node[node] = decoded.anomalies
+    return merge_anomalies(by_node)[: limits.PEER_FINDINGS]
 
 
 async def seen(context: Context, request: web.Request) -> web.StreamResponse:

@@ -48,18 +48,18 @@ _LIMIT: Final = {"limit": f"at most this many, 1 to {limits.PAGE}"}
 _PAGE: Final = {**_LIMIT, "after": "the id of the last task of the page before", **_FRESH}
 _EVENTS: Final = {"task": "only the events of this task", "after": "an event id, or an index"}
 _LINES: Final = {**_LIMIT, "after": "a Raft index"}
-_SCOPE: Final = {"scope": "`node`: of this peer (so without it); `cluster`: of all peers, with who did not answer"}
+_NODE: Final = {"node": "the node; default: that of this peer"}
 _SINCE: Final = {
     "since": "those that were open then or later, seconds since 1970-01-01 UTC; the last hour without it",
-    **_SCOPE,
+    **_NODE,
 }
 _RANGE: Final = {
     "start": "seconds since 1970-01-01 UTC; an hour before the end without it",
     "end": "seconds since 1970-01-01 UTC; now without it",
-    **_SCOPE,
+    **_NODE,
 }
 _SERIES: Final = {**_RANGE, "stepSeconds": "of a reading; default: the finest that is kept for that time"}
-_HORIZON: Final = {"horizon": f"minutes, 1 to {limits.FORECAST_MINUTES}; 30 without it", **_SCOPE}
+_HORIZON: Final = {"horizon": f"minutes, 1 to {limits.FORECAST_MINUTES}; 30 without it", **_NODE}
 _LAG: Final = {**_RANGE, "maxLagMinutes": f"0 to {limits.LAG_MINUTES}; 10 without it"}
 _TWO: Final = {"first": "id of a task, or START..END in seconds since 1970-01-01 UTC", "second": "another one"}
 _SUMS: Final = {"keys": "a JSON list of metrics", "start": "seconds", "end": "seconds", "step": "seconds of a bucket"}
@@ -70,7 +70,6 @@ _ASKED: Final = {
     **_FRESH,
 }
 
-_NODE: Final = {"node": "the node; default: that of this peer"}
 _VERSION: Final = {"version": "the number of a version; the newest without it", **_FRESH}
 
 BYTES: Final = "application/octet-stream"
@@ -136,18 +135,39 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("DELETE", "/proxies/{name}", Role.ADMIN, of_node(writes.remove_proxy), cluster.Removed, query=_NODE),
     _api("GET", "/faults/active", Role.VIEWER, of_node(reads.active_faults), faults.SeenFaults, query=_NODE),
     _api("GET", "/faults", Role.VIEWER, reads.faults, faults.FaultTypes),
-    _api("GET", "/analytics/anomalies", Role.VIEWER, analytics.anomalies, findings.Anomalies, query=_SINCE),
-    _api("GET", "/analytics/metrics", Role.VIEWER, analytics.metrics, findings.Metrics, query=_SCOPE),
-    _api("GET", "/analytics/series/{metric}", Role.VIEWER, analytics.series, findings.SeriesAnswer, query=_SERIES),
-    _api("GET", "/analytics/trends/{metric}", Role.VIEWER, analytics.trend, findings.TrendAnswer, query=_RANGE),
+    _api("GET", "/analytics/anomalies", Role.VIEWER, of_node(analytics.anomalies), findings.Anomalies, query=_SINCE),
+    _api("GET", "/analytics/metrics", Role.VIEWER, of_node(analytics.metrics), findings.Metrics, query=_NODE),
     _api(
-        "GET", "/analytics/forecasts/{metric}", Role.VIEWER, analytics.forecast, findings.ForecastAnswer, query=_HORIZON
+        "GET",
+        "/analytics/series/{metric}",
+        Role.VIEWER,
+        of_node(analytics.series),
+        findings.SeriesAnswer,
+        query=_SERIES,
     ),
-    _api("GET", "/analytics/insights", Role.VIEWER, analytics.insights, findings.Insights, query=_SCOPE),
-    _api("GET", "/analytics/health", Role.VIEWER, analytics.health, findings.HealthAnswer, query=_SCOPE),
+    _api(
+        "GET", "/analytics/trends/{metric}", Role.VIEWER, of_node(analytics.trend), findings.TrendAnswer, query=_RANGE
+    ),
+    _api(
+        "GET",
+        "/analytics/forecasts/{metric}",
+        Role.VIEWER,
+        of_node(analytics.forecast),
+        findings.ForecastAnswer,
+        query=_HORIZON,
+    ),
+    _api("GET", "/analytics/insights", Role.VIEWER, of_node(analytics.insights), findings.Insights, query=_NODE),
+    _api("GET", "/analytics/health", Role.VIEWER, of_node(analytics.health), findings.HealthAnswer, query=_NODE),
     _api("GET", "/analytics/resilience", Role.VIEWER, analytics.resilience, findings.Resilience),
-    _api("GET", "/analytics/correlations", Role.VIEWER, analytics.correlations, findings.Correlations, query=_LAG),
-    _api("GET", "/analytics/impact/{id}", Role.VIEWER, analytics.impact, findings.ImpactAnswer, query=_SCOPE),
+    _api(
+        "GET",
+        "/analytics/correlations",
+        Role.VIEWER,
+        of_node(analytics.correlations),
+        findings.Correlations,
+        query=_LAG,
+    ),
+    _api("GET", "/analytics/impact/{id}", Role.VIEWER, of_node(analytics.impact), findings.ImpactAnswer, query=_NODE),
     _api("GET", "/analytics/comparison", Role.VIEWER, analytics.comparison, findings.ComparisonAnswer, query=_TWO),
     _api("GET", "/analytics/sums", Role.VIEWER, analytics.sums, query=_SUMS, media=BYTES),
     _api("GET", "/analytics/report/{id}", Role.VIEWER, reports.seen, query=_ASKED, media=BYTES),

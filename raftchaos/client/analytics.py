@@ -1,9 +1,9 @@
-"""The part of the client for analytics: of the recording of one peer, or of all peers."""
+"""The part of the client for analytics: findings from the recording of a peer."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Literal, TypeVar
+from typing import Any, TypeVar
 
 from raftchaos import limits
 from raftchaos.client.calls import Calls, part
@@ -23,23 +23,22 @@ from raftchaos.model.api.analytics import (
     TrendAnswer,
 )
 
-Scope = Literal["node", "cluster"]
 R = TypeVar("R", bound=Recorded)
+
+_ANSWER_SECONDS = limits.ANALYST_ANSWER + 1.0
+_COMPARISON_SECONDS = 2 * (limits.ANALYST_ANSWER + limits.PEERS_PATIENCE) + 1.0  # it asks analyst and peers twice each
 
 
 class AnalyticsCalls(Calls):
-    """Findings of the peer that answers first, or of `peer`, or of all peers (`scope="cluster"`). Times are seconds
-    since the epoch."""
+    """Findings of the peer that answers first, or of `peer`. Times are seconds since the epoch."""
 
-    async def anomalies(
-        self, since: float | None = None, *, peer: str | None = None, scope: Scope = "node"
-    ) -> Anomalies:
+    async def anomalies(self, since: float | None = None, *, peer: str | None = None) -> Anomalies:
         """Incidents that were open at `since` or later; of the last hour without it."""
-        return await self._found("/analytics/anomalies", Anomalies, {"since": since}, peer, scope)
+        return await self._found("/analytics/anomalies", Anomalies, {"since": since}, peer)
 
-    async def recorded_metrics(self, *, peer: str | None = None, scope: Scope = "node") -> Metrics:
+    async def recorded_metrics(self, *, peer: str | None = None) -> Metrics:
         """The names of what is recorded."""
-        return await self._found("/analytics/metrics", Metrics, {}, peer, scope)
+        return await self._found("/analytics/metrics", Metrics, {}, peer)
 
     async def series(
         self,
@@ -49,11 +48,10 @@ class AnalyticsCalls(Calls):
         step: int | None = None,
         *,
         peer: str | None = None,
-        scope: Scope = "node",
     ) -> SeriesAnswer:
         """A metric as it was recorded. Raises NotFound with the known metrics."""
         query = {"start": start, "end": end, "stepSeconds": step}
-        return await self._found(f"/analytics/series/{part(metric)}", SeriesAnswer, query, peer, scope)
+        return await self._found(f"/analytics/series/{part(metric)}", SeriesAnswer, query, peer)
 
     async def trend(
         self,
@@ -62,40 +60,37 @@ class AnalyticsCalls(Calls):
         end: float | None = None,
         *,
         peer: str | None = None,
-        scope: Scope = "node",
     ) -> TrendAnswer:
         """Where a metric went. Raises NotFound with the known metrics."""
         query = {"start": start, "end": end}
-        return await self._found(f"/analytics/trends/{part(metric)}", TrendAnswer, query, peer, scope)
+        return await self._found(f"/analytics/trends/{part(metric)}", TrendAnswer, query, peer)
 
-    async def forecast(
-        self, metric: str, horizon: int | None = None, *, peer: str | None = None, scope: Scope = "node"
-    ) -> ForecastAnswer:
+    async def forecast(self, metric: str, horizon: int | None = None, *, peer: str | None = None) -> ForecastAnswer:
         """The next `horizon` minutes of a metric."""
         query = {"horizon": horizon}
-        return await self._found(f"/analytics/forecasts/{part(metric)}", ForecastAnswer, query, peer, scope)
+        return await self._found(f"/analytics/forecasts/{part(metric)}", ForecastAnswer, query, peer)
 
-    async def insights(self, *, peer: str | None = None, scope: Scope = "node") -> Insights:
+    async def insights(self, *, peer: str | None = None) -> Insights:
         """Predictions, and how accurate earlier ones were."""
-        return await self._found("/analytics/insights", Insights, {}, peer, scope)
+        return await self._found("/analytics/insights", Insights, {}, peer)
 
-    async def health(self, *, peer: str | None = None, scope: Scope = "node") -> HealthAnswer:
+    async def health(self, *, peer: str | None = None) -> HealthAnswer:
         """The health score of the last minute with its factors."""
-        return await self._found("/analytics/health", HealthAnswer, {}, peer, scope)
+        return await self._found("/analytics/health", HealthAnswer, {}, peer)
 
     async def resilience(self, *, peer: str | None = None) -> Resilience:
         """The score of every service by the latest verdicts of its experiments, lowest first."""
         return await self._get("/analytics/resilience", Resilience, peer=peer)
 
     async def correlations(
-        self, start: float | None = None, end: float | None = None, *, peer: str | None = None, scope: Scope = "node"
+        self, start: float | None = None, end: float | None = None, *, peer: str | None = None
     ) -> Correlations:
         """Metrics that move together."""
-        return await self._found("/analytics/correlations", Correlations, {"start": start, "end": end}, peer, scope)
+        return await self._found("/analytics/correlations", Correlations, {"start": start, "end": end}, peer)
 
-    async def impact(self, task: str, *, peer: str | None = None, scope: Scope = "node") -> ImpactAnswer:
+    async def impact(self, task: str, *, peer: str | None = None) -> ImpactAnswer:
         """What a task did to latency and errors. Raises NotFound, and Refused if no fault was active."""
-        return await self._found(f"/analytics/impact/{part(task)}", ImpactAnswer, {}, peer, scope)
+        return await self._found(f"/analytics/impact/{part(task)}", ImpactAnswer, {}, peer)
 
     async def comparison(self, first: str, second: str, *, peer: str | None = None) -> ComparisonAnswer:
         """Two finished tasks, or times `START..END`, beside each other.
@@ -103,7 +98,7 @@ class AnalyticsCalls(Calls):
         Raises NotFound, Refused for a task that has not ended, NoVerdict if nothing was measured of both.
         """
         query = {"first": first, "second": second}
-        return await self._found("/analytics/comparison", ComparisonAnswer, query, peer, "cluster")
+        return await self._found("/analytics/comparison", ComparisonAnswer, query, peer, patience=_COMPARISON_SECONDS)
 
     async def unread(self, path: str, query: Mapping[str, str], *, peer: str, most: int, timeout: float) -> bytes:
         """What `peer` answers to a question below /analytics, as raw bytes, for callers that combine several answers.
@@ -114,13 +109,11 @@ class AnalyticsCalls(Calls):
         data: bytes = await self._transport.once(request, peer, timeout)
         return data
 
-    async def _found(self, path: str, kind: type[R], query: dict[str, Any], peer: str | None, scope: Scope) -> R:
+    async def _found(
+        self, path: str, kind: type[R], query: dict[str, Any], peer: str | None, patience: float = _ANSWER_SECONDS
+    ) -> R:
         """One question; a fit may take a while, and another peer may be frozen."""
         asked = {key: str(value) for key, value in query.items() if value is not None}
-        patience = limits.ANALYST_ANSWER + 1.0
-        if scope != "node":
-            asked["scope"] = scope
-            patience = 2 * (limits.ANALYST_ANSWER + limits.PEERS_PATIENCE) + 1.0
         request = Request("GET", PREFIX + path, asked, answer=kind)
         timeout = max(self._transport.timeout, patience)
         found: R = await self._transport.call(request, peer=peer, attempt=patience, timeout=timeout)

@@ -8,16 +8,16 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from statistics import median
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
 from raftchaos import limits
 from raftchaos.analytics.analyst.protocol import Answer, ClusterEvent, Faults, FromMain, Question, Refusal, Traffic
+from raftchaos.analytics.cluster_comparison import ClusterComparison, read_query
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.readings import Machine
-from raftchaos.analytics.together import ClusterAnalytics, read_query
 from raftchaos.clock import Clock
 from raftchaos.core.foretold import AnalystReport
 from raftchaos.core.measures.cells import Cell
@@ -55,7 +55,7 @@ class Desk:
         self._folder, self._clock = folder, clock
         self._analytics = storage.load(folder, clock)
         self._engine = AdvancedAnalyticsEngine(self._analytics, node)
-        self._together = ClusterAnalytics(self._engine, node, clock)
+        self._comparison = ClusterComparison(self._analytics, node, clock)
         self._node = node
         self._began = self._wall = clock.wall()
         self._saved = self._foretold = clock.boot()
@@ -64,7 +64,7 @@ class Desk:
         self._predictions = 0
         self._report = AnalystReport()
         self._detections = LogHistogram()  # milliseconds from the start of a fault to the anomaly that it explains
-        engine, analytics, who = self._engine, self._analytics, self._together.who
+        engine, analytics, who = self._engine, self._analytics, self._envelope
         self._answers: dict[str, Callable[..., Recorded | list[Need] | bytes]] = {
             "anomalies": lambda since: Anomalies(
                 anomalies=tuple(engine.get_anomalies(since)), recorded_since=analytics.began, **who()
@@ -77,8 +77,8 @@ class Desk:
             "correlations": lambda **of: Correlations(correlations=tuple(engine.correlations(**of)), **who()),
             "impact": lambda **of: ImpactAnswer(impact=tuple(engine.impact(**of)), **who()),
             "sums": lambda **of: analytics.sums(*read_query(of)).encode(),
-            "needs": self._together.needs,
-            "together": self._together.answer,
+            "comparison_needs": self._comparison.needs,
+            "comparison": self._comparison.compare,
         }
 
     def take(self, message: FromMain) -> Answer | Refusal | None:
@@ -130,6 +130,10 @@ class Desk:
             log.error("the recording is not saved: %s", error)
 
     # ---- inside
+
+    def _envelope(self) -> dict[str, Any]:
+        """Return the fields that every answer shares; see `Recorded`."""
+        return {"node": self._node, "now_ms": int(self._clock.wall() * 1000)}
 
     def _answer(self, asked: Question) -> Answer | Refusal | None:
         """None if nobody waits for it any more: else questions that wait behind each other would all be late."""

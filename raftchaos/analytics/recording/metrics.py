@@ -65,7 +65,7 @@ def source(name: str) -> Source:
     if told is None:
         raise UsageError(
             f"found the metric {name!r:.100}, expected one of {', '.join(_SUMMED)}, events.<type>",
-            hint="machine readings exist per peer: ask one with --peer, without a scope",
+            hint="machine readings exist per peer: ask one with --peer",
         )
     return told
 

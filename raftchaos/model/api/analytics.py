@@ -11,15 +11,12 @@ from raftchaos.model.api.parts import Answer, MissingNode, Part
 
 
 class Recorded(Answer, frozen=True, kw_only=True):
-    """What one peer has recorded, or with `scope=cluster` all peers."""
+    """An answer from the recording of a peer."""
 
     node: str
     """The peer that was asked."""
     now_ms: int
     """Its clock."""
-    nodes: tuple[str, ...] | None = None
-    """The peers whose recordings are in the answer; like `unanswered` only with `scope=cluster`."""
-    unanswered: tuple[MissingNode, ...] | None = None
 
 
 # ---- anomalies
@@ -51,7 +48,7 @@ class Anomaly(Part, frozen=True):
     closed_at: float | None = None
     node: str = ""
     nodes: tuple[str, ...] = ()
-    """Of several peers together: where, in order of onset."""
+    """In the report of a task: where, in order of onset."""
     service: str = ""
     explained_by: tuple[str, ...] = ()
     """The faults that were active where it was seen."""
@@ -68,7 +65,7 @@ class Anomalies(Recorded, frozen=True, kw_only=True):
 
     anomalies: tuple[Anomaly, ...]
     recorded_since: float | None = None
-    """For how long nothing was unusual, if there are none; only of one peer."""
+    """For how long nothing was unusual, if there are none."""
 
 
 # ---- metrics, trends, forecasts
@@ -198,8 +195,6 @@ class Insight(Part, frozen=True):
     """That any reading until then is above the limit."""
     crossing_at: float | None = None
     """When half of the paths that cross have crossed."""
-    node: str = ""
-    """Whose metric it is, where several peers were asked."""
     actual: float | None = None
     """What it was, once due."""
     error_ratio: float | None = None
@@ -239,8 +234,6 @@ class HealthScore(Part, frozen=True, omit_defaults=True):
     """By impact, the worst first."""
     unknown: tuple[str, ...]
     """Components that nobody could tell."""
-    nodes: dict[str, float | None] | None = None
-    """The scores of all peers, of which this is the worst; only with `scope=cluster`."""
 
 
 class HealthAnswer(Recorded, frozen=True, kw_only=True):
@@ -348,3 +341,6 @@ class ComparisonAnswer(Recorded, frozen=True, kw_only=True):
     """Two finished tasks, or two times, beside each other."""
 
     comparison: Comparison
+    nodes: tuple[str, ...]
+    """The peers whose recordings were compared."""
+    unanswered: tuple[MissingNode, ...]

@@ -1,11 +1,8 @@
-"""What all peers have recorded, asked of one: added up, with the name of who did not answer; and two real tasks beside
-each other, whose difference is known."""
+"""Analytics in a cluster: a peer passes questions on to another, and compares tasks that ran on several nodes."""
 
 from __future__ import annotations
 
 import json
-import re
-import signal
 from typing import Any
 
 import pytest
@@ -38,8 +35,8 @@ def asked_of(peer: PeerProcess, what: str, nodes: list[str]) -> Any:
 
 
 def recorded(peer: PeerProcess, name: str) -> bool:
-    """Whether the cluster has recorded requests at this node."""
-    return f'requests{{node="{name}"}}' in asked(peer, "metrics?scope=cluster")["metrics"]
+    """Whether the peer of this node has recorded requests."""
+    return f'requests{{node="{name}"}}' in asked(peer, f"metrics?node={name}")["metrics"]
 
 
 def delay(seconds: float, milliseconds: float) -> dict[str, Any]:
@@ -47,25 +44,19 @@ def delay(seconds: float, milliseconds: float) -> dict[str, Any]:
     return {"name": "slow", "scenario": "latency", "durationSeconds": seconds, "parameters": parameters}
 
 
-def test_one_peer_answers_for_all_and_names_who_did_not(cluster: Cluster, shop: Shop) -> None:
+def test_a_question_about_another_node_is_answered_from_its_own_recording(cluster: Cluster, shop: Shop) -> None:
     shop.start(3)
     peer = cluster["node-1"]
-    for name in cluster.peers:
-        wait_until(lambda name=name: recorded(peer, name), 40, f"requests at {name} are recorded")
-    # a node has a health after its first seconds with requests
-    wait_until(lambda: asked(peer, "health?scope=cluster")["health"], 40, "somebody's health is known")
-    found = asked_of(peer, "health?scope=cluster", sorted(cluster.peers))
-    assert found["unanswered"] == []
-    assert set(found["health"]["nodes"]) == set(cluster.peers)
-    assert asked(peer, "anomalies?scope=cluster")["anomalies"] == []
-    assert asked(peer, "insights?scope=cluster")["insights"] == []
-    assert asked_of(peer, "correlations?scope=cluster", sorted(cluster.peers))["unanswered"] == []
-    assert asked(peer, "trends/requests?scope=cluster")["trend"]["metric"] == "requests"
+    wait_until(lambda: recorded(peer, "node-2"), 40, "requests at node-2 are recorded")
+    assert 'requests{node="node-1"}' not in asked(peer, "metrics?node=node-2")["metrics"]
+    health = wait_until(lambda: asked(peer, "health?node=node-2")["health"], 40, "node-2 has a health")
+    assert health["target"] == "node-2"
+    for question in ("anomalies", "insights", "trends/cpu_percent"):
+        assert asked(peer, f"{question}?node=node-2")["node"] == "node-2"
     refusals = {
-        "health?scope=everywhere": (400, "expected node or cluster"),
-        "trends/cpu_percent?scope=cluster": (400, "exist per peer"),
-        "trends/events.nothing?scope=cluster": (404, "at the peers that answered"),
-        "forecasts/requests?scope=cluster": (400, "expected 30 or more"),
+        "health?node=nowhere": (404, "nowhere"),
+        "trends/nonsense?node=node-2": (404, "expected one of total_events"),
+        "forecasts/requests?node=node-2": (400, "expected 30 or more"),
         "sums?keys=[]&start=0&end=1&step=1": (400, "no keys"),
     }
     for what, (status, words) in refusals.items():
@@ -73,21 +64,6 @@ def test_one_peer_answers_for_all_and_names_who_did_not(cluster: Cluster, shop: 
             asked(peer, what)
         assert refused.value.status == status, what
         assert words in json.dumps(refused.value.body), what
-    # one that is gone, and one that is frozen
-    cluster["node-3"].kill()
-    found = asked_of(peer, "health?scope=cluster", ["node-1", "node-2"])
-    assert [one["name"] for one in found["unanswered"]] == ["node-3"]
-    assert "Connection refused" in found["unanswered"][0]["reason"]
-    cluster["node-2"].signal(signal.SIGSTOP)
-    found = asked(peer, "trends/requests?scope=cluster")
-    assert found["nodes"] == ["node-1"]
-    assert [one["name"] for one in found["unanswered"]] == ["node-2", "node-3"]
-    cluster["node-2"].signal(signal.SIGCONT)
-    asked_of(peer, "health?scope=cluster", ["node-1", "node-2"])
-    told = peer.cli("analytics", "health", "--scope", "cluster")
-    assert told.returncode == 0, told.stderr
-    assert "node-3 did not answer" in told.stdout
-    assert re.search(r"node-1 [\d.]+, node-2 [\d.]+", told.stdout)
 
 
 def test_a_slower_task_is_worse_and_the_same_one_is_not(cluster: Cluster, shop: Shop) -> None:

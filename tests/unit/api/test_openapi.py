@@ -113,12 +113,10 @@ async def test_every_answer_is_as_it_is_described(
         url = re.sub(r"{\w+}", parameter, whole) + (parameter if parameter[:1] == "?" else "")
         content = described["paths"][whole][method.lower()]["responses"]["2XX"]["content"]
         schema = {**content["application/json"]["schema"], "components": described["components"]}
-        everywhere = path.startswith("/analytics") and "forecast" not in path  # none is made through a fault
-        for scope in ("node", "cluster") if everywhere else ("",):
-            async with http.request(method, url, json=body, params={"scope": scope} if scope else {}) as response:
-                told = await response.json(content_type=None)
-                assert response.status < 300, (method, path, told)
-            jsonschema.Draft202012Validator(schema).validate(told)
+        async with http.request(method, url, json=body) as response:
+            told = await response.json(content_type=None)
+            assert response.status < 300, (method, path, told)
+        jsonschema.Draft202012Validator(schema).validate(told)
     every = {(route.method, route.path.removeprefix(PREFIX)) for route in ROUTES if route.media == "application/json"}
     assert asked.keys() == every
 

@@ -9,20 +9,17 @@ from typing import Any
 import msgpack
 import numpy as np
 import pytest
-from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.analytics.anomalies.cluster import together
-from raftchaos.analytics.engine import AdvancedAnalyticsEngine
+from raftchaos.analytics.cluster_comparison import ClusterComparison, query, read_query
 from raftchaos.analytics.recording.analytics import ChaosAnalytics
 from raftchaos.analytics.recording.metrics import source
 from raftchaos.analytics.recording.sums import Sums
-from raftchaos.analytics.together import ClusterAnalytics, query, read_query
-from raftchaos.analytics.trends.trend import find_trend
-from raftchaos.core.measures.health import score
+from raftchaos.api.reports import anomalies_of_peers
+from raftchaos.core.anomaly_merge import merge_anomalies
 from raftchaos.core.service_records import Side
-from raftchaos.errors import NotFound, NoVerdict, UsageError
-from raftchaos.model.api.analytics import Anomalies, Anomaly, AnomalyType, HealthAnswer, Insights, Metrics, Readings
+from raftchaos.errors import NoVerdict, UsageError
+from raftchaos.model.api.analytics import Anomaly, AnomalyType
 from raftchaos.records.record import to_plain
 from tests.in_memory.clock import SteppedClock
 
@@ -182,7 +179,7 @@ def incident(node: str, opened: float, closed: float | None, severity: float = 0
 
 
 def test_one_incident_at_several_nodes_is_one() -> None:
-    found = together(
+    found = merge_anomalies(
         {
             "a": [incident("a", 100, 400, 0.4), incident("a", 2000, 2100)],
             "b": [incident("b", 60, 200, 0.9, evidence={"surprise": 9.0})],
@@ -196,73 +193,34 @@ def test_one_incident_at_several_nodes_is_one() -> None:
 
 
 def test_incidents_that_are_apart_stay_apart() -> None:
-    found = together({"a": [incident("a", 100, 200)], "b": [incident("b", 321, 400)]})
+    found = merge_anomalies({"a": [incident("a", 100, 200)], "b": [incident("b", 321, 400)]})
     assert [one.nodes for one in found] == [("a",), ("b",)]
 
 
 def test_what_a_fault_explains_at_one_node_only_is_unexpected_at_the_other() -> None:
     expected = incident("a", 100, 200, 0.9, expected=True, explained_by=("task/1",))
-    found = together({"a": [expected], "b": [incident("b", 110, 200, 0.3)]})
+    found = merge_anomalies({"a": [expected], "b": [incident("b", 110, 200, 0.3)]})
     assert [(one.nodes, one.expected) for one in found] == [(("b",), False), (("a",), True)]
 
 
 def test_a_resource_is_each_nodes_own() -> None:
     disk = {"type": AnomalyType.RESOURCE_EXHAUSTION, "metric": "disk_percent"}
-    assert len(together({name: [incident(name, 100, None, **disk)] for name in "abc"})) == 3
+    assert len(merge_anomalies({name: [incident(name, 100, None, **disk)] for name in "abc"})) == 3
 
 
 # ---- questions and answers
 
 
-def cluster_of(*recordings: ChaosAnalytics) -> tuple[ClusterAnalytics, list[ClusterAnalytics]]:
-    made = []
-    for place, one in enumerate(recordings):
-        engine = AdvancedAnalyticsEngine(one, f"n{place}")
-        made.append(ClusterAnalytics(engine, f"n{place}", SteppedClock()))
-    return made[0], made
-
-
-def asked(question: str, fields: dict[str, Any], *recordings: ChaosAnalytics, here: bool = True, more: Any = ()) -> Any:
-    """The answer of the first over all of them."""
-    first, _ = cluster_of(*recordings)
-    needs = first.needs(question, fields)
+def compared(fields: dict[str, Any], *recordings: ChaosAnalytics, here: bool = True, more: Any = ()) -> Any:
+    """Return the comparison that the peer of the first recording makes of all of them."""
+    first = ClusterComparison(recordings[0], "n0", SteppedClock())
+    needs = first.needs(**fields)
     answers = [
         {f"n{place}": one.sums(*read_query(need.query)).encode() for place, one in enumerate(recordings) if place}
         | dict(more)
         for need in needs
     ]
-    return first.answer(question, fields, [need.query for need in needs], answers, {}, [here] * len(needs))
-
-
-def test_a_trend_is_that_of_all_and_who_answers_nonsense_is_named() -> None:
-    one, two = recording(1, minutes=30), recording(2, minutes=30)
-    one.record_event("connection", at=START + 7200)  # of what lies back more than an hour the minutes tell
-    end = START + 1800
-    found = asked("trend", {"metric": "requests", "start": START, "end": end}, one, two, more={"bad": b"nonsense"})
-    assert found.trend == find_trend(both(one, two, step=60).series("requests", START, end, 60), "requests")
-    assert (found.nodes, [missing.name for missing in found.unanswered]) == (("n0", "n1"), ["bad"])
-    since_ever = asked("trend", {"metric": "requests", "start": 0.0, "end": end}, one, two).trend
-    assert since_ever == found.trend  # in minutes, as they have recorded for hours, and not in days
-    series = asked("series", {"metric": "requests", "start": START, "end": START + 120, "step": 60}, one, two).series
-    values = both(one, two, step=60).series("requests", START, START + 120, 60).values.tolist()
-    assert series == Readings(START, 60.0, tuple(values))
-    with pytest.raises(NotFound, match="at the peers that answered"):
-        asked("trend", {"metric": "events.unheard", "start": START, "end": end}, one, two)
-    with pytest.raises(UsageError, match="expected one of total_events"):
-        asked("trend", {"metric": "cpu_percent", "start": START, "end": end}, one, two)
-
-
-def test_a_forecast_a_correlation_and_an_impact_of_all() -> None:
-    one, two = recording(1, minutes=32), recording(2, minutes=32)
-    forecast = asked("forecast", {"metric": "requests", "horizon": 3}, one, two).forecast
-    assert forecast.expected[0].value == pytest.approx(400, rel=0.05)
-    with pytest.raises(UsageError, match=r"found faults in \d of \d+ minutes"):
-        asked("forecast", {"metric": "requests", "faults": [(START + 1800, START + 1900)]}, one, two)
-    assert asked("correlations", {"start": START, "end": START + 1920}, one, two).unanswered == ()
-    impact = asked("impact", {"start": START + 900, "end": START + 1200}, one, two).impact
-    assert [each.metric for each in impact] == ["latency_p95", "error_ratio"]
-    with pytest.raises(UsageError, match="expected 30 or more"):
-        asked("forecast", {"metric": "requests"}, recording(1, minutes=5), recording(2, minutes=5))
+    return first.compare(fields["sides"], [need.query for need in needs], answers, {}, [here] * len(needs))
 
 
 def sides(*said: tuple[str, float, float], reverts: tuple[float, ...] = ()) -> dict[str, Any]:
@@ -278,14 +236,16 @@ def test_a_comparison_adds_the_peers_of_both() -> None:
         latency = (50.0 if second < 60 else 100.0) * generator.lognormal(0, 0.2, size)
         slow.record_events(np.full(size, START + second), "request", latency_ms=latency)
     fields = sides(("a", START, 60), ("b", START + 60, 60), reverts=(1.0,) * 5)
-    found = asked("comparison", fields, slow, recording(1)).comparison
+    found = compared(fields, slow, recording(1)).comparison
     assert (found.worse, found.certain) == (True, True)
-    assert not asked("comparison", fields, slow, recording(1), more={"bad": b""}).comparison.certain
+    partial = compared(fields, slow, recording(1), more={"bad": b""})
+    assert not partial.comparison.certain
+    assert (partial.nodes, [missing.name for missing in partial.unanswered]) == (("n0", "n1"), ["bad"])
     verdicts = {one.measure: one.verdict for one in found.differences}
     assert verdicts["latency_p95"] == "worse"
     assert verdicts["revert_seconds"] == "same"
-    assert asked("comparison", fields, slow, slow, here=False).comparison.worse
-    nothing = asked("comparison", fields, ChaosAnalytics(), ChaosAnalytics()).comparison
+    assert compared(fields, slow, slow, here=False).comparison.worse
+    nothing = compared(fields, ChaosAnalytics(), ChaosAnalytics()).comparison
     assert [one.measure for one in nothing.differences] == ["revert_seconds"]
 
 
@@ -293,9 +253,9 @@ def test_what_cannot_be_compared_is_no_verdict() -> None:
     late = recording(1)
     late.record_event("request", at=START + 7200.0)
     with pytest.raises(NoVerdict, match="expected 60 s or more"):
-        asked("comparison", sides(("a", START + 5, 20), ("b", START + 7190, 10)), late)
+        compared(sides(("a", START + 5, 20), ("b", START + 7190, 10)), late)
     with pytest.raises(NoVerdict, match="nothing measured for both"):
-        asked("comparison", sides(("a", START, 60), ("b", START + 60, 60)), ChaosAnalytics())
+        compared(sides(("a", START, 60), ("b", START + 60, 60)), ChaosAnalytics())
 
 
 def said(node: str, what: str, value: Any) -> bytes:
@@ -308,7 +268,7 @@ def said(node: str, what: str, value: Any) -> bytes:
         b"",
         b"[]",
         b"[" * 100_000,
-        said("n2", "anomalies", []),
+        said("n2", "anomalies", [to_plain(incident("n2", 100, 200))]),
         said("n1", "anomalies", {}),
         said("n1", "anomalies", [{}]),
         said("n1", "anomalies", [{"severity": math.nan}]),
@@ -317,49 +277,12 @@ def said(node: str, what: str, value: Any) -> bytes:
         b'{"node": "n1", "anomalies": [1e999]}',
     ],
 )
-def test_findings_that_make_no_sense_are_named(data: bytes) -> None:
-    first, _ = cluster_of(ChaosAnalytics())
-    needs = first.needs("anomalies", {"since": 0.0})
-    assert needs == [("anomalies", {"since": "0.0"})]
-    found = first.answer("anomalies", {"since": 0.0}, [needs[0].query], [{"n1": data}], {}, [True])
-    assert isinstance(found, Anomalies)
-    assert found.anomalies == ()
-    (missing,) = found.unanswered or ()
-    assert missing.name == "n1"
-    assert len(missing.reason) < 300
+def test_a_report_skips_invalid_anomalies_of_a_peer(data: bytes) -> None:
+    valid = said("n0", "anomalies", [to_plain(incident("n0", 100, 200))])
+    assert [anomaly.nodes for anomaly in anomalies_of_peers({"n0": valid, "n1": data})] == [("n0",)]
 
 
-def test_the_worst_health_counts_and_all_are_told() -> None:
-    bad, good = score("x", {"errors": 0.2}), score("n0", {"errors": 0.0})
-    assert bad is not None
-    first, _ = cluster_of(ChaosAnalytics())
-    answers = {
-        "n1": said("n1", "health", to_plain(bad)),
-        "n2": said("n2", "health", None),
-        "n3": said("n3", "health", {"score": "a"}),
-    }
-    fields = {"own": to_plain(good)}
-    assert first.needs("health", fields) == [("health", {})]
-    found = first.answer("health", fields, [{}], [answers], {"n4": "gone"}, [True])
-    assert isinstance(found, HealthAnswer)
-    assert found.health == replace(bad, target="n1", nodes={"n0": 100.0, "n1": bad.score, "n2": None})
-    assert [missing.name for missing in found.unanswered or ()] == ["n3", "n4"]
-
-
-def test_insights_and_metrics_of_all() -> None:
-    first, _ = cluster_of(recording(1))
-    names = first.answer("metrics", {}, [{}], [{"n1": said("n1", "metrics", ["mine"])}], {}, [True])
-    assert isinstance(names, Metrics)
-    assert {"total_events", "mine"} <= set(names.metrics)
-    insights = first.answer("insights", {}, [{}], [{"n1": said("n1", "insights", [])}], {}, [True])
-    assert isinstance(insights, Insights)
-    assert (insights.insights, insights.unanswered) == ((), ())
-
-
-def test_unknown_questions() -> None:
-    first, _ = cluster_of(ChaosAnalytics())
-    with pytest.raises(NotFound, match="expected one of anomalies"):
-        first.needs("everything", {})
+def test_invalid_requests_for_sums_are_refused() -> None:
     for fields in ({}, {"keys": "[", "start": "0", "end": "1", "step": "1"}, {**query(["errors"], 0, 1, 1).query}):
         with pytest.raises(UsageError):
             read_query(fields)

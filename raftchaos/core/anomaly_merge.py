@@ -13,7 +13,7 @@ TOGETHER: Final = 120.0
 """Seconds between the end of an incident at one node and the beginning at another, and it is still the same one."""
 
 
-def together(found: Mapping[str, Iterable[Anomaly]]) -> list[Anomaly]:
+def merge_anomalies(found: Mapping[str, Iterable[Anomaly]]) -> list[Anomaly]:
     """The incidents of nodes, by their names: unexpected ones first, then the worst first.
 
     Those of the same type, metric and service that overlap in time (or are less than two minutes apart) are one: its
