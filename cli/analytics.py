@@ -2,26 +2,22 @@
 
 from __future__ import annotations
 
-import csv
-import math
 import os
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from typing import BinaryIO, NamedTuple, TextIO
+from typing import TextIO
 
 import click
 
+from raftchaos.cli.analytics_decompose import decompose
 from raftchaos.cli.analytics_peer import anomalies, correlations, health, impact, insights, resilience
 from raftchaos.cli.analytics_series import forecast, trend
+from raftchaos.cli.csv_readings import HEADER, Reading, readings
 from raftchaos.cli.files import read_file
-from raftchaos.cli.moments import read_time
 from raftchaos.cli.options import Noun
 from raftchaos.cli.output import stdout
 from raftchaos.errors import UsageError
-
-_HEADER = "timestamp,value"
-_LINE = 4096  # bytes; a longer line is no reading, and a file of one line must not fill the memory
 
 
 @click.group("analytics", cls=Noun)
@@ -35,7 +31,7 @@ def command() -> None:
     """
 
 
-for _command in (anomalies, insights, health, resilience, correlations, impact, forecast, trend):
+for _command in (anomalies, insights, health, resilience, correlations, impact, forecast, trend, decompose):
     command.add_command(_command)
 
 
@@ -69,30 +65,6 @@ def detect(file: Path, out: Path | None) -> None:
             part.unlink(missing_ok=True)
 
 
-class Reading(NamedTuple):
-    """A row of a file, as text and as numbers; `value` is NaN where it is missing."""
-
-    text: str
-    time: float
-    value: float
-
-
-def readings(source: BinaryIO, name: str) -> Iterator[Reading]:
-    """The rows of a file of `timestamp,value`, none of which is kept. Raises UsageError with the number of the line."""
-    for number, line in enumerate(iter(lambda: source.readline(_LINE), b""), 1):
-        try:
-            text = line.decode("utf-8-sig").strip()
-            if number == 1:
-                if text.lower() != _HEADER:
-                    raise ValueError
-            elif text:
-                stamp, value = next(csv.reader([text]))
-                yield Reading(text, read_time(stamp), float(value or math.nan))
-        except (ValueError, OverflowError, csv.Error):
-            expected = f"the header `{_HEADER}`" if number == 1 else "a time (ISO 8601, or seconds) and a number"
-            raise UsageError(f"{name}:{number}: found {line[:60]!r}, expected {expected}") from None
-
-
 def score(rows: Iterator[Reading], target: TextIO) -> None:
     """Write the score of each row, and say on stderr how many are alarms."""
     from raftchaos.analytics.anomalies.detector import ALARM, Detector
@@ -100,7 +72,7 @@ def score(rows: Iterator[Reading], target: TextIO) -> None:
     detector, alarms, count = Detector(), 0, 0
     for row in rows:
         if not count:  # only now is it known that there are scores at all
-            target.write(f"{_HEADER},anomaly_score\n")
+            target.write(f"{HEADER},anomaly_score\n")
         count += 1
         found = detector.update(row.time, row.value)
         alarms += found >= ALARM

@@ -37,8 +37,8 @@ def forecast(metric: str, horizon: int, peers: str, output: str) -> None:
     for one in found.expected[every - 1 :: every]:
         middle, wide = f"{one.low80:.5g} to {one.high80:.5g}", f"{one.low95:.5g} to {one.high95:.5g}"
         rows.add_row(moment(one.at), f"{one.value:.5g}", middle, wide, f"{one.naive:.5g}")
-    failed = [f"{name} was left out: {why}" for name, why in found.failures.items()]
-    told = [plain(line) for line in (*found.notes, *failed, f"by {found.models}")]
+    failed = [f"{name} could not be fitted: {why}" for name, why in found.failures.items()]
+    told = [plain(line) for line in (*found.notes, *failed, f"Model: {found.models}")]
     show(output, answer, rows, *told)
 
 

@@ -29,12 +29,12 @@ Method = Callable[[Values, int, int], Told]  # history, season, horizon
 
 def raftchaos(history: Values, season: int, horizon: int) -> Told:
     """What `raftchaos analytics forecast` says: its model, the intervals widened by errors that came due."""
-    from raftchaos.analytics.forecasts.forecast import forecast
+    from raftchaos.analytics.forecasts.model import fit_model
     from raftchaos.analytics.series import Series
 
     series = Series(np.arange(len(history), dtype=np.float64) * 3600.0, history, 3600.0)
-    told = forecast(series, horizon, periods=(season,) if season > 1 else ())
-    return Told(told.mean, *told.interval(0.8), *told.interval(0.95))
+    prediction = fit_model(series, horizon, periods=(season,) if season > 1 else ()).predict(horizon)
+    return Told(prediction.median, *prediction.interval(0.8), *prediction.interval(0.95))
 
 
 def _statsforecast(model: object, history: Values, horizon: int) -> Told:

@@ -56,17 +56,17 @@ def fortnight() -> dict[str, float]:
     """CPU seconds to fit 20 160 minutes and forecast an hour, and the mean error beside the deviation of the noise."""
     from scipy.signal import lfilter
 
-    from raftchaos.analytics.forecasts.forecast import fit
+    from raftchaos.analytics.forecasts.model import fit_model
     from raftchaos.analytics.series import Series
 
     place = np.arange(14 * 1_440 + 60)
     noise = lfilter([1.0], [1.0, -0.8], np.random.default_rng(1).normal(size=len(place)))
     values = 100 + 20 * np.sin(2 * np.pi * place / 1_440) + 8 * np.cos(6 * np.pi * place / 1_440) + noise
     started = time.process_time()
-    model = fit(Series.regular(0.0, 60.0, values[:-60]), 60)
+    model = fit_model(Series.regular(0.0, 60.0, values[:-60]), 60)
     told = model.predict(60)
     spent = time.process_time() - started
-    error = float(np.mean(np.abs(told.mean - values[-60:])))
+    error = float(np.mean(np.abs(told.median - values[-60:])))
     return {"cpuSeconds": round(spent, 3), "meanError": round(error, 3), "noise": round(float(noise.std()), 3)}
 
 

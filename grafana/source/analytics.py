@@ -272,4 +272,36 @@ _FINDINGS: Final = Row(
     open=False,
 )
 
-ROWS: Final = (_IMPACT, _EVENTS, _FINDINGS)
+
+def _decomposition(metric: str, subject: str, unit: str) -> Panel:
+    """Draw the components of a metric. They are averaged over the peers, so that they still add up."""
+    colors = {"observed": "light-blue", "trend": BLUE, "seasonal": GREEN, "remainder": "orange"}
+    queries = []
+    for component in colors:
+        series = known(of("raftchaos_decomposition", metric=metric, component=component))
+        queries.append(Query(f"avg by (metric) {series}", component))
+    return lines(
+        f"Decomposition of {subject}",
+        f"How much of {subject} is trend, season or remainder, on average over the peers?",
+        *queries,
+        colors=colors,
+        unit=unit,
+        empty=_LATER,
+        width=8,
+    )
+
+
+_DECOMPOSITIONS: Final = Row(
+    "What is trend, and what is season?",
+    (
+        _decomposition("total_events", "the traffic", "short"),
+        _decomposition("latency_p95", "the latency", "ms"),
+        _decomposition("error_ratio", "the error ratio", "percentunit"),
+        _decomposition("cpu_percent", "CPU use", "percent"),
+        _decomposition("memory_percent", "memory use", "percent"),
+        _decomposition("disk_percent", "disk use", "percent"),
+    ),
+    open=False,
+)
+
+ROWS: Final = (_IMPACT, _EVENTS, _FINDINGS, _DECOMPOSITIONS)

@@ -11,8 +11,9 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from raftchaos import limits
-from raftchaos.analytics.forecasts.findings import finding, insight, settled
-from raftchaos.analytics.forecasts.keeper import Keeper
+from raftchaos.analytics.forecasts.decomposition import decompose, periods_in_steps
+from raftchaos.analytics.forecasts.model_cache import CachedModel
+from raftchaos.analytics.forecasts.results import to_decomposition, to_forecast, to_insight, with_outcome
 from raftchaos.analytics.recording.analytics import ChaosAnalytics
 from raftchaos.analytics.recording.buckets import GAUGES, RESOLUTIONS
 from raftchaos.analytics.recording.events import LATEST
@@ -25,10 +26,20 @@ from raftchaos.analytics.relations.impact import impact_by_control, impact_by_ti
 from raftchaos.analytics.series import Series
 from raftchaos.analytics.trends.trend import find_trend
 from raftchaos.analytics.watching import FULL, Watching
-from raftchaos.core.foretold import FAILURES, FORETOLD, GAPS, MODEL, TOO_FEW
+from raftchaos.core.foretold import FAILURES, FORETOLD, GAPS, MODEL, TOO_FEW, LatestComponents
 from raftchaos.core.measures.health import score
 from raftchaos.errors import UsageError
-from raftchaos.model.api.analytics import Anomaly, Correlation, Forecast, HealthScore, Impact, Insight, Readings, Trend
+from raftchaos.model.api.analytics import (
+    Anomaly,
+    Correlation,
+    Decomposition,
+    Forecast,
+    HealthScore,
+    Impact,
+    Insight,
+    Readings,
+    Trend,
+)
 
 MINUTE: Final = 60
 RECENT: Final = 300.0
@@ -41,6 +52,8 @@ HORIZON: Final = 30
 """Minutes that an insight looks ahead."""
 INSIGHTS: Final = 500
 """Insights that are remembered, due or not."""
+COMPONENT_STEP: Final = 300
+"""Seconds per step of `latest_components`. It is fixed, since the unit of a count depends on it."""
 KEPT: Final = 32
 """Models that are kept, of as many metrics and horizons."""
 LATENCIES: Final = ("latency_p50", "latency_p95", "latency_p99")
@@ -59,7 +72,7 @@ class AdvancedAnalyticsEngine:
         self.groups = ControlGroups()
         """What faults that take a sample did to it, and what was left out; of the last hour with such faults."""
         self._watching = Watching(analytics, node)
-        self._keepers: dict[tuple[str, int], Keeper] = {}
+        self._models: dict[tuple[str, int], CachedModel] = {}
         self._usual = -1, math.nan  # the usual latency, and the minute in which that was found
         self._open: list[Insight] = []
         self._settled: deque[Insight] = deque(maxlen=INSIGHTS)
@@ -100,14 +113,55 @@ class AdvancedAnalyticsEngine:
         start = self.recorded(start, end)
         return find_trend(self.analytics.series(metric, start, end, self.step(start)), metric)
 
+    def decompose(
+        self, metric: str, start: float, end: float, step: int | None = None, periods: Sequence[float] = ()
+    ) -> Decomposition:
+        """Split a metric into trend, seasons and remainder with STL or MSTL. Times with faults are included.
+
+        Args:
+            metric: The name of a recorded metric.
+            start: The start of the range in seconds since the epoch.
+            end: Its end. A step that is not over yet is left out.
+            step: Seconds per reading. The default is a minute, or the finest step that is still stored for `start`.
+            periods: The lengths of the seasons in seconds. By default they are detected.
+
+        Raises:
+            NotFound: The metric is unknown.
+            UsageError: The series has too many gaps, or is too short; the message gives the length that is needed.
+        """
+        start = self.recorded(start, end)
+        step = step or max(MINUTE, self.step(start))
+        series = self.analytics.series(metric, start, end, step, whole=True).between(0, self.analytics.over(step))
+        return to_decomposition(metric, decompose(series, periods_in_steps(periods, step)))
+
+    def latest_components(self) -> dict[str, LatestComponents]:
+        """Decompose the last week of the metrics that insights are about, and return the latest five minutes of each.
+
+        A metric is left out if it is too short, has too many gaps, or has no reading in these five minutes.
+        """
+        end = self.analytics.over(COMPONENT_STEP)
+        latest = {}
+        for metric in FORETOLD:
+            try:
+                result = self.decompose(metric, end - limits.DECOMPOSED_SECONDS, end, COMPONENT_STEP)
+            except UsageError:
+                continue
+            observed = result.observed[-1]
+            remainder = result.remainder[-1]
+            is_current = result.start + len(result.trend) * COMPONENT_STEP >= end
+            if is_current and observed is not None and remainder is not None:
+                seasonal = math.fsum(season.values[-1] for season in result.seasons)
+                latest[metric] = LatestComponents(observed, result.trend[-1], seasonal, remainder)
+        return latest
+
     def forecast(self, metric: str, horizon: int = HORIZON) -> Forecast:
         """The next `horizon` minutes of a metric, by a model that is kept and continues with what is recorded. Raises
         NotFound, and UsageError for too few readings or a horizon that makes no sense.
         """
-        keeper = self._keeper(metric, horizon)
-        told = keeper.update(self._past(metric))
-        assert keeper.model is not None
-        return finding(metric, keeper.model, told, bounds(metric))
+        cached = self._cached_model(metric, horizon)
+        prediction = cached.update(self._past(metric))
+        assert cached.model is not None
+        return to_forecast(metric, cached.model, prediction, bounds(metric))
 
     def generate_insights(self) -> list[Insight]:
         """Predictions for the most important metrics half an hour from now, the most urgent first.
@@ -118,19 +172,19 @@ class AdvancedAnalyticsEngine:
         self._settle()
         made = []
         for metric in FORETOLD:
-            keeper, why = self._keeper(metric, HORIZON), TOO_FEW
-            fits = keeper.fits
+            cached, why = self._cached_model(metric, HORIZON), TOO_FEW
+            fits = cached.fit_count
             try:
                 past, why = self._past(metric), GAPS
-                told = keeper.update(past)
+                prediction = cached.update(past)
             except UsageError as error:
                 self.failures[metric] = error.message
                 self.failed[why] += 1
                 continue
-            if keeper.model is not None and keeper.fits > fits:
-                self.failed[MODEL] += len(keeper.model.failures)
+            if cached.model is not None and cached.fit_count > fits:
+                self.failed[MODEL] += len(cached.model.failures)
             self.failures.pop(metric, None)
-            made.append(insight(metric, told, limit=FULL.get(metric), bounds=bounds(metric)))
+            made.append(to_insight(metric, prediction, limit=FULL.get(metric), bounds=bounds(metric)))
         self._open = [*self._open, *made][-INSIGHTS:]
         return sorted(made, key=lambda one: -(one.crossing_probability or 0.0))
 
@@ -216,14 +270,14 @@ class AdvancedAnalyticsEngine:
         present = self.analytics.present
         return [(fault.start, present if fault.end is None else fault.end) for fault in self.analytics.faults]
 
-    def _keeper(self, metric: str, horizon: int) -> Keeper:
+    def _cached_model(self, metric: str, horizon: int) -> CachedModel:
         """The model of a metric that is kept for this horizon; the one that was used longest ago makes room."""
         key = (metric, horizon)
-        keeper = self._keepers.pop(key, None) or Keeper(horizon)
-        self._keepers[key] = keeper
-        while len(self._keepers) > KEPT:
-            del self._keepers[next(iter(self._keepers))]
-        return keeper
+        cached = self._models.pop(key, None) or CachedModel(horizon)
+        self._models[key] = cached
+        while len(self._models) > KEPT:
+            del self._models[next(iter(self._models))]
+        return cached
 
     def recorded(self, start: float, end: float) -> float:
         """Where a range begins, or the recording if that is later: so that a short one is not told in steps of a day.
@@ -268,7 +322,7 @@ class AdvancedAnalyticsEngine:
                 continue
             values = self.analytics.series(made.metric, made.due_at, made.due_at + MINUTE, MINUTE, whole=True).values
             if len(values) and math.isfinite(values[0]):
-                self._settled.append(settled(made, float(values[0])))
+                self._settled.append(with_outcome(made, float(values[0])))
         self._open = left
 
     def _mean(self, metric: str, start: float, end: float) -> float:

@@ -36,20 +36,24 @@ async def metrics(context: Context, request: web.Request) -> web.StreamResponse:
 async def series(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the recorded values of a metric; null is a gap."""
     start, end = _range(context, request)
-    step = number_parameter(request, "stepSeconds", 0, least=0, most=86_400)
-    if step and (end - start) / step > _SERIES_ANSWER:
-        raise UsageError(
-            f"found {(end - start) / step:.0f} steps of {step} s, expected at most {_SERIES_ANSWER}",
-            hint="ask for a shorter time or a longer step",
-        )
+    step = _step(request, start, end)
     metric = request.match_info["metric"]
-    return await _asked(context, "series", metric=metric, start=start, end=end, step=step or None)
+    return await _asked(context, "series", metric=metric, start=start, end=end, step=step)
 
 
 async def trend(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the trend of a metric."""
     start, end = _range(context, request)
     return await _asked(context, "trend", metric=request.match_info["metric"], start=start, end=end)
+
+
+async def decomposition(context: Context, request: web.Request) -> web.StreamResponse:
+    """Split a metric into trend, seasons and remainder."""
+    start, end = _range(context, request, limits.DECOMPOSED_SECONDS)
+    if "start" not in request.query and (step := number_parameter(request, "stepSeconds", 0, least=0, most=86_400)):
+        start = max(start, end - step * (_SERIES_ANSWER - 1))
+    fields = {"start": start, "end": end, "step": _step(request, start, end), "periods": _periods(request)}
+    return await _asked(context, "decomposition", metric=request.match_info["metric"], **fields)
 
 
 async def forecast(context: Context, request: web.Request) -> web.StreamResponse:
@@ -126,11 +130,36 @@ async def _asked(context: Context, what: str, **fields: Any) -> web.StreamRespon
     return JsonResponse(await context.services.analyst.ask(what, **fields))
 
 
-def _range(context: Context, request: web.Request) -> tuple[float, float]:
-    """`start` and `end` of the query; the last hour without them. Raises UsageError."""
+def _step(request: web.Request, start: float, end: float) -> int | None:
+    """Return `stepSeconds` of the query, if it has one. Raises UsageError if the range has too many such steps."""
+    step = number_parameter(request, "stepSeconds", 0, least=0, most=86_400)
+    if step and (end - start) / step > _SERIES_ANSWER:
+        raise UsageError(
+            f"found {(end - start) / step:.0f} steps of {step} s, expected at most {_SERIES_ANSWER}",
+            hint="ask for a shorter time or a longer step",
+        )
+    return step or None
+
+
+def _periods(request: web.Request) -> list[float]:
+    """Return `periodSeconds` of the query, a list separated by commas. Raises UsageError."""
+    text = request.query.get("periodSeconds", "")
+    try:
+        periods = [float(part) for part in text.split(",")] if text else []
+    except ValueError:
+        periods = [math.nan]
+    if len(periods) > limits.SEASONS or not all(0 < period < 2**35 for period in periods):
+        raise UsageError(
+            f"found periodSeconds={text[:60]!r} in the query, expected up to {limits.SEASONS} positive numbers"
+        )
+    return periods
+
+
+def _range(context: Context, request: web.Request, default_seconds: float = HOUR) -> tuple[float, float]:
+    """`start` and `end` of the query; the last `default_seconds` without them. Raises UsageError."""
     now = context.clock.wall()
     end = _time(request, "end", now)
-    start = _time(request, "start", end - HOUR)
+    start = _time(request, "start", end - default_seconds)
     if not start < end:
         raise UsageError(f"found the range {start:.15g} to {end:.15g}, expected a start before its end")
     return start, end

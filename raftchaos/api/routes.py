@@ -59,6 +59,12 @@ _RANGE: Final = {
     **_NODE,
 }
 _SERIES: Final = {**_RANGE, "stepSeconds": "of a reading; default: the finest that is kept for that time"}
+_DECOMPOSITION: Final = {
+    **_RANGE,
+    "start": "seconds since 1970-01-01 UTC; a week before the end without it",
+    "stepSeconds": "of a reading; default: a minute, or the finest that is kept for that time",
+    "periodSeconds": "the lengths of the seasons, separated by commas; detected without it",
+}
 _HORIZON: Final = {"horizon": f"minutes, 1 to {limits.FORECAST_MINUTES}; 30 without it", **_NODE}
 _LAG: Final = {**_RANGE, "maxLagMinutes": f"0 to {limits.LAG_MINUTES}; 10 without it"}
 _TWO: Final = {"first": "id of a task, or START..END in seconds since 1970-01-01 UTC", "second": "another one"}
@@ -155,6 +161,14 @@ ROUTES: Final[tuple[Route, ...]] = (
         of_node(analytics.forecast),
         findings.ForecastAnswer,
         query=_HORIZON,
+    ),
+    _api(
+        "GET",
+        "/analytics/decompositions/{metric}",
+        Role.VIEWER,
+        of_node(analytics.decomposition),
+        findings.DecompositionAnswer,
+        query=_DECOMPOSITION,
     ),
     _api("GET", "/analytics/insights", Role.VIEWER, of_node(analytics.insights), findings.Insights, query=_NODE),
     _api("GET", "/analytics/health", Role.VIEWER, of_node(analytics.health), findings.HealthAnswer, query=_NODE),

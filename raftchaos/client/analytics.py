@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, TypeVar
 
 from raftchaos import limits
@@ -12,6 +12,7 @@ from raftchaos.model.api.analytics import (
     Anomalies,
     ComparisonAnswer,
     Correlations,
+    DecompositionAnswer,
     ForecastAnswer,
     HealthAnswer,
     ImpactAnswer,
@@ -64,6 +65,27 @@ class AnalyticsCalls(Calls):
         """Where a metric went. Raises NotFound with the known metrics."""
         query = {"start": start, "end": end}
         return await self._found(f"/analytics/trends/{part(metric)}", TrendAnswer, query, peer)
+
+    async def decompose(
+        self,
+        metric: str,
+        start: float | None = None,
+        end: float | None = None,
+        step: int | None = None,
+        periods: Sequence[float] = (),
+        *,
+        peer: str | None = None,
+    ) -> DecompositionAnswer:
+        """Split a metric into trend, seasons and remainder; by default for the last week.
+
+        `step` and `periods`, the lengths of the seasons, are seconds; by default the peer chooses them.
+
+        Raises:
+            NotFound: The metric is unknown.
+            UsageError: The series is too short; the message gives the length that is needed.
+        """
+        query = {"start": start, "end": end, "stepSeconds": step, "periodSeconds": ",".join(map(str, periods)) or None}
+        return await self._found(f"/analytics/decompositions/{part(metric)}", DecompositionAnswer, query, peer)
 
     async def forecast(self, metric: str, horizon: int | None = None, *, peer: str | None = None) -> ForecastAnswer:
         """The next `horizon` minutes of a metric."""

@@ -23,6 +23,19 @@ FAILURES: Final = (TOO_FEW, GAPS, MODEL)
 left out."""
 
 
+class LatestComponents(Record, frozen=True):
+    """The newest step of a decomposition: observed = trend + seasonal + remainder."""
+
+    observed: float
+    trend: float
+    seasonal: float
+    """The sum of all seasons."""
+    remainder: float
+
+
+COMPONENTS: Final = LatestComponents.__struct_fields__
+
+
 class AnalystReport(Record, frozen=True, tag=True):
     """What the analyst says each second. NaN: nothing is known."""
 
@@ -48,6 +61,8 @@ class AnalystReport(Record, frozen=True, tag=True):
     """By metric the newest insight whose time has come."""
     open: dict[str, Insight] = field(default_factory=dict)
     """By metric the newest one whose time has not."""
+    components: dict[str, LatestComponents] = field(default_factory=dict)
+    """By metric; missing for a metric that cannot be decomposed."""
     failed: dict[str, int] = field(default_factory=dict)
     """How many insights could not be made, by `FAILURES`."""
     dropped: dict[str, int] = field(default_factory=dict)

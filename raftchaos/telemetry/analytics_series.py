@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import product
 
-from raftchaos.core.foretold import FAILURES, FORETOLD, LIMITED, AnalystReport
+from raftchaos.core.foretold import COMPONENTS, FAILURES, FORETOLD, LIMITED, AnalystReport
 from raftchaos.core.measures.health import TOTAL
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.model.api.analytics import AnomalyType, HealthScore
@@ -32,6 +32,7 @@ def analytics_families(report: AnalystReport, health: HealthScore | None, counts
     yield by_label("raftchaos_health_score", {name: points.get(name, math.nan) for name in HEALTH})
     yield single("raftchaos_predictions_total", report.predictions)
     yield from _forecasts(report)
+    yield _decomposition(report)
     dropped = {name: report.dropped.get(name, 0) for name in ("queue", "late", "ahead")}
     yield by_label("raftchaos_recording_dropped_total", dropped)
 
@@ -47,6 +48,14 @@ def _forecasts(report: AnalystReport) -> Iterator[Family]:
     yield _by_metric("raftchaos_forecast_actual", FORETOLD, {metric: one.actual for metric, one in due})
     crossing = {metric: one.crossing_probability for metric, one in report.open.items()}
     yield _by_metric("raftchaos_forecast_crossing_probability", LIMITED, crossing)
+
+
+def _decomposition(report: AnalystReport) -> Family:
+    samples: list[tuple[tuple[str, ...], float]] = []
+    for metric, component in product(FORETOLD, COMPONENTS):
+        latest = report.components.get(metric)
+        samples.append(((metric, component), math.nan if latest is None else getattr(latest, component)))
+    return family("raftchaos_decomposition", samples)
 
 
 def _by_metric(name: str, metrics: Sequence[str], found: Mapping[str, float | None]) -> Family:

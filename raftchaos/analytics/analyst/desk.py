@@ -19,7 +19,7 @@ from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.readings import Machine
 from raftchaos.clock import Clock
-from raftchaos.core.foretold import AnalystReport
+from raftchaos.core.foretold import AnalystReport, LatestComponents
 from raftchaos.core.measures.cells import Cell
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.core.service_records import Need
@@ -28,6 +28,7 @@ from raftchaos.model.api.analytics import (
     Anomalies,
     Anomaly,
     Correlations,
+    DecompositionAnswer,
     ForecastAnswer,
     ImpactAnswer,
     Insights,
@@ -62,6 +63,7 @@ class Desk:
         self._counted: set[str] = set()  # the incidents that the engine remembers and that are counted
         self._anomalies: Counter[tuple[str, str, bool]] = Counter()
         self._predictions = 0
+        self._components: dict[str, LatestComponents] = {}
         self._report = AnalystReport()
         self._detections = LogHistogram()  # milliseconds from the start of a fault to the anomaly that it explains
         engine, analytics, who = self._engine, self._analytics, self._envelope
@@ -72,6 +74,7 @@ class Desk:
             "metrics": lambda: Metrics(metrics=tuple(analytics.metrics()), **who()),
             "series": lambda **of: SeriesAnswer(series=engine.series(**of), **who()),
             "trend": lambda **of: TrendAnswer(trend=engine.analyze_trend(**of), **who()),
+            "decomposition": lambda **of: DecompositionAnswer(decomposition=engine.decompose(**of), **who()),
             "forecast": lambda **of: ForecastAnswer(forecast=engine.forecast(**of), **who()),
             "insights": lambda: Insights(insights=tuple(engine.insights()), **who()),
             "correlations": lambda **of: Correlations(correlations=tuple(engine.correlations(**of)), **who()),
@@ -157,6 +160,7 @@ class Desk:
         if now - self._foretold >= FORETOLD_EVERY:
             self._foretold = now
             self._predictions += len(self._engine.generate_insights())
+            self._components = self._engine.latest_components()
         unexplained = [one for one in anomalies if not one.expected]
         insights = self._engine.insights()
         errors = [one.error_ratio for one in insights if one.error_ratio is not None]
@@ -172,6 +176,7 @@ class Desk:
             coverage=sum(error <= 1 for error in errors) / len(errors) if errors else math.nan,
             due={one.metric: one for one in reversed(insights) if one.actual is not None},
             open={one.metric: one for one in reversed(insights) if one.actual is None},
+            components=self._components,
             failed=self._engine.failed,
             dropped=self._analytics.dropped,
             detections=self._detections.packed(),

@@ -1,167 +1,228 @@
-"""Seasonal ARIMA: orders by conditional least squares, one exact fit by SARIMAX of statsmodels, then kept."""
+"""Selects, fits and applies a non-seasonal ARIMA model with statsmodels.
+
+The selection follows Hyndman & Khandakar 2008: KPSS tests decide how often to difference, and AICc chooses among
+models fitted by maximum likelihood. A short, fixed list of orders replaces their stepwise search.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import math
 import warnings
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
-from typing import Any
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple
 
 import numpy as np
+import numpy.typing as npt
 
-from raftchaos.analytics.forecasts.css import Estimate, Orders, differenced, estimate, polynomials
-from raftchaos.analytics.forecasts.orders import choose
 from raftchaos.analytics.series import Floats
 
-EXACT_SEASON = 24  # with a longer season the state of the exact filter is too large to be worth its time
-EXACT_READINGS = 2_000
-_EXACT_STEPS = 15  # of the optimiser: it starts next to the end
+MAX_READINGS: Final = 1_000
+"""Only the latest readings are used. More would slow a fit down without improving its few coefficients."""
+
+_ARMA_ORDERS: Final = ((0, 0), (1, 0), (0, 1), (1, 1), (2, 0), (2, 1))  # (p, q); AR(2) can describe cycles
+_MAX_DIFFERENCES: Final = 2
+_KPSS_ALPHA: Final = 0.05
+_MIN_KPSS_READINGS: Final = 8  # fewer cannot reject stationarity at 5 %
+_READINGS_PER_PARAMETER: Final = 4  # a model with fewer is not tried
+_MAX_ITERATIONS: Final = 30  # of the optimizer; fits that take longer are on a flat ridge of the likelihood
+_MAX_INVERSE_AR_ROOT: Final = 0.999  # closer to the unit circle, the likelihood is numerically unreliable
+_ROUNDING_ERROR: Final = 1e-12  # relative to the largest reading
+
+
+class Order(NamedTuple):
+    """The structure of an ARIMA(p, d, q) model."""
+
+    p: int
+    d: int
+    q: int
+    constant: bool
+    """Whether the differenced series has a mean. With d = 1 this is a drift."""
+
+
+class FitError(Exception):
+    """A model of one order could not be estimated."""
 
 
 @dataclass(frozen=True, eq=False)
 class Arima:
-    """A fitted ARIMA and the readings that it continues from."""
+    """The parameters of a fitted model. It holds no readings, so it can be applied to a series that has grown."""
 
-    values: Floats
-    found: Estimate
-    coefficients: Floats
-    variance: float
-    exact: Any = None
-    """Results of SARIMAX, where the exact likelihood was affordable; only the last state, which forecasts begin from:
-    those of all readings would take a hundred MiB with a season of 20."""
+    order: Order
+    mean: float
+    """The mean of the differenced series."""
+    ar: Floats
+    ma: Floats
+    sigma: float
+    """The standard deviation of the innovations; 0 if the differenced series is constant."""
+    aicc: float
 
-    def __str__(self) -> str:
-        return str(self.found.orders) + (" with drift" if self.found.drift is not None else "")
+    def predict(self, values: Floats, horizon: int) -> tuple[Floats, Floats]:
+        """Return the mean and the standard deviation of the readings after `values`, each of shape (horizon,)."""
+        values = values[-MAX_READINGS:]
+        with _statsmodels_warnings_ignored():
+            forecast = self._filter(values).get_forecast(horizon)
+        baseline = self._baseline(values, len(values) + np.arange(horizon))
+        return baseline + self._unit * forecast.predicted_mean, self.sigma * forecast.se_mean
 
-    def predict(self, horizon: int) -> tuple[Floats, Floats]:
-        """Mean and standard deviation of the next readings."""
-        if self.exact is None:
-            mean = self.from_origins(np.array([len(self.values)]), horizon)[0]
-        else:
-            mean = np.asarray(self.exact.forecast(horizon)) * self.exact.raftchaos_scale
-            mean = mean + _line(self.found, len(self.values) + np.arange(horizon))
-        return mean, self.deviations(horizon)
+    def predict_from(self, values: Floats, origins: npt.NDArray[np.int_], horizon: int) -> Floats:
+        """Return forecasts of shape (len(origins), horizon), where row i is based on `values[:origins[i]]` alone.
 
-    def deviations(self, horizon: int) -> Floats:
-        """Standard deviations of the errors: σ √(ψ₀² + … + ψₕ₋₁²) (Box & Jenkins 1970, 5.1)."""
-        return np.sqrt(self.variance * np.cumsum(self.weights(horizon) ** 2))
-
-    def weights(self, horizon: int) -> Floats:
-        """ψ: how much a shock now moves the reading of h steps later."""
-        from scipy.signal import lfilter
-
-        ar, ma = polynomials(self.coefficients, self.found.orders)
-        whole = np.convolve(ar, _differencing(self.found.orders))
-        return np.asarray(lfilter(ma, whole, np.r_[1.0, np.zeros(horizon - 1)]))
-
-    def from_origins(self, origins: Any, horizon: int) -> Floats:
-        """What it would have said after this many readings of its own: a row an origin. Coefficients are not estimated
-        anew.
-
-        By the difference equation, errors before the first reading being zero.
+        The states of a single pass of the Kalman filter are advanced together, since `get_prediction` would filter the
+        series again for every origin.
         """
-        from scipy.signal import lfilter
-
-        orders = self.found.orders
-        ar, ma = polynomials(self.coefficients, orders)
-        level = self.values - _line(self.found, np.arange(len(self.values)))
-        lost = len(level) - len(differenced(level, orders))
-        errors = np.r_[np.zeros(lost), lfilter(ar, ma, differenced(level, orders))]
-        whole = np.convolve(ar, _differencing(orders))
-        back, ahead = len(whole) - 1, len(ma) - 1
-        places = np.asarray(origins)[:, None]
-        path = np.zeros((len(places), back + horizon))
-        path[:, :back] = np.r_[np.zeros(back), level][places + np.arange(back)]
-        shocks = np.zeros((len(places), ahead + horizon))
-        shocks[:, :ahead] = np.r_[np.zeros(ahead), errors][places + np.arange(ahead)]
+        with _statsmodels_warnings_ignored():
+            filtered = self._filter(values).filter_results
+        states = filtered.predicted_state[:, origins]
+        forecasts = np.empty((len(origins), horizon))
         for step in range(horizon):
-            moved = -path[:, step : step + back] @ whole[:0:-1]
-            path[:, back + step] = moved + shocks[:, step : step + ahead] @ ma[:0:-1]
-        return path[:, back:] + _line(self.found, places + np.arange(horizon))
+            forecasts[:, step] = filtered.design[0, :, 0] @ states
+            states = filtered.transition[:, :, 0] @ states
+        return self._baseline(values, origins[:, None] + np.arange(horizon)) + self._unit * forecasts
 
-    def updated(self, values: Floats) -> Arima:
-        """The same model after other readings, its coefficients kept."""
-        exact, variance = self.exact, self.variance
-        if exact is not None:
-            exact = _filtered(self.found, values, exact.params, exact.raftchaos_scale)
-            variance = float(exact.scale) * exact.raftchaos_scale**2
-        return replace(self, values=values, exact=exact, variance=variance)
+    def impulse_response(self, horizon: int) -> Floats:
+        """Return the effect of a unit innovation on the next `horizon` readings (the ψ weights), starting with 1."""
+        from statsmodels.tsa.arima_process import arma2ma
 
-    def trained_on(self, values: Floats) -> Arima:
-        """The same orders, the coefficients estimated on these readings only, by conditional least squares."""
-        found = estimate(values, self.found.orders, drift=self.found.drift is not None, start=self.found.unbounded)
-        return Arima(values, found, found.coefficients, found.variance)
+        response = arma2ma(np.r_[1, -self.ar], np.r_[1, self.ma], lags=horizon)
+        for _ in range(self.order.d):
+            response = np.cumsum(response)
+        return np.asarray(response, dtype=np.float64)
+
+    @property
+    def _unit(self) -> float:
+        return self.sigma or 1.0
+
+    def _baseline(self, values: Floats, positions: npt.NDArray[np.int_]) -> Floats:
+        """Return the deterministic part of the model: a constant, or a polynomial through the first reading."""
+        if self.order.d == 0:
+            return np.full(positions.shape, self.mean)
+        growth = positions.astype(np.float64) ** self.order.d / math.factorial(self.order.d)
+        return np.asarray(values[0] + self.mean * growth)
+
+    def _filter(self, values: Floats) -> Any:
+        """Run the Kalman filter. Its diffuse prior assumes values that start near 0, in units of the innovations."""
+        from statsmodels.tsa.statespace.sarimax import SARIMAX
+
+        standardized = (values - self._baseline(values, np.arange(len(values)))) / self._unit
+        model = SARIMAX(standardized, order=(self.order.p, self.order.d, self.order.q))
+        return model.filter(np.r_[self.ar, self.ma, 1.0], cov_type="none")
 
 
-def fit_arima(values: Floats, season: int) -> Arima:
-    """The ARIMA whose orders AICc prefers. Values without gaps; a season of 1 is none."""
-    found = choose(values, season)
-    plain = Arima(values, found, found.coefficients, found.variance)
-    if not found.orders.coefficients or found.orders.season > EXACT_SEASON or len(values) > EXACT_READINGS:
-        return plain
-    return _exactly(plain)
+class Selection(NamedTuple):
+    """The best model, and the reason for each order that could not be fitted."""
+
+    best: Arima
+    failures: dict[Order, str]
 
 
-def _exactly(plain: Arima) -> Arima:
-    """Coefficients of greatest exact likelihood, from those of least squares; these again where that fails."""
-    found, scale = plain.found, float(np.std(differenced(plain.values, plain.found.orders))) or 1.0
-    with _quiet():
+def select_arima(values: Floats) -> Selection:
+    """Fit the candidate orders to values of shape (n,) without gaps or seasons, and select the lowest AICc.
+
+    This cannot fail, because ARIMA(0, d, 0) needs no optimizer.
+    """
+    values = values[-MAX_READINGS:]
+    d = differences_needed(values)
+    simplest = fit_arima(values, Order(0, d, 0, constant=d < _MAX_DIFFERENCES))
+    if simplest.sigma == 0:
+        return Selection(simplest, {})
+    # With d = 0 there is always a mean. With d = 2 there is none, since it would be a quadratic trend.
+    constants = {0: (True,), 1: (False, True), 2: (False,)}[d]
+    models = [simplest]
+    failures = {}
+    for order in (Order(p, d, q, constant) for p, q in _ARMA_ORDERS for constant in constants):
+        if order == simplest.order or len(values) - d < _READINGS_PER_PARAMETER * _parameter_count(order):
+            continue
         try:
-            model = _model(found, plain.values, scale)
-            exact = model.fit(
-                start_params=found.coefficients, disp=0, maxiter=_EXACT_STEPS, cov_type="none", low_memory=True
-            )
-            deviation = np.sqrt(exact.scale) * scale
-        except (ValueError, np.linalg.LinAlgError):
-            return plain
-    if not np.isfinite(exact.llf) or not np.isfinite(deviation):
-        return plain
-    exact.raftchaos_scale = scale
-    return replace(plain, coefficients=np.asarray(exact.params), variance=float(deviation**2), exact=exact)
+            models.append(fit_arima(values, order))
+        except FitError as error:
+            failures[order] = str(error)
+    return Selection(min(models, key=lambda model: model.aicc), failures)
 
 
-def _filtered(found: Estimate, values: Floats, coefficients: Floats, scale: float) -> Any:
-    with _quiet():
-        exact = _model(found, values, scale).filter(coefficients, low_memory=True)
-    exact.raftchaos_scale = scale
-    return exact
+def differences_needed(values: Floats) -> int:
+    """Return how often to difference, at most twice, until the KPSS test accepts a constant level at 5 %."""
+    from statsmodels.tsa.stattools import kpss
+
+    for d in range(_MAX_DIFFERENCES):
+        differenced = np.diff(values, d)
+        if len(differenced) < _MIN_KPSS_READINGS or _is_constant(differenced, values):
+            return d
+        lags = int(3 * math.sqrt(len(differenced)) / 13)  # as `ndiffs` in R's forecast package
+        with _statsmodels_warnings_ignored():
+            p_value = kpss(differenced, nlags=lags)[1]
+        if p_value >= _KPSS_ALPHA:
+            return d
+    return _MAX_DIFFERENCES
+
+
+def fit_arima(values: Floats, order: Order) -> Arima:
+    """Fit one order to values of shape (n,) without gaps, by the exact likelihood of statsmodels' `SARIMAX`.
+
+    Raises:
+        FitError: The optimizer failed. This does not happen with p = q = 0.
+    """
+    from statsmodels.tsa.statespace.sarimax import SARIMAX
+
+    values = values[-MAX_READINGS:]
+    differenced = np.diff(values, order.d)
+    center = float(differenced.mean()) if order.constant else 0.0
+    if _is_constant(differenced, values):
+        exact = Order(0, order.d, 0, constant=True)
+        return Arima(exact, float(np.median(differenced)), np.zeros(0), np.zeros(0), sigma=0.0, aicc=-math.inf)
+
+    unit = float(np.sqrt(np.mean((differenced - center) ** 2)))  # the optimizer expects parameters of about 1
+    has_coefficients = order.p + order.q > 0
+    has_intercept = order.constant and has_coefficients  # otherwise `center` is already the estimate
+    with _statsmodels_warnings_ignored():
+        model = SARIMAX(
+            (differenced - center) / unit,
+            order=(order.p, 0, order.q),
+            trend="c" if has_intercept else "n",
+            concentrate_scale=True,
+        )
+        try:
+            parameters = model.fit(maxiter=_MAX_ITERATIONS, disp=False, return_params=True) if has_coefficients else []
+            result = model.filter(parameters, cov_type="none")
+        except (ValueError, IndexError, np.linalg.LinAlgError) as error:
+            raise FitError(str(error)) from error
+    if not (math.isfinite(result.llf) and result.scale > 0):
+        raise FitError("the likelihood is not finite")
+
+    ar = -result.polynomial_ar[1:]
+    if has_intercept and ar.sum() < 1:
+        center += unit * float(parameters[0]) / (1 - float(ar.sum()))
+    count = len(differenced)
+    log_likelihood = float(result.llf) - count * math.log(unit)
+    aicc = _aicc(log_likelihood, count, _parameter_count(order))
+    if order.p and np.abs(np.roots(result.polynomial_ar)).max() > _MAX_INVERSE_AR_ROOT:
+        aicc = math.inf  # never selected
+    return Arima(order, center, ar, result.polynomial_ma[1:], unit * math.sqrt(result.scale), aicc)
+
+
+def _parameter_count(order: Order) -> int:
+    return order.p + order.q + int(order.constant) + 1  # the last is the variance
+
+
+def _aicc(log_likelihood: float, readings: int, parameters: int) -> float:
+    from statsmodels.tools.eval_measures import aicc
+
+    if readings <= parameters + 1:
+        return math.inf
+    return float(aicc(log_likelihood, readings, parameters))
+
+
+def _is_constant(differenced: Floats, values: Floats) -> bool:
+    return bool(np.ptp(differenced) <= _ROUNDING_ERROR * np.abs(values).max())
 
 
 @contextlib.contextmanager
-def _quiet() -> Iterator[None]:
-    """That an optimiser stopped early is no news: it was told to. The first import turns such warnings on, so it comes
-    before they are turned off."""
+def _statsmodels_warnings_ignored() -> Iterator[None]:
+    """Hide warnings about starting values, early stops and p-values outside a table: all are expected here."""
+    # The first import switches these warnings on, so it has to come before the filter.
     import statsmodels.tsa.statespace.sarimax  # noqa: F401
 
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         yield
-
-
-def _model(found: Estimate, values: Floats, scale: float) -> Any:
-    from statsmodels.tsa.statespace.sarimax import SARIMAX
-
-    orders = found.orders
-    seasonal = (orders.seasonal_p, orders.seasonal_d, orders.seasonal_q, orders.season if orders.season > 1 else 0)
-    level = (values - _line(found, np.arange(len(values)))) / scale
-    return SARIMAX(level, order=(orders.p, orders.d, orders.q), seasonal_order=seasonal, concentrate_scale=True)
-
-
-def _differencing(orders: Orders) -> Floats:
-    whole = np.ones(1)
-    for _ in range(orders.d):
-        whole = np.convolve(whole, [1.0, -1.0])
-    for _ in range(orders.seasonal_d):
-        whole = np.convolve(whole, np.r_[1.0, np.zeros(orders.season - 1), -1.0])
-    return whole
-
-
-def _line(found: Estimate, places: Any) -> Floats:
-    """What is deterministic: the mean, or with one difference a straight line."""
-    orders = found.orders
-    if found.drift is None:
-        return np.zeros(np.shape(places))
-    if orders.d + orders.seasonal_d == 0:
-        return np.full(np.shape(places), found.drift)
-    return found.drift / (orders.season if orders.seasonal_d else 1) * np.asarray(places, dtype=np.float64)

@@ -1,54 +1,214 @@
-"""A series taken apart into trend, seasons and rest."""
+"""Splits a series into trend, seasonal components and remainder with STL and MSTL of statsmodels."""
 
 from __future__ import annotations
 
+import math
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 import numpy as np
 
-from raftchaos.analytics.forecasts.gaps import without_gaps
-from raftchaos.analytics.forecasts.periods import find_periods
+from raftchaos.analytics.forecasts.imputation import FilledSeries, fill_gaps
+from raftchaos.analytics.forecasts.seasonality import find_periods
+from raftchaos.analytics.forecasts.wording import duration
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.errors import UsageError
 
+_INNER_ITERATIONS: Final = 2  # enough for convergence (Cleveland et al. 1990, section 3.3)
+_MIN_CYCLES_FOR_OUTLIERS: Final = 3  # of two values at a phase, either could be the outlier
+_OUTLIER_WINDOW: Final = 5  # cycles: a change that has lasted for three of them is part of the season
+_OUTLIER_THRESHOLD: Final = 10.0  # median absolute deviations: five to six standard deviations of normal noise
+_EVALUATIONS_PER_PERIOD: Final = 10  # LOESS is interpolated in between, as in R, which makes STL linear in time
+_SEASON_RESOLUTION: Final = 96  # details per cycle that a long season retains: quarter-hours of a day
+_LOWESS_SHARE: Final = 0.3  # of a series without a season that each point of its trend is fitted to
+_LOWESS_EVALUATIONS: Final = 100  # interpolated in between, for the same reason as above
+_MIN_LOWESS_POINTS: Final = 7  # a local line through fewer points follows the noise
+
 
 @dataclass(frozen=True, eq=False)
-class Decomposition:
-    """value = trend + the sum of the seasonal parts + rest, at each time of the series; gaps were filled before."""
+class Components:
+    """An additive decomposition. All arrays have the shape and the unit of the decomposed values."""
 
-    series: Series
     trend: Floats
     seasonal: dict[int, Floats]
-    """By period in steps; empty if no season was found."""
-    rest: Floats
+    """The seasonal components by period in steps, shortest first."""
+    remainder: Floats
+
+    @property
+    def adjusted(self) -> Floats:
+        """The seasonally adjusted series."""
+        return self.trend + self.remainder
+
+    def strength(self, period: int) -> float:
+        """Return the strength of a season, from 0 (only noise) to 1 (no noise); see Wang, Smith & Hyndman 2006."""
+        variance = float(np.var(self.seasonal[period] + self.remainder))
+        if variance == 0:
+            return 0.0
+        return max(0.0, 1 - float(np.var(self.remainder)) / variance)
 
 
-def decompose(series: Series, periods: tuple[int, ...] | None = None) -> Decomposition:
-    """By STL (Cleveland et al. 1990) with one season, by MSTL (Bandara et al. 2021) with several, robustly against
-    outliers.
+@dataclass(frozen=True, eq=False)
+class DecomposedSeries:
+    """A series with its gaps filled, and the components that add up to it."""
 
-    Without `periods` those that are found; where there is none, the trend is a straight line. Raises UsageError if the
-    series does not hold two of each period.
+    filled: FilledSeries
+    components: Components
+
+
+def readings_needed(period: int) -> int:
+    """Return the length of the shortest series that can be decomposed with this period: more than two cycles."""
+    return 2 * period + 1
+
+
+def periods_in_steps(periods_seconds: Sequence[float], step: float) -> list[int] | None:
+    """Round periods to whole steps of `step` seconds. Without any, return None, so that `decompose` detects them."""
+    return [round(seconds / step) for seconds in periods_seconds] or None
+
+
+def decompose(series: Series, periods: Sequence[int] | None = None) -> DecomposedSeries:
+    """Decompose a series, which may have gaps.
+
+    Args:
+        series: At least 10 readings.
+        periods: The lengths of its seasons in steps. By default they are detected.
+
+    Raises:
+        UsageError: A period is shorter than two steps, the series is too short (the message gives the length that is
+            needed), or it has too many gaps.
     """
-    values = without_gaps(series).values
-    wanted = find_periods(series) if periods is None else tuple(sorted(set(periods)))
-    for period in wanted:
-        if period < 2 or 2 * period > len(values):
-            raise UsageError(f"found a period of {period} steps, expected 2 to {len(values) // 2}, half of the series")
-    if not wanted:
-        places = np.arange(len(values), dtype=np.float64)
-        line: Floats = np.asarray(np.polyval(np.polyfit(places, values, 1), places), dtype=np.float64)
-        return Decomposition(series, line, {}, values - line)
-    if len(wanted) == 1:
-        from statsmodels.tsa.seasonal import STL
+    if periods:
+        _check_periods(series, periods)
+    filled = fill_gaps(series)
+    values = filled.series.values
+    if periods is None:
+        periods = [period for period in find_periods(series) if readings_needed(period) <= len(values)]
+    return DecomposedSeries(filled, split(values, periods))
 
-        one = STL(values, period=wanted[0], robust=True).fit()
-        return Decomposition(
-            series, np.asarray(one.trend), {wanted[0]: np.asarray(one.seasonal)}, np.asarray(one.resid)
+
+def split(values: Floats, periods: Sequence[int]) -> Components:
+    """Decompose values of shape (n,) without gaps, which must hold `readings_needed` for every period.
+
+    One period is handled by STL (Cleveland et al. 1990) and several by MSTL (Bandara, Hyndman & Bergmeir 2021), which
+    applies STL to each in turn. Without a period, the trend is a LOWESS curve (Cleveland 1979). Outliers, such as an
+    outage, end up in the remainder.
+    """
+    periods = sorted(set(periods))
+    if np.ptp(values) == 0:  # the smoothers would turn rounding errors into a pattern
+        return Components(values, {period: np.zeros(len(values)) for period in periods}, np.zeros(len(values)))
+    if not periods:
+        trend = _lowess(values)
+        return Components(trend, {}, values - trend)
+    trend, seasonal = _mstl(values, periods)
+    cleaned = _replace_outliers(values, trend, periods[-1])
+    if not np.array_equal(cleaned, values):
+        trend, seasonal = _mstl(cleaned, periods)
+    return Components(trend, seasonal, values - trend - sum(seasonal.values()))
+
+
+def extend_seasons(seasonal: Mapping[int, Floats], steps: int) -> Floats:
+    """Return the sum of the seasonal components for the next steps, shape (steps,), by repeating their last cycles."""
+    total = np.zeros(steps)
+    for period, component in seasonal.items():
+        total += np.resize(component[-period:], steps)
+    return total
+
+
+def periodic_season(values: Floats, period: int) -> Floats:
+    """Return a seasonal component that is the same in every cycle, for values of shape (n,) without gaps.
+
+    This is STL with windows much longer than the series (`s.window = "periodic"` in R), which also makes its trend a
+    straight line. Tests for a trend need this variant: a season that may change would absorb part of the trend.
+    """
+    from statsmodels.tsa.seasonal import STL
+
+    window = 10 * len(values) + 1
+    stl = STL(
+        values,
+        period=period,
+        seasonal=window,
+        seasonal_deg=0,
+        seasonal_jump=window,
+        trend=window,
+        trend_jump=window,
+        low_pass_jump=math.ceil(period / _EVALUATIONS_PER_PERIOD),
+    )
+    return np.asarray(stl.fit().seasonal)
+
+
+def _check_periods(series: Series, periods: Sequence[int]) -> None:
+    if min(periods) < 2:
+        raise UsageError(
+            f"a period must be at least two steps long, which is {duration(2 * series.step)}",
+            hint="use a longer period or a shorter step",
         )
+    present = np.flatnonzero(np.isfinite(series.values))
+    length = int(present[-1] - present[0]) + 1 if len(present) else 0
+    period = max(periods)
+    if length < readings_needed(period):
+        raise UsageError(
+            f"the series is too short for a period of {duration(period * series.step)}: it has {length} readings, "
+            f"and at least {readings_needed(period)} are needed (more than two periods, in steps of "
+            f"{duration(series.step)})",
+            hint="use a longer time range or a shorter period",
+        )
+
+
+def _mstl(values: Floats, periods: Sequence[int]) -> tuple[Floats, dict[int, Floats]]:
+    """Return the trend and the seasonal components for ascending periods. With one period, MSTL is STL."""
     from statsmodels.tsa.seasonal import MSTL
 
-    parts = MSTL(values, periods=wanted, stl_kwargs={"robust": True}).fit()
-    seasonal = np.asarray(parts.seasonal).reshape(len(values), -1)
-    by_period = {period: seasonal[:, place] for place, period in enumerate(wanted)}
-    return Decomposition(series, np.asarray(parts.trend), by_period, np.asarray(parts.resid))
+    # All periods share this setting, so it must still resolve the shortest.
+    jump = min(math.ceil(periods[-1] / _EVALUATIONS_PER_PERIOD), periods[0] // 2)
+    options = {
+        "seasonal_deg": 0,  # as in R: a line through the few values of one phase would fit their noise
+        "trend_jump": jump,
+        "low_pass_jump": jump,
+        "inner_iter": _INNER_ITERATIONS,
+    }
+    result = MSTL(values, periods=periods, stl_kwargs=options).fit()
+    columns = np.reshape(result.seasonal, (len(values), len(periods))).T
+    seasonal = {period: _smooth_season(column, period) for period, column in zip(periods, columns, strict=True)}
+    return result.trend, seasonal
+
+
+def _replace_outliers(values: Floats, trend: Floats, period: int) -> Floats:
+    """Replace values that are far from the median of their phase in the nearest cycles (a Hampel filter).
+
+    STL's own `robust` option fails on large outliers: one of them distorts its phase so much that all values of that
+    phase get the weight 0, and STL then copies the outlier into the season.
+    """
+    if len(values) < _MIN_CYCLES_FOR_OUTLIERS * period:
+        return values
+    padding = np.full(-len(values) % period, np.nan)
+    cycles = np.concatenate([values - trend, padding]).reshape(-1, period)
+    width = min(_OUTLIER_WINDOW, len(cycles))
+    medians = np.nanmedian(np.lib.stride_tricks.sliding_window_view(cycles, width, axis=0), axis=-1)
+    nearest_window = np.clip(np.arange(len(cycles)) - width // 2, 0, len(medians) - 1)
+    expected = trend + medians[nearest_window].ravel()[: len(values)]
+    deviations = np.abs(values - expected)
+    return np.where(deviations > _OUTLIER_THRESHOLD * np.median(deviations), expected, values)
+
+
+def _lowess(values: Floats) -> Floats:
+    from statsmodels.nonparametric.smoothers_lowess import lowess
+
+    # No robustness passes: if most readings are equal, as error counts are, they reject all others as outliers.
+    positions = np.arange(len(values), dtype=np.float64)
+    delta = len(values) / _LOWESS_EVALUATIONS
+    share = max(_LOWESS_SHARE, min(1.0, _MIN_LOWESS_POINTS / len(values)))
+    return np.asarray(lowess(values, positions, frac=share, it=0, delta=delta, return_sorted=False))
+
+
+def _smooth_season(season: Floats, period: int) -> Floats:
+    """Average neighboring phases of a long season.
+
+    STL estimates every phase separately. With three days of minutes, each of the 1440 estimates would retain a third of
+    the noise, and a forecast would repeat it.
+    """
+    margin = period // _SEASON_RESOLUTION // 2
+    if margin == 0:
+        return season
+    padded = np.concatenate([season[period - margin : period], season, season[-period : -period + margin]])
+    width = 2 * margin + 1
+    return np.convolve(padded, np.full(width, 1 / width), mode="valid")

@@ -5,7 +5,8 @@ from __future__ import annotations
 import numpy as np
 import numpy.typing as npt
 
-from raftchaos.analytics.forecasts.periods import detrended, seasonal_means
+from raftchaos.analytics.forecasts.decomposition import periodic_season
+from raftchaos.analytics.forecasts.seasonality import detrended, seasonal_means
 from raftchaos.analytics.series import Floats
 
 _ODD = 4.0  # deviations from its place in the season
@@ -14,12 +15,11 @@ _WAVES = 3  # that tell the shape of a season
 
 
 def without_season(values: Floats, period: int) -> tuple[Floats, npt.NDArray[np.bool_]]:
-    """The readings less the means of their places in the season, which are told beside a straight line: readings of one
-    place differ by the line and by chance alone (the within estimator of panel data, Mundlak 1978).
+    """Return the seasonally adjusted readings, and a mask of the outliers among them. Both have the shape of `values`.
 
-    A reading that is alone at its place says nothing and becomes NaN. What is left about the line is widened by
-    n/(n − period) and by what the season takes of the line's evidence, so that tests of a trend stay right. What
-    happened in one season only is no part of it and stays as it is; the second answer says where that is.
+    The season is estimated by STL, without the outliers: what happened in one cycle only is not part of it. A reading
+    that is the only one at its phase says nothing about a trend and becomes NaN. The residuals about the trend line are
+    scaled up for the degrees of freedom that the season has used, so that tests for a trend keep their error rate.
     """
     odd = odd_ones(detrended(values), period)
     known = np.isfinite(values) & ~odd
@@ -32,9 +32,12 @@ def without_season(values: Floats, period: int) -> tuple[Floats, npt.NDArray[np.
     told, at = np.where(paired, values, np.nan), np.where(paired, places, np.nan)
     apart = at - seasonal_means(at, period)
     evidence = float(np.nansum(apart**2))
+    # STL accepts no gaps. They get the values that a line and the means of their phases predict (Mundlak 1978).
     line = float(np.nansum(apart * told)) / evidence * places + np.nanmean(told)
-    rest = values - line
-    rest -= seasonal_means(np.where(known, rest, np.nan), period)
+    expected = line + seasonal_means(np.where(known, values - line, np.nan), period)
+    adjusted = values - periodic_season(np.where(known, values, expected), period)
+    line = np.polyval(np.polyfit(places[paired], adjusted[paired], 1), places)
+    rest = adjusted - line
     count = int(paired.sum())
     widened = count / (count - len(np.unique(phase[paired]))) * float(np.nansum(at**2)) / evidence
     return np.where(odd, line + rest, np.where(paired, line + rest * np.sqrt(widened), np.nan)), odd

@@ -10,8 +10,8 @@ import numpy as np
 import numpy.typing as npt
 from msgspec.structs import replace
 
-from raftchaos.analytics.forecasts.findings import duration
-from raftchaos.analytics.forecasts.periods import BINS, find_periods, seasonal_means
+from raftchaos.analytics.forecasts.seasonality import MAX_KNOTS, find_periods, seasonal_means
+from raftchaos.analytics.forecasts.wording import duration
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.analytics.trends.changes import change_points
 from raftchaos.analytics.trends.dependence import Dependence
@@ -60,8 +60,8 @@ class _Rest(NamedTuple):
 def find_trend(series: Series, metric: str = "value") -> Trend:
     """The trend of a series.
 
-    Detected seasons are removed first. What happened in one season only is a change, not a trend. A long series is
-    reduced to at most 1440 means.
+    It is computed on the series as adjusted by STL for the detected seasons. What happened in one season only is a
+    change, not a trend. A long series is reduced to at most 1440 means.
 
     *increasing* or *decreasing* where the slope differs from 0 at 5 % and comes to more than the readings vary about
     it, its confidence the probability of that sign; else *stable* or *volatile* by the deviation about the trend, its
@@ -177,7 +177,7 @@ def _rest_of(series: Series, moved: Floats) -> _Rest:
     values = condensed(series.times, rest + moved, series.step)[1]
     found = change_points(values)
     square = sum(float(np.sum((part - part.mean()) ** 2)) for part in np.split(values, found) if len(part))
-    parameters = _BETTER * len(found) + sum(min(period, BINS) for period in periods)
+    parameters = _BETTER * len(found) + sum(min(period, MAX_KNOTS) for period in periods)
     criterion = len(values) * np.log(square + 1e-300) + parameters * np.log(len(values) + 1)
     return _Rest(periods, rest + moved, odd, found, float(criterion))
 

@@ -138,6 +138,38 @@ class TrendAnswer(Recorded, frozen=True, kw_only=True):
     trend: Trend
 
 
+class Season(Part, frozen=True):
+    """A pattern that repeats."""
+
+    period_seconds: float
+    strength: float
+    """From 0 (only noise) to 1 (no noise)."""
+    values: tuple[float, ...]
+
+
+class Decomposition(Part, frozen=True):
+    """A metric split so that observed = trend + seasons + remainder at every step, all in the unit of the metric."""
+
+    metric: str
+    start: float
+    """The start of the first step."""
+    step_seconds: float
+    observed: tuple[float | None, ...]
+    """Null where nothing was recorded."""
+    trend: tuple[float, ...]
+    seasons: tuple[Season, ...]
+    """Shortest period first; empty if none was detected."""
+    remainder: tuple[float | None, ...]
+    """Null where nothing was recorded."""
+    notes: tuple[str, ...] = ()
+
+
+class DecompositionAnswer(Recorded, frozen=True, kw_only=True):
+    """The trend, seasons and remainder of a metric."""
+
+    decomposition: Decomposition
+
+
 class Expected(Part, frozen=True):
     """One reading to come."""
 
@@ -161,12 +193,12 @@ class Forecast(Part, frozen=True):
     periods: tuple[int, ...]
     """Seasons that were found, in steps."""
     models: str
-    """Which models were combined, with their weights."""
+    """The name of the model, such as `STL(60) + ARIMA(1,0,1)`."""
     expected: tuple[Expected, ...]
     notes: tuple[str, ...] = ()
     """What was done about gaps, and what else is to be known."""
     failures: dict[str, str] = field(default_factory=dict)
-    """Why a model is not among them."""
+    """The reason for each candidate model that could not be fitted."""
 
 
 class ForecastAnswer(Recorded, frozen=True, kw_only=True):

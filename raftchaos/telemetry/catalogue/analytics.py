@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.core.foretold import FAILURES, FORETOLD, LIMITED
+from raftchaos.core.foretold import COMPONENTS, FAILURES, FORETOLD, LIMITED
 from raftchaos.core.measures.health import SCALES, TOTAL
 from raftchaos.model.api.analytics import AnomalyType
 from raftchaos.model.events import EventType
@@ -81,7 +81,7 @@ METRICS: Final = (
         "counter",
         "forecasts",
         "Forecasts that failed, by cause: too few minutes without faults were recorded, they have too many gaps, or "
-        "one of the models could not be fitted and the forecast was made by the others",
+        "a candidate model could not be fitted and another one was used",
         {"reason": FAILURES},
     ),
     Metric(
@@ -119,6 +119,14 @@ METRICS: Final = (
         "Probability, by the newest insight, that the resource is exhausted within half an hour; NaN before the first "
         "insight",
         {"metric": LIMITED},
+    ),
+    Metric(
+        "raftchaos_decomposition",
+        "gauge",
+        "as the metric; events per five minutes",
+        "The latest five minutes of a metric, split by STL so that observed = trend + seasonal + remainder; NaN until "
+        "50 minutes are recorded, and for five minutes without a reading",
+        {"metric": FORETOLD, "component": COMPONENTS},
     ),
     Metric(
         "raftchaos_recording_dropped_total",

@@ -89,6 +89,8 @@ def test_bad_questions_are_refused_with_what_to_do(cluster: Cluster) -> None:
         "series/total_events?stepSeconds=1&start=0": (400, "shorter time or a longer step"),
         "trends/total_events?start=now": (400, "expected seconds since 1970-01-01"),
         "forecasts/total_events?horizon=0": (400, "horizon"),
+        "decompositions/total_events": (400, "at least 10 are needed"),
+        "decompositions/total_events?periodSeconds=60,nan": (400, "positive numbers"),
         "forecasts/total_events": (400, "expected 30 or more"),
         "impact/nothing": (404, "no task 'nothing'"),
     }
@@ -159,10 +161,16 @@ def test_what_a_peer_recorded_is_told_and_forecast(cluster: Cluster) -> None:
     expected = json.loads(ahead.stdout)["forecast"]["expected"]
     assert len(expected) == 10
     assert expected[-1]["low95"] < 230 < expected[-1]["high95"] < 300
+    decomposed = peer.cli("analytics", "decompose", "latency_p95", "-o", "json")
+    trend = json.loads(decomposed.stdout)["decomposition"]["trend"]
+    assert trend[-1] - trend[0] == pytest.approx(len(trend), abs=5)
+    assert "season_10m" in peer.cli("analytics", "decompose", "latency_p95", "--period", "10m", "--step", "2m").stdout
     for words, code, shown in (
         (("trend", "nonsense"), 2, "expected one of total_events"),
         (("trend", "latency_p95", "--since", "20", "--until", "10"), 2, "expected a start before its end"),
         (("trend", "latency_p95", "--since", str(now + 3600)), 2, "expected a start before its end"),
+        (("decompose", "latency_p95", "--period", "24h"), 2, "at least 2881 are needed"),
+        (("decompose", "nonsense"), 2, "expected one of total_events"),
         (("forecast", "nonsense"), 2, "expected one of total_events"),
     ):
         refused = peer.cli("analytics", *words)

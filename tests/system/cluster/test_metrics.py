@@ -43,6 +43,7 @@ STILL: Final = {
     "raftchaos_forecast_upper": "as above",
     "raftchaos_forecast_actual": "as above",
     "raftchaos_forecast_crossing_probability": "as above",
+    "raftchaos_decomposition": "it needs 50 minutes of recording",
     "raftchaos_recording_dropped_total": "nothing is lost",
     "raftchaos_notice_attempts_total": "nobody has a notifier",
     "raftchaos_notices_waiting": "as above",

@@ -19,6 +19,16 @@ def _in_order(seen: Answer, story: Story) -> bool:
     return seen.of("B").least <= seen.of("C").least <= seen.of("A").peak
 
 
+def _adds_up(seen: Answer, story: Story) -> bool:
+    """Trend, seasonal component and remainder add up to the observed value."""
+    return abs(sum(seen.of(query).last for query in "BCD") - seen.of("A").last) < 1e-6
+
+
+DECOMPOSITIONS: Final = tuple(
+    f"Decomposition of {subject}"
+    for subject in ("the traffic", "the latency", "the error ratio", "CPU use", "memory use", "disk use")
+)
+
 OVERVIEW: Final[dict[str, Fact]] = {
     "Safe to start": lambda seen, story: seen.peak == 1 and seen.least == 0,  # the health is that of the last minute
     "Halted": lambda seen, story: set(seen.values) == {0},
@@ -144,6 +154,7 @@ ANALYTICS: Final[dict[str, Fact]] = {
     "Impact of each fault": lambda seen, story: seen.of("B", fault="latency").last > 20,
     "Anomalies": lambda seen, story: seen.of(expected="true").peak >= 1,
     "Health by component": lambda seen, story: seen.names("component") >= {"total", "errors", "anomalies"},
+    **dict.fromkeys(DECOMPOSITIONS, _adds_up),
     "Forecast band of the CPU": _in_order,
     "Forecast band of memory": _in_order,
     "Forecast band of the disk": _in_order,

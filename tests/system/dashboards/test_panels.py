@@ -13,7 +13,7 @@ from grafana.source import kubernetes
 from grafana.source.__main__ import FOLDER
 from raftchaos.telemetry.catalogue import METRICS
 from tests.system.dashboards.answers import answer_of
-from tests.system.dashboards.facts import FACTS
+from tests.system.dashboards.facts import DECOMPOSITIONS, FACTS
 from tests.system.dashboards.watched import Seen, watched
 from tests.unit.dashboards import lint
 from tests.unit.dashboards.test_metrics_used import rules
@@ -58,6 +58,7 @@ LATER = {
     "Resources that run out": _HOUR,
     "Coverage of the intervals": _HOUR,
     "Forecast error": _HOUR,
+    **dict.fromkeys(DECOMPOSITIONS, "a decomposition needs ten steps of five minutes"),
 }
 """What a panel may be waiting for while the first experiment runs. It says that it is empty."""
 

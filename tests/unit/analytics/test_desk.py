@@ -39,8 +39,13 @@ def test_a_forecast_is_reported_beside_what_came_and_so_is_one_that_failed(tmp_p
     assert report.due == {}
     assert math.isnan(report.coverage)
     assert report.failed[TOO_FEW] == 3, "nobody has read the machine"
+    assert report.components == {}, "a decomposition needs ten steps of five minutes"
     tell(desk, clock, 32)
     report = desk.look()
+    assert set(report.components) == set(report.open)
+    latest = report.components["total_events"]
+    assert latest.observed > 0
+    assert math.isclose(latest.observed, latest.trend + latest.seasonal + latest.remainder)
     due = report.due["total_events"]
     assert due.low < due.predicted < due.high
     assert due.actual is not None

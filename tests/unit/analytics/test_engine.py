@@ -163,6 +163,23 @@ def test_an_impact_is_not_told_against_the_time_of_another_fault(told: str) -> N
     assert engine.impact(*own, ["latency_p95"], everything) == [], "there was no time without a fault"
 
 
+def test_a_recorded_metric_is_decomposed_in_whole_minutes() -> None:
+    engine = AdvancedAnalyticsEngine(recorded(25))
+    result = engine.decompose("requests", 0, START + 3600, periods=[600])
+    assert (result.start, result.step_seconds, len(result.trend)) == (START + 60, 60, 23)
+    assert [season.period_seconds for season in result.seasons] == [600]
+    assert result.trend == pytest.approx([50] * 23, abs=8)
+    with pytest.raises(UsageError, match="it has 23 readings, and at least 121 are needed"):
+        engine.decompose("requests", 0, START + 3600, periods=[3600])
+
+
+def test_the_latest_components_leave_out_a_metric_whose_readings_have_stopped() -> None:
+    analytics = recorded(60)
+    for minute in range(60, 72):
+        analytics.record_event("connection", at=START + 60 * minute)
+    assert set(AdvancedAnalyticsEngine(analytics).latest_components()) == {"total_events"}
+
+
 def test_a_forecast_does_not_expect_the_fault_of_before() -> None:
     analytics, generator = ChaosAnalytics(), np.random.default_rng(4)
     for minute in range(180):

@@ -86,6 +86,7 @@ def requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[str, Any]]
         ("GET", "/analytics/series/{metric}"): ("requests", None),
         ("GET", "/analytics/trends/{metric}"): ("requests", None),
         ("GET", "/analytics/forecasts/{metric}"): ("requests", None),
+        ("GET", "/analytics/decompositions/{metric}"): ("requests", None),
         ("GET", "/analytics/insights"): ("", None),
         ("GET", "/analytics/health"): ("", None),
         ("GET", "/analytics/correlations"): ("", None),

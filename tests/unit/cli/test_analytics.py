@@ -1,8 +1,9 @@
-"""`raftchaos analytics detect` on files good and bad, and times as people write them."""
+"""`raftchaos analytics detect` and `decompose` on files good and bad, and times as people write them."""
 
 from __future__ import annotations
 
 import io
+import json
 import sys
 from pathlib import Path
 
@@ -93,3 +94,28 @@ def test_times(text: str, seconds: float) -> None:
 def test_what_is_no_time(text: str) -> None:
     with pytest.raises(ValueError):
         read_time(text)
+
+
+def test_a_file_is_decomposed_without_a_peer(raftchaos, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
+    file = tmp_path / "requests.csv"
+    out = tmp_path / "components.csv"
+    values = 100 + 20 * np.sin(2 * np.pi * np.arange(96) / 24) + np.random.default_rng(1).normal(size=96)
+    file.write_text(HEAD + "".join(f"{1_700_000_000 + 3600 * row},{value}\n" for row, value in enumerate(values)))
+
+    shown = raftchaos("analytics", "decompose", str(file), "--out", str(out))
+    assert shown.code == 0, shown.err
+    assert "The season of 1d ranges from" in shown.out
+    assert out.read_text().startswith("timestamp,observed,trend,season_1d,remainder\n1700000000,")
+    columns = np.loadtxt(out, delimiter=",", skiprows=1)
+    assert columns[:, 2:].sum(axis=1) == pytest.approx(values)
+
+    data = raftchaos("analytics", "decompose", str(file), "--step", "2h", "--period", "12h", "-o", "json")
+    result = json.loads(data.out)["decomposition"]
+    assert len(result["trend"]) == 48
+    assert [season["periodSeconds"] for season in result["seasons"]] == [43_200]
+
+    refused = raftchaos("analytics", "decompose", str(file), "--period", "7d")
+    assert refused.code == 2
+    assert "it has 96 readings, and at least 337 are needed" in refused.err
+    file.write_text(HEAD)
+    assert "it has 0 readings, and at least 10 are needed" in raftchaos("analytics", "decompose", str(file)).err

@@ -15,7 +15,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from docs.pages.metrics import RUNNING, uses
 from raftchaos import limits
 from raftchaos.core import commands
-from raftchaos.core.foretold import AnalystReport
+from raftchaos.core.foretold import AnalystReport, LatestComponents
 from raftchaos.core.leases.node_lease import NodeLease
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.core.measures.meter import Meter
@@ -293,6 +293,7 @@ def test_a_forecast_stands_beside_what_came(source: Source, metrics: Metrics) ->
     source.analytics = AnalystReport(
         coverage=0.75,
         failed={"gaps": 2},
+        components={"latency_p95": LatestComponents(observed=40.0, trend=45.0, seasonal=-7.0, remainder=2.0)},
         due={"error_ratio": due},
         open={"disk_percent": replace(due, metric="disk_percent", crossing_probability=0.3)},
         detections=detections.packed(),
@@ -303,6 +304,8 @@ def test_a_forecast_stands_beside_what_came(source: Source, metrics: Metrics) ->
     assert math.isnan(found[key("raftchaos_forecast_predicted", metric="latency_p95")])
     assert found[key("raftchaos_forecast_crossing_probability", metric="disk_percent")] == 0.3
     assert found[key("raftchaos_forecast_coverage_ratio")] == 0.75
+    assert found[key("raftchaos_decomposition", metric="latency_p95", component="seasonal")] == -7
+    assert math.isnan(found[key("raftchaos_decomposition", metric="error_ratio", component="trend")])
     assert found[key("raftchaos_forecast_failures_total", reason="gaps")] == 2
     assert found[key("raftchaos_detection_seconds_bucket", le="90.0")] == 1
 

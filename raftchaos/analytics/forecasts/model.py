@@ -1,0 +1,208 @@
+"""The forecasting model: a seasonal decomposition, plus ARIMA for the seasonally adjusted series.
+
+With one period this computes what statsmodels' `STLForecast` does. That class is not used because it supports neither
+several periods nor new readings without a new fit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from raftchaos.analytics.forecasts.arima import MAX_READINGS, Arima, FitError, Order, fit_arima, select_arima
+from raftchaos.analytics.forecasts.backtest import MIN_SCORES, backtest, interval_multiplier
+from raftchaos.analytics.forecasts.decomposition import extend_seasons, readings_needed, split
+from raftchaos.analytics.forecasts.imputation import FilledSeries, fill_gaps
+from raftchaos.analytics.forecasts.seasonality import find_periods
+from raftchaos.analytics.series import Floats, Series
+from raftchaos.errors import UsageError
+
+MAX_HORIZON: Final = 10_080  # steps: a week of minutes
+MAX_HISTORY: Final = 20_160  # steps: two weeks of minutes, which keeps a fit within seconds; older readings are ignored
+
+_MIN_SEASONAL_STRENGTH: Final = 0.4  # a weaker season is mostly noise, which a forecast would repeat
+_SCALE_TEST_ORDER: Final = Order(0, 1, 1, constant=True)  # exponential smoothing with drift suits most series
+_MAX_EXPONENT: Final = 700.0  # exp() of this is still a finite float
+_SIMULATED_PATHS: Final = 2_000  # estimates a probability to about ±1 %
+_SIMULATION_LEVEL: Final = 0.8  # simulated errors are widened as much as the interval of this level
+_EXACT_SCORE: Final = 1e-3  # a forecast with a smaller score was exactly right
+
+
+class Crossing(NamedTuple):
+    """The risk that a series exceeds a limit within the horizon."""
+
+    probability: float
+    at: float | None
+    """The median time of the first reading above the limit, in seconds since the epoch; None if there is no risk."""
+
+
+@dataclass(frozen=True, eq=False)
+class Prediction:
+    """The distribution of the next readings. All arrays but `scores` have the shape (horizon,)."""
+
+    times: Floats
+    """The start of each step, in seconds since the epoch."""
+    step: float
+    location: Floats
+    """The mean on the scale of the model, which is that of logarithms if `log_scale` is set."""
+    deviation: Floats
+    """The standard deviation on the same scale, before calibration."""
+    log_scale: bool
+    impulse_response: Floats
+    scores: Floats
+    """The errors of past forecasts, in standard deviations; see `backtest`."""
+
+    @property
+    def median(self) -> Floats:
+        """The point forecast, in the unit of the series."""
+        return self._in_original_unit(self.location)
+
+    def interval(self, level: float) -> tuple[Floats, Floats]:
+        """Return the lower and upper bounds that contain each reading with probability `level` (0 to 1)."""
+        margin = interval_multiplier(self.scores, level) * self.deviation
+        return self._in_original_unit(self.location - margin), self._in_original_unit(self.location + margin)
+
+    def crossing(self, limit: float) -> Crossing:
+        """Estimate the risk that any reading exceeds `limit`, by simulating paths of the model with a fixed seed.
+
+        The share of paths without any error is that of past forecasts that were exactly right. Otherwise a metric that
+        is 0 except for one outage would seem likely to rise at any moment.
+        """
+        from scipy.signal import lfilter
+
+        innovations = np.random.default_rng(0).standard_normal((_SIMULATED_PATHS, len(self.times)))
+        errors = lfilter(self.impulse_response, [1.0], innovations, axis=1)
+        errors *= self.deviation / np.sqrt(np.cumsum(self.impulse_response**2))
+        uncalibrated = interval_multiplier(np.zeros(0), _SIMULATION_LEVEL)
+        errors *= interval_multiplier(self.scores, _SIMULATION_LEVEL) / uncalibrated
+        if len(self.scores):
+            errors[: int(_SIMULATED_PATHS * np.mean(self.scores < _EXACT_SCORE))] = 0
+        above = self._in_original_unit(self.location + errors) > limit
+        crosses = above.any(axis=1)
+        if not crosses.any():
+            return Crossing(0.0, None)
+        first_steps = np.sort(above[crosses].argmax(axis=1))
+        return Crossing(float(crosses.mean()), float(self.times[first_steps[(len(first_steps) - 1) // 2]]))
+
+    def _in_original_unit(self, values: Floats) -> Floats:
+        if self.log_scale:
+            return np.exp(np.clip(values, -_MAX_EXPONENT, _MAX_EXPONENT))
+        return values
+
+
+@dataclass(frozen=True, eq=False)
+class ForecastModel:
+    """A fitted model and the readings that it continues from."""
+
+    history: FilledSeries
+    log_scale: bool
+    """Whether `seasonal` and `arima` describe the logarithms of the readings."""
+    seasonal: dict[int, Floats]
+    """The seasonal components by period. They start with `history`, and end where it ended at the time of the fit."""
+    arima: Arima
+    scores: Floats
+    failures: dict[Order, str]
+    """The reason for each candidate order that could not be fitted."""
+
+    @property
+    def periods(self) -> tuple[int, ...]:
+        """The lengths of the seasons in steps, shortest first."""
+        return tuple(self.seasonal)
+
+    def predict(self, horizon: int) -> Prediction:
+        """Forecast the `horizon` steps after the last reading."""
+        series = self.history.series
+        values = np.log(series.values) if self.log_scale else series.values
+        seasons = np.zeros(len(values) + horizon)
+        for period, component in self.seasonal.items():
+            seasons += np.concatenate([component, extend_seasons({period: component}, len(seasons) - len(component))])
+        mean, deviation = self.arima.predict(values - seasons[:-horizon], horizon)
+        return Prediction(
+            times=series.times[-1] + series.step * np.arange(1, horizon + 1),
+            step=series.step,
+            location=mean + seasons[-horizon:],
+            deviation=deviation,
+            log_scale=self.log_scale,
+            impulse_response=self.arima.impulse_response(horizon),
+            scores=self.scores,
+        )
+
+    def naive_forecast(self, horizon: int) -> Floats:
+        """Repeat the last cycle of the longest season, or the last reading: the baseline that a model should beat."""
+        return np.resize(self.history.series.values[-max(self.periods, default=1) :], horizon)
+
+    def extended(self, history: FilledSeries) -> ForecastModel:
+        """Return the same model with more readings. `history` must start where the current one starts."""
+        return replace(self, history=history)
+
+
+def fit_model(series: Series, horizon: int, periods: Sequence[int] | None = None) -> ForecastModel:
+    """Fit STL or MSTL plus ARIMA to a series, and calibrate the intervals by a backtest.
+
+    Args:
+        series: At least 10 readings; gaps are interpolated. The latest `MAX_HISTORY` steps are used.
+        horizon: The number of steps to calibrate the intervals for, from 1 to `MAX_HORIZON`.
+        periods: Candidate seasons in steps; by default they are detected. A season is ignored if it is weak, or if the
+            series is too short to both estimate and backtest it.
+
+    Raises:
+        UsageError: The horizon is out of range, or the series is too short or has too many gaps.
+    """
+    if not 1 <= horizon <= MAX_HORIZON:
+        raise UsageError(f"cannot forecast a horizon of {horizon} steps: it must be from 1 to {MAX_HORIZON}")
+    series = _recent(series)
+    history = fill_gaps(series)
+    values = history.series.values
+    seasonal = _strong_seasons(values, find_periods(series) if periods is None else periods)
+    periods = list(seasonal)
+    log_scale = False
+    if values.min() > 0:
+        logarithms = np.log(values)
+        log_seasonal = _seasons(logarithms, periods)
+        log_scale = _prefers_log_scale(_adjust(values, seasonal), _adjust(logarithms, log_seasonal), logarithms)
+        if log_scale:
+            values = logarithms
+            seasonal = log_seasonal
+    arima, failures = select_arima(_adjust(values, seasonal))
+    return ForecastModel(history, log_scale, seasonal, arima, backtest(values, periods, arima, horizon), failures)
+
+
+def _recent(series: Series) -> Series:
+    """Return the `MAX_HISTORY` steps that end with the last reading."""
+    present = np.flatnonzero(np.isfinite(series.values))
+    end = int(present[-1]) + 1 if len(present) else 0
+    window = slice(max(0, end - MAX_HISTORY), end)
+    return Series(series.times[window], series.values[window], series.step)
+
+
+def _seasons(values: Floats, periods: Sequence[int]) -> dict[int, Floats]:
+    return split(values, periods).seasonal if periods else {}
+
+
+def _adjust(values: Floats, seasonal: dict[int, Floats]) -> Floats:
+    return values - sum(seasonal.values())
+
+
+def _strong_seasons(values: Floats, candidates: Sequence[int]) -> dict[int, Floats]:
+    """Return the seasonal components of those candidate periods that are worth removing."""
+    periods = {period for period in candidates if period > 1 and readings_needed(period) + MIN_SCORES <= len(values)}
+    if not periods:
+        return {}
+    components = split(values, sorted(periods))
+    strong = [period for period in components.seasonal if components.strength(period) >= _MIN_SEASONAL_STRENGTH]
+    if len(strong) == len(periods):
+        return components.seasonal
+    return _seasons(values, strong)
+
+
+def _prefers_log_scale(adjusted: Floats, log_adjusted: Floats, logarithms: Floats) -> bool:
+    """Compare the AICc of one model on both scales, with the Jacobian of the logarithm (Box & Cox 1964)."""
+    # The likelihood covers neither old readings nor the first, which differencing uses up.
+    jacobian = 2 * float(logarithms[-MAX_READINGS:][_SCALE_TEST_ORDER.d :].sum())
+    try:
+        return fit_arima(log_adjusted, _SCALE_TEST_ORDER).aicc + jacobian < fit_arima(adjusted, _SCALE_TEST_ORDER).aicc
+    except FitError:
+        return False

@@ -1,0 +1,144 @@
+"""Reuses a fitted model while its metric grows, since applying a model is far cheaper than fitting one."""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+import numpy as np
+
+from raftchaos.analytics.forecasts.backtest import MIN_SCORES
+from raftchaos.analytics.forecasts.imputation import fill_gaps
+from raftchaos.analytics.forecasts.model import ForecastModel, Prediction, fit_model
+from raftchaos.analytics.series import Floats, Series
+
+_MAX_SCORES: Final = 1_000  # about as many as a backtest yields, so that neither outweighs the other
+_MAX_PENDING: Final = 64  # forecasts that wait for their readings; bounds the memory
+_DRIFT_WINDOW: Final = 20  # recent forecasts that the drift test looks at
+_DRIFT_ALPHA: Final = 1e-4  # strict, because the test is repeated at every update
+_REFIT_GROWTH: Final = 1.5  # a series that has grown by this factor may support a better model
+_REFIT_STEPS: Final = 1_440  # a day of minutes: the longest time for which seasons are reused
+_ALIGNMENT_TOLERANCE: Final = 1e-3  # of a step: the rounding error of timestamps
+
+
+@dataclass(frozen=True, eq=False)
+class _PendingForecast:
+    """The part of a forecast that has not been compared with readings yet; see `Prediction`."""
+
+    times: Floats
+    location: Floats
+    deviation: Floats
+
+
+class CachedModel:
+    """The model of one metric for one horizon.
+
+    Pass the latest window of the metric to `update`. Readings that have left the window are remembered, so a daily
+    season can be detected although a peer stores only two days of minutes. The model is fitted again when the series
+    has grown or the errors have become too large. Until then, the errors of its forecasts calibrate its intervals.
+    """
+
+    def __init__(self, horizon: int, periods: Sequence[int] | None = None) -> None:
+        """Create an empty cache. The arguments are those of `fit_model`."""
+        self.horizon = horizon
+        self.model: ForecastModel | None = None
+        """The current model; None before the first update."""
+        self.fit_count = 0
+        self._periods = periods
+        self._fitted_length = 0
+        self._pending: deque[_PendingForecast] = deque(maxlen=_MAX_PENDING)
+        self._latest_forecast_start = -math.inf
+        self._scores: deque[float] = deque(maxlen=_MAX_SCORES)
+        self._drift_scores: deque[float] = deque(maxlen=_DRIFT_WINDOW)
+
+    def update(self, window: Series) -> Prediction:
+        """Forecast the steps after the last reading of `window`.
+
+        Raises:
+            UsageError: As `fit_model`.
+        """
+        series = window
+        if self.model is not None:
+            self._score_pending(window, log_scale=self.model.log_scale)
+            series = _prepend_history(self.model.history.series, window)
+        if self.model is not None and self._can_reuse(self.model, series):
+            self.model = self.model.extended(fill_gaps(series))
+        else:
+            self.model = self._refit(series)
+        prediction = self.model.predict(self.horizon)
+        if prediction.times[0] > self._latest_forecast_start:  # a forecast that is requested twice is scored once
+            self._pending.append(_PendingForecast(prediction.times, prediction.location, prediction.deviation))
+            self._latest_forecast_start = float(prediction.times[0])
+        return replace(prediction, scores=np.concatenate([prediction.scores, self._scores]))
+
+    def _refit(self, series: Series) -> ForecastModel:
+        model = fit_model(series, self.horizon, self._periods)
+        self.fit_count += 1
+        self._fitted_length = len(model.history.series)
+        self._pending.clear()
+        self._latest_forecast_start = -math.inf
+        self._scores.clear()
+        self._drift_scores.clear()
+        return model
+
+    def _can_reuse(self, model: ForecastModel, series: Series) -> bool:
+        present = np.flatnonzero(np.isfinite(series.values))
+        history = model.history.series
+        if not len(present) or series.step != history.step:
+            return False
+        if abs(series.times[present[0]] - history.times[0]) > _ALIGNMENT_TOLERANCE * history.step:
+            return False
+        length = present[-1] - present[0] + 1
+        max_length = min(_REFIT_GROWTH * self._fitted_length, self._fitted_length + _REFIT_STEPS)
+        if not self._fitted_length <= length <= max_length:
+            return False
+        if model.log_scale and series.values[present].min() <= 0:
+            return False
+        if model.arima.sigma == 0:  # such a model rules out any change, and is cheap to fit
+            return False
+        return not self._has_drifted(model)
+
+    def _score_pending(self, series: Series, *, log_scale: bool) -> None:
+        """Compare earlier forecasts with the readings that have arrived since."""
+        if not len(series):
+            return
+        values = np.log(np.where(series.values > 0, series.values, np.nan)) if log_scale else series.values
+        forecasts = list(self._pending)
+        self._pending.clear()
+        for forecast in forecasts:
+            positions = np.round((forecast.times - series.times[0]) / series.step).astype(int)
+            future = positions >= len(series)
+            due = (positions >= 0) & ~future & (forecast.deviation > 0)
+            scores = np.abs(values[positions[due]] - forecast.location[due]) / forecast.deviation[due]
+            scores = scores[np.isfinite(scores)]
+            self._scores.extend(scores)
+            self._drift_scores.extend(scores[:1])  # the errors within one forecast are not independent
+            if future.any():
+                self._pending.append(
+                    _PendingForecast(forecast.times[future], forecast.location[future], forecast.deviation[future])
+                )
+
+    def _has_drifted(self, model: ForecastModel) -> bool:
+        """Test whether recent errors are larger than those of the backtest, by a χ² test of their sum of squares."""
+        from scipy.stats import chi2
+
+        if len(self._drift_scores) < MIN_SCORES:
+            return False
+        expected_square = max(1.0, float(np.mean(model.scores**2))) if len(model.scores) else 1.0
+        statistic = float(np.sum(np.square(self._drift_scores))) / expected_square
+        return float(chi2.sf(statistic, len(self._drift_scores))) < _DRIFT_ALPHA
+
+
+def _prepend_history(history: Series, window: Series) -> Series:
+    """Return `window` preceded by the older part of `history`, or alone if the two do not connect."""
+    present = np.flatnonzero(np.isfinite(window.values))
+    if not len(present) or window.step != history.step:
+        return window
+    offset = float(window.times[present[0]] - history.times[0]) / history.step
+    if not 0 < offset <= len(history) or abs(offset - round(offset)) > _ALIGNMENT_TOLERANCE:
+        return window
+    values = np.concatenate([history.values[: round(offset)], window.values[present[0] :]])
+    return Series.regular(float(history.times[0]), history.step, values)

@@ -1,0 +1,142 @@
+"""Detects the periods of a series, which STL has to be given.
+
+Candidates come from the calendar or from the periodogram, and each must pass a significance test.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import numpy as np
+
+from raftchaos.analytics.series import Floats, Series
+from raftchaos.analytics.trends.dependence import dependence, whitened
+
+MAX_KNOTS: Final = 48  # the test describes a cycle by at most this many points: half-hours of a day
+
+_CALENDAR_SECONDS: Final = (3_600.0, 86_400.0, 604_800.0)  # hour, day, week
+_ALPHA: Final = 1e-3  # strict, because several candidates are tested
+_MIN_EXPLAINED_SHARE: Final = 0.1  # of the variance: a weaker season is not worth its parameters
+_MIN_CALENDAR_CYCLES: Final = 2
+_MIN_OTHER_CYCLES: Final = 3  # a period that the calendar does not suggest needs more evidence
+_MIN_READINGS: Final = 12  # fewer give the tests no power
+_MAX_PEAKS: Final = 3  # of the periodogram that are tested
+_MULTIPLES: Final = (2, 3, 4)  # the highest peak is often a harmonic of the true period
+_ROUNDING_ERROR: Final = 1e-12  # relative to a sum of squares
+
+
+def find_periods(series: Series) -> tuple[int, ...]:
+    """Return the periods of a series in steps, shortest first. The series may have gaps; the result may be empty.
+
+    Hour, day and week are tested first, each on what the shorter ones leave unexplained. A calendar period is skipped
+    if whole steps drift away from it by half a step or more over the series. Only if none is significant are the peaks
+    of the periodogram tested.
+    """
+    residuals = detrended(series.values)
+    periods = []
+    for seconds in _CALENDAR_SECONDS:
+        period = round(seconds / series.step)
+        drift_seconds = abs(period * series.step - seconds) * len(series) / max(period, 1)
+        if drift_seconds < series.step / 2 and _is_significant(residuals, period, _MIN_CALENDAR_CYCLES):
+            periods.append(period)
+            residuals = residuals - seasonal_means(residuals, period)
+    return tuple(periods) or _periodogram_period(residuals)
+
+
+def seasonal_means(values: Floats, period: int) -> Floats:
+    """Return, for each value, the mean of all values at the same phase of the cycle, or 0 if these are all NaN."""
+    phase = np.arange(len(values)) % period
+    present = np.isfinite(values)
+    counts = np.bincount(phase[present], minlength=period)
+    sums = np.bincount(phase[present], weights=values[present], minlength=period)
+    return np.divide(sums, counts, out=np.zeros(period), where=counts > 0)[phase]
+
+
+def detrended(values: Floats) -> Floats:
+    """Return the values minus their least-squares line. NaN stays NaN; fewer than three readings stay as they are."""
+    present = np.isfinite(values)
+    if present.sum() < 3:
+        return values
+    positions = np.arange(len(values), dtype=np.float64)
+    slope, intercept = np.polyfit(positions[present], values[present], 1)
+    return np.asarray(values - slope * positions - intercept)
+
+
+def _periodogram_period(residuals: Floats) -> tuple[int, ...]:
+    """Return the period of the highest significant peak, or its longest significant multiple, or nothing.
+
+    The series is prewhitened, since drift alone causes peaks at low frequencies. The n/2 ordinates of white noise are
+    exponentially distributed, so the largest exceeds mean × ln(n / 2α) with probability α (Fisher 1929). The mean is
+    estimated from the median, which peaks do not raise.
+    """
+    values = np.nan_to_num(residuals)
+    count = len(values)
+    if count < _MIN_READINGS or np.ptp(values) == 0:
+        return ()
+    prewhitened = values[1:] - dependence(residuals).rho * values[:-1]
+    power = np.abs(np.fft.rfft(prewhitened)) ** 2
+    threshold = float(np.median(power)) / np.log(2) * np.log(count / 2 / _ALPHA)
+    power[:_MIN_OTHER_CYCLES] = 0  # the index of an ordinate is its number of cycles
+    for cycles in np.argsort(power)[::-1][:_MAX_PEAKS]:
+        if power[cycles] <= threshold:
+            break
+        period = _refine_period(values, (count - 1) / cycles)
+        if period is not None and _is_significant(residuals, period, _MIN_OTHER_CYCLES):
+            unexplained = residuals - seasonal_means(residuals, period)
+            multiples = [period * factor for factor in _MULTIPLES]
+            significant = [longer for longer in multiples if _is_significant(unexplained, longer, _MIN_OTHER_CYCLES)]
+            return (max(significant, default=period),)
+    return ()
+
+
+def _refine_period(values: Floats, estimate: float) -> int | None:
+    """Return the lag with the highest autocovariance near an estimate from the periodogram, whose grid is coarse."""
+    count = len(values)
+    resolution = max(1, int(np.ceil(estimate**2 / count)))
+    shortest = max(2, int(estimate) - resolution)
+    longest = min(count // _MIN_OTHER_CYCLES, int(estimate) + resolution + 1)
+    return max(
+        range(shortest, longest + 1),
+        key=lambda lag: float(values[lag:] @ values[:-lag]) / (count - lag),
+        default=None,
+    )
+
+
+def _is_significant(values: Floats, period: int, min_cycles: int) -> bool:
+    """Test a periodic, piecewise linear curve against a constant with an F test.
+
+    The test uses generalized least squares with AR(1) errors. With ordinary least squares, autocorrelation alone would
+    pass for a daily pattern in nearly every series of two days.
+    """
+    from scipy.stats import f as f_distribution
+
+    positions = np.flatnonzero(np.isfinite(values))
+    count = len(positions)
+    knots = min(period, MAX_KNOTS)
+    if period < 2 or len(values) < min_cycles * period or count < _MIN_READINGS or count <= knots:
+        return False
+    readings = values[positions]
+    whole, fraction = np.divmod(positions % period * knots / period, 1)
+    knot = whole.astype(int)
+    knot_means = np.bincount(knot, readings) / np.maximum(np.bincount(knot), 1)
+    variance = float(np.var(readings))
+    if variance <= 0 or 1 - float(np.mean((readings - knot_means[knot]) ** 2)) / variance < _MIN_EXPLAINED_SHARE:
+        return False
+
+    design = np.zeros((count, knots))
+    design[np.arange(count), knot] = 1 - fraction
+    design[np.arange(count), (knot + 1) % knots] += fraction
+    # Seasonal differences contain no season, whatever its shape, so they show the autocorrelation of the noise.
+    rho = dependence(detrended(values[period:] - values[:-period])).rho
+    columns = whitened(np.column_stack([readings, design]), positions.astype(np.float64), rho)
+    with_season = _residual_sum_of_squares(columns[:, 1:], columns[:, 0])
+    without_season = _residual_sum_of_squares(columns[:, 1:].sum(axis=1, keepdims=True), columns[:, 0])
+    if with_season <= _ROUNDING_ERROR * without_season:
+        return True
+    statistic = ((without_season - with_season) / (knots - 1)) / (with_season / (count - knots))
+    return float(f_distribution.sf(statistic, knots - 1, count - knots)) < _ALPHA
+
+
+def _residual_sum_of_squares(design: Floats, target: Floats) -> float:
+    coefficients = np.linalg.lstsq(design.T @ design, design.T @ target, rcond=None)[0]
+    return float(np.sum((target - design @ coefficients) ** 2))
