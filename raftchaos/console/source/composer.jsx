@@ -3,6 +3,7 @@ import { ask, newId, path, tell } from "./api.js";
 import { EMPTY, draft, keep } from "./draft.js";
 import { PEER, useAnswer } from "./live.js";
 import { Action, Card, State, Title, Trouble } from "./parts.jsx";
+import { askEach, reachableNames } from "./peers.js";
 import { useMay } from "./session.js";
 import { count, few, many, settings, span, sentence } from "./words.js";
 
@@ -288,16 +289,21 @@ const searched = ({ stage, last }) =>
 function Clients({ steps, load = [] }) {
   const [rate, setRate] = useState(null);
   const proxied = steps.some((step) => step.faults.some((fault) => "probability" in fault.parameters)); // as all of them
+  const { data: cluster } = useAnswer(proxied && "/nodes");
+  const names = reachableNames(cluster?.nodes.filter((node) => node.proxies.length));
   useEffect(() => {
+    if (!proxied) return;
     const end = Math.floor(Date.now() / 1000) - 3; // until then everything is recorded
-    const seen = `/analytics/series/requests?scope=cluster&stepSeconds=1&start=${end - 10}&end=${end}`;
-    const mean = (values) => values.reduce((sum, one) => sum + one, 0) / values.length;
-    if (proxied)
-      ask(seen).then(
-        ({ series }) => setRate(mean(series.values)),
-        () => setRate(null),
-      );
-  }, [proxied, steps]);
+    const question = `/analytics/series/requests?stepSeconds=1&start=${end - 10}&end=${end}`;
+    const sum = (values) => values.reduce((total, value) => total + value, 0);
+    const stop = new AbortController();
+    const rates = [];
+    const record = (name, answer) => answer && rates.push(sum(answer.series.values) / answer.series.values.length);
+    askEach(names, question, stop.signal, record).then(() => {
+      if (!stop.signal.aborted) setRate(rates.length ? sum(rates) : null);
+    });
+    return () => stop.abort();
+  }, [proxied, steps, names.join()]);
   if (!proxied || rate === null) return null;
   if (rate) return <p>Clients send {count(Math.ceil(rate), "request")} a second through the proxies now.</p>;
   return (

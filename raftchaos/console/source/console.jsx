@@ -1,6 +1,7 @@
 // The console: who is signed in, which page is shown, and what is on every page.
 import { render } from "preact";
 import { useContext, useEffect, useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { Analytics } from "./analytics.jsx";
 import { Audit } from "./audit.jsx";
 import { Problem, ask, halt, onSignedOut, path, tell } from "./api.js";
 import { Composer } from "./composer.jsx";
@@ -25,6 +26,7 @@ const PAGES = {
   faults: ["Faults", Faults, Fault],
   nodes: ["Nodes", Nodes],
   proxies: ["Proxies", Proxies],
+  analytics: ["Analytics", Analytics],
   schedules: ["Schedules", Schedules],
   audit: ["Audit", Audit],
 };

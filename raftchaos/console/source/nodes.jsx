@@ -2,15 +2,15 @@ import { useContext } from "preact/hooks";
 import { ask, path, tell } from "./api.js";
 import { Reach, useAnswer } from "./live.js";
 import { Action, Card, State, Table, Title, Waiting } from "./parts.jsx";
+import { useHealthScores } from "./peers.js";
 import { useMay } from "./session.js";
 import { byName, count, few } from "./words.js";
 
 /** All members of the cluster. */
 export function Nodes() {
   const { data, problem } = useAnswer("/nodes", { seconds: 5 });
-  const { data: health } = useAnswer("/analytics/health?scope=cluster", { seconds: 10, events: false });
+  const scores = useHealthScores(data?.nodes);
   const { pastMs } = useContext(Reach); // runs end by themselves
-  const scores = health?.health?.nodes ?? {};
   const [operator, admin] = [useMay("operator"), useMay("admin")];
   const releases = new Set(data?.nodes.map((node) => node.version)).size; // one is told at the bottom of the page
   const score = (node) => (scores[node.name] == null ? "–" : Math.round(scores[node.name]));

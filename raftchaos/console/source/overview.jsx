@@ -3,17 +3,17 @@ import { path } from "./api.js";
 import { Reach, useAnswer } from "./live.js";
 import { Card, Moment, Outcome, Waiting } from "./parts.jsx";
 import { TaskTable } from "./tasks.jsx";
+import { useHealthScores } from "./peers.js";
 import { useMay } from "./session.js";
 import { byName, count, hasEnded, sentence } from "./words.js";
 
 /** First of all: is it safe to start? Then what there is, what runs, and what will. */
 export function Overview({ status, away }) {
   const { data: found, problem } = useAnswer("/nodes");
-  const { data: health } = useAnswer("/analytics/health?scope=cluster", { seconds: 10, events: false });
+  const scores = useHealthScores(found?.nodes);
   const { data: tasks, problem: noTasks } = useAnswer("/tasks?limit=12");
   const { data: timed, problem: noTimed } = useAnswer("/schedules", { seconds: 30 });
   if (!status) return <Waiting problem={away} />;
-  const scores = health?.health?.nodes ?? {};
   const running = tasks?.tasks.filter((task) => !hasEnded(task)) ?? [];
   const ended = tasks?.tasks.filter(hasEnded).slice(0, 6) ?? [];
   return (

@@ -2,11 +2,21 @@
 
 const number = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
 const rounded = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
+const significant = new Intl.NumberFormat("en", { maximumSignificantDigits: 4, notation: "compact" });
+const dayAndTime = new Intl.DateTimeFormat("en-GB", {
+  day: "numeric",
+  month: "short",
+  hour: "2-digit",
+  minute: "2-digit",
+});
 const clock = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
 const date = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "medium" });
 
 /** A number as people read it: 1,234 or 0.3; a dash where nothing is known. */
 export const many = (value) => (value == null ? "–" : (value >= 10 ? rounded : number).format(value));
+
+/** A number of any size or sign with four significant digits: -0.0123 or 12.35K; a dash where nothing is known. */
+export const precise = (value) => (value == null ? "–" : significant.format(Math.abs(value) < 1e-9 ? 0 : value));
 
 /** "1 node", "3 nodes". */
 export const count = (value, one, more = `${one}s`) => `${many(value)} ${value === 1 ? one : more}`;
@@ -41,6 +51,7 @@ export function away(ms, now = Date.now()) {
 }
 
 export const timeOf = (ms) => clock.format(ms);
+export const dayAndTimeOf = (ms) => dayAndTime.format(ms);
 export const dateOf = (ms) => date.format(ms);
 
 /** To sort names: node-2 comes before node-10. */

@@ -1,0 +1,71 @@
+"""The analytics page in a real browser: the decomposition and the forecast of a chosen node."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import numpy as np
+
+from raftchaos.analytics.recording import storage
+from raftchaos.analytics.recording.analytics import ChaosAnalytics
+from raftchaos.clock import SystemClock
+from tests.system.browser import Browser
+from tests.system.harness import Cluster
+
+MINUTES = 6 * 60
+
+
+def start_with_recording(cluster: Cluster) -> None:
+    """Start three peers. Only node-2 has a recording: six hours in which latency rises and swings once an hour."""
+    cluster.start(3)
+    cluster.wait_ready()
+    peer = cluster["node-2"]
+    peer.stop()
+    peer.wait_childless()
+    minutes = np.arange(MINUTES)
+    latency = (
+        100 + 0.1 * minutes + 20 * np.sin(2 * np.pi * minutes / 60) + np.random.default_rng(1).normal(0, 3, MINUTES)
+    )
+    recording = ChaosAnalytics(SystemClock())
+    recording.record_events(time.time() - 60.0 * (MINUTES - minutes), "request", latency_ms=latency)
+    storage.save(recording, peer.data)
+    peer.start()
+    cluster.wait_ready()
+
+
+async def choose(browser: Browser, name: str, value: str) -> None:
+    """Select an option, once the page offers it."""
+    select = f"document.querySelector('select[name={name}]')"
+    await browser.until(f"[...{select}?.options ?? []].some((option) => option.value === {value!r})")
+    await browser.value(f"{select}.value = {value!r}; {select}.dispatchEvent(new Event('change'))")
+
+
+async def test_a_metric_is_decomposed_beside_its_forecast(
+    cluster: Cluster, browser: Browser, link: Callable[[Cluster], str], packages: Path
+) -> None:
+    await asyncio.to_thread(start_with_recording, cluster)
+    await browser.open(link(cluster))
+    await browser.click("Analytics")
+    await choose(browser, "node", "node-1")
+    await browser.sees("at least 10 are needed")
+
+    await choose(browser, "node", "node-2")
+    await choose(browser, "metric", "latency_p95")
+    await browser.sees("STL(60) + ARIMA")
+    await browser.until("document.querySelectorAll('.decomposition canvas').length === 3")
+    await browser.until("document.querySelectorAll('.forecast canvas').length === 1")
+    trend = await browser.value("parseFloat(document.querySelector('.decomposition .key.p99 b').innerText)")
+    assert 130 < trend < 142
+
+    await browser.value((packages / "node_modules" / "axe-core" / "axe.min.js").read_text() + ";1")
+    violations = "axe.run().then((result) => result.violations.map((rule) => [rule.id, rule.nodes[0].html]))"
+    for pixels, dark in ((1280, False), (375, True)):
+        await browser.width(pixels)
+        await browser.dark(dark)
+        await browser.until(f"document.documentElement.scrollWidth <= {pixels}")
+        assert await browser.value(violations) == []
+    # Chromium logs every refusal, such as that for the short series of node-1.
+    browser.complaints[:] = [entry for entry in browser.complaints if entry.get("entry", {}).get("source") != "network"]
