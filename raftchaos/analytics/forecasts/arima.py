@@ -29,6 +29,7 @@ _READINGS_PER_PARAMETER: Final = 4  # a model with fewer is not tried
 _MAX_ITERATIONS: Final = 30  # of the optimizer; fits that take longer are on a flat ridge of the likelihood
 _MAX_INVERSE_AR_ROOT: Final = 0.999  # closer to the unit circle, the likelihood is numerically unreliable
 _ROUNDING_ERROR: Final = 1e-12  # relative to the largest reading
+_SMALLEST_VARIATION: Final = 1e-150  # the square of anything smaller underflows
 
 
 class Order(NamedTuple):
@@ -214,7 +215,7 @@ def _aicc(log_likelihood: float, readings: int, parameters: int) -> float:
 
 
 def _is_constant(differenced: Floats, values: Floats) -> bool:
-    return bool(np.ptp(differenced) <= _ROUNDING_ERROR * np.abs(values).max())
+    return bool(np.ptp(differenced) <= max(_ROUNDING_ERROR * np.abs(values).max(), _SMALLEST_VARIATION))
 
 
 @contextlib.contextmanager

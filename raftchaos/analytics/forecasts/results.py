@@ -17,6 +17,7 @@ from raftchaos.model.api.analytics import Decomposition, Expected, Forecast, Ins
 
 UNBOUNDED: Final = (-math.inf, math.inf)
 _MAX_ERROR_RATIO: Final = 1e9  # stands for infinity, which JSON cannot express
+_ROUNDING_ERROR: Final = 1e-12  # must not count as a miss when an interval has no width
 
 
 def to_forecast(
@@ -98,7 +99,7 @@ def with_outcome(insight: Insight, actual: float) -> Insight:
     """Return the insight with the actual value and the error ratio, which is above 1 outside the 95 % interval."""
     error = abs(actual - insight.predicted)
     margin = insight.high - insight.predicted if actual > insight.predicted else insight.predicted - insight.low
-    if error == 0:
+    if math.isclose(actual, insight.predicted, abs_tol=_ROUNDING_ERROR):
         ratio = 0.0
     elif margin > 0:
         ratio = min(error / margin, _MAX_ERROR_RATIO)

@@ -157,6 +157,11 @@ def test_a_series_without_noise_is_continued_exactly(slope: float) -> None:
     for bound in prediction.interval(0.95):
         assert bound == pytest.approx(values[20:])
     assert prediction.crossing(100.0) == (0.0, None)
+    assert with_outcome(to_insight("disk_percent", prediction), values[-1] + 1e-14).error_ratio == 0
+
+
+def test_noise_too_small_to_square_counts_as_none() -> None:
+    assert not forecast(1e-200 * ar1(20, 0.0, 1), 3).deviation.any()
 
 
 @pytest.mark.parametrize(
