@@ -279,7 +279,10 @@ def _decomposition(metric: str, subject: str, unit: str) -> Panel:
     queries = []
     for component in colors:
         series = known(of("raftchaos_decomposition", metric=metric, component=component))
-        queries.append(Query(f"avg by (metric) {series}", component))
+        average = f"avg by (metric) {series}"
+        if unit == "s":  # the analyst records latency in milliseconds
+            average += " / 1000"
+        queries.append(Query(average, component))
     return lines(
         f"Decomposition of {subject}",
         f"How much of {subject} is trend, season or remainder, on average over the peers?",
@@ -295,7 +298,7 @@ _DECOMPOSITIONS: Final = Row(
     "What is trend, and what is season?",
     (
         _decomposition("total_events", "the traffic", "short"),
-        _decomposition("latency_p95", "the latency", "ms"),
+        _decomposition("latency_p95", "the latency", "s"),
         _decomposition("error_ratio", "the error ratio", "percentunit"),
         _decomposition("cpu_percent", "CPU use", "percent"),
         _decomposition("memory_percent", "memory use", "percent"),
