@@ -175,8 +175,8 @@ def _mstl(values: Floats, periods: Sequence[int]) -> tuple[Floats, dict[int, Flo
 def _replace_outliers(values: Floats, trend: Floats, period: int) -> Floats:
     """Replace values that are far from the median of their phase in the nearest cycles (a Hampel filter).
 
-    STL's own `robust` option fails on large outliers: one of them distorts its phase so much that all values of that
-    phase get the weight 0, and STL then copies the outlier into the season.
+    STL's own `robust` option is unreliable: a large outlier can distort its phase so much that the nearby values of
+    that phase get the weight 0, and STL then copies the outlier into the season.
     """
     if len(values) < _MIN_CYCLES_FOR_OUTLIERS * period:
         return values
