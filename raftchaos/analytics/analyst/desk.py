@@ -8,18 +8,18 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from statistics import median
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
 from raftchaos import limits
 from raftchaos.analytics.analyst.protocol import Answer, ClusterEvent, Faults, FromMain, Question, Refusal, Traffic
+from raftchaos.analytics.cluster_comparison import ClusterComparison, read_query
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.readings import Machine
-from raftchaos.analytics.together import ClusterAnalytics, read_query
 from raftchaos.clock import Clock
-from raftchaos.core.foretold import AnalystReport
+from raftchaos.core.foretold import AnalystReport, LatestComponents
 from raftchaos.core.measures.cells import Cell
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.core.service_records import Need
@@ -28,6 +28,7 @@ from raftchaos.model.api.analytics import (
     Anomalies,
     Anomaly,
     Correlations,
+    DecompositionAnswer,
     ForecastAnswer,
     ImpactAnswer,
     Insights,
@@ -55,16 +56,17 @@ class Desk:
         self._folder, self._clock = folder, clock
         self._analytics = storage.load(folder, clock)
         self._engine = AdvancedAnalyticsEngine(self._analytics, node)
-        self._together = ClusterAnalytics(self._engine, node, clock)
+        self._comparison = ClusterComparison(self._analytics, node, clock)
         self._node = node
         self._began = self._wall = clock.wall()
         self._saved = self._foretold = clock.boot()
         self._counted: set[str] = set()  # the incidents that the engine remembers and that are counted
         self._anomalies: Counter[tuple[str, str, bool]] = Counter()
         self._predictions = 0
+        self._components: dict[str, LatestComponents] = {}
         self._report = AnalystReport()
         self._detections = LogHistogram()  # milliseconds from the start of a fault to the anomaly that it explains
-        engine, analytics, who = self._engine, self._analytics, self._together.who
+        engine, analytics, who = self._engine, self._analytics, self._envelope
         self._answers: dict[str, Callable[..., Recorded | list[Need] | bytes]] = {
             "anomalies": lambda since: Anomalies(
                 anomalies=tuple(engine.get_anomalies(since)), recorded_since=analytics.began, **who()
@@ -72,13 +74,14 @@ class Desk:
             "metrics": lambda: Metrics(metrics=tuple(analytics.metrics()), **who()),
             "series": lambda **of: SeriesAnswer(series=engine.series(**of), **who()),
             "trend": lambda **of: TrendAnswer(trend=engine.analyze_trend(**of), **who()),
+            "decomposition": lambda **of: DecompositionAnswer(decomposition=engine.decompose(**of), **who()),
             "forecast": lambda **of: ForecastAnswer(forecast=engine.forecast(**of), **who()),
             "insights": lambda: Insights(insights=tuple(engine.insights()), **who()),
             "correlations": lambda **of: Correlations(correlations=tuple(engine.correlations(**of)), **who()),
             "impact": lambda **of: ImpactAnswer(impact=tuple(engine.impact(**of)), **who()),
             "sums": lambda **of: analytics.sums(*read_query(of)).encode(),
-            "needs": self._together.needs,
-            "together": self._together.answer,
+            "comparison_needs": self._comparison.needs,
+            "comparison": self._comparison.compare,
         }
 
     def take(self, message: FromMain) -> Answer | Refusal | None:
@@ -131,6 +134,10 @@ class Desk:
 
     # ---- inside
 
+    def _envelope(self) -> dict[str, Any]:
+        """Return the fields that every answer shares; see `Recorded`."""
+        return {"node": self._node, "now_ms": int(self._clock.wall() * 1000)}
+
     def _answer(self, asked: Question) -> Answer | Refusal | None:
         """None if nobody waits for it any more: else questions that wait behind each other would all be late."""
         number, what = asked.number, asked.what
@@ -153,6 +160,7 @@ class Desk:
         if now - self._foretold >= FORETOLD_EVERY:
             self._foretold = now
             self._predictions += len(self._engine.generate_insights())
+            self._components = self._engine.latest_components()
         unexplained = [one for one in anomalies if not one.expected]
         insights = self._engine.insights()
         errors = [one.error_ratio for one in insights if one.error_ratio is not None]
@@ -168,6 +176,7 @@ class Desk:
             coverage=sum(error <= 1 for error in errors) / len(errors) if errors else math.nan,
             due={one.metric: one for one in reversed(insights) if one.actual is not None},
             open={one.metric: one for one in reversed(insights) if one.actual is None},
+            components=self._components,
             failed=self._engine.failed,
             dropped=self._analytics.dropped,
             detections=self._detections.packed(),

@@ -11,15 +11,12 @@ from raftchaos.model.api.parts import Answer, MissingNode, Part
 
 
 class Recorded(Answer, frozen=True, kw_only=True):
-    """What one peer has recorded, or with `scope=cluster` all peers."""
+    """An answer from the recording of a peer."""
 
     node: str
     """The peer that was asked."""
     now_ms: int
     """Its clock."""
-    nodes: tuple[str, ...] | None = None
-    """The peers whose recordings are in the answer; like `unanswered` only with `scope=cluster`."""
-    unanswered: tuple[MissingNode, ...] | None = None
 
 
 # ---- anomalies
@@ -51,7 +48,7 @@ class Anomaly(Part, frozen=True):
     closed_at: float | None = None
     node: str = ""
     nodes: tuple[str, ...] = ()
-    """Of several peers together: where, in order of onset."""
+    """In the report of a task: where, in order of onset."""
     service: str = ""
     explained_by: tuple[str, ...] = ()
     """The faults that were active where it was seen."""
@@ -68,7 +65,7 @@ class Anomalies(Recorded, frozen=True, kw_only=True):
 
     anomalies: tuple[Anomaly, ...]
     recorded_since: float | None = None
-    """For how long nothing was unusual, if there are none; only of one peer."""
+    """For how long nothing was unusual, if there are none."""
 
 
 # ---- metrics, trends, forecasts
@@ -141,6 +138,38 @@ class TrendAnswer(Recorded, frozen=True, kw_only=True):
     trend: Trend
 
 
+class Season(Part, frozen=True):
+    """A pattern that repeats."""
+
+    period_seconds: float
+    strength: float
+    """From 0 (only noise) to 1 (no noise)."""
+    values: tuple[float, ...]
+
+
+class Decomposition(Part, frozen=True):
+    """A metric split so that observed = trend + seasons + remainder at every step, all in the unit of the metric."""
+
+    metric: str
+    start: float
+    """The start of the first step."""
+    step_seconds: float
+    observed: tuple[float | None, ...]
+    """Null where nothing was recorded."""
+    trend: tuple[float, ...]
+    seasons: tuple[Season, ...]
+    """Shortest period first; empty if none was detected."""
+    remainder: tuple[float | None, ...]
+    """Null where nothing was recorded."""
+    notes: tuple[str, ...] = ()
+
+
+class DecompositionAnswer(Recorded, frozen=True, kw_only=True):
+    """The trend, seasons and remainder of a metric."""
+
+    decomposition: Decomposition
+
+
 class Expected(Part, frozen=True):
     """One reading to come."""
 
@@ -164,12 +193,12 @@ class Forecast(Part, frozen=True):
     periods: tuple[int, ...]
     """Seasons that were found, in steps."""
     models: str
-    """Which models were combined, with their weights."""
+    """The name of the model, such as `STL(60) + ARIMA(1,0,1)`."""
     expected: tuple[Expected, ...]
     notes: tuple[str, ...] = ()
     """What was done about gaps, and what else is to be known."""
     failures: dict[str, str] = field(default_factory=dict)
-    """Why a model is not among them."""
+    """The reason for each candidate model that could not be fitted."""
 
 
 class ForecastAnswer(Recorded, frozen=True, kw_only=True):
@@ -198,8 +227,6 @@ class Insight(Part, frozen=True):
     """That any reading until then is above the limit."""
     crossing_at: float | None = None
     """When half of the paths that cross have crossed."""
-    node: str = ""
-    """Whose metric it is, where several peers were asked."""
     actual: float | None = None
     """What it was, once due."""
     error_ratio: float | None = None
@@ -239,8 +266,6 @@ class HealthScore(Part, frozen=True, omit_defaults=True):
     """By impact, the worst first."""
     unknown: tuple[str, ...]
     """Components that nobody could tell."""
-    nodes: dict[str, float | None] | None = None
-    """The scores of all peers, of which this is the worst; only with `scope=cluster`."""
 
 
 class HealthAnswer(Recorded, frozen=True, kw_only=True):
@@ -348,3 +373,6 @@ class ComparisonAnswer(Recorded, frozen=True, kw_only=True):
     """Two finished tasks, or two times, beside each other."""
 
     comparison: Comparison
+    nodes: tuple[str, ...]
+    """The peers whose recordings were compared."""
+    unanswered: tuple[MissingNode, ...]
