@@ -14,12 +14,19 @@ metadata: {name: raftchaos, namespace: raftchaos, labels: {app.kubernetes.io/nam
 spec:
   replicas: 1 # voters
   serviceName: raftchaos
+  # A voter is ready only with a quorum, so none may wait for another to be ready. Updates still go one pod at a time.
+  podManagementPolicy: Parallel
   selector: {matchLabels: {app.kubernetes.io/name: raftchaos}}
   template:
     metadata: {labels: {app.kubernetes.io/name: raftchaos}}
     spec:
       serviceAccountName: raftchaos
-      securityContext: {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch # by default every mount opens all files to the group, keys included
+        seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints: # over the nodes, if there are enough
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -31,6 +38,8 @@ spec:
           command: [/bin/sh, -c]
           args: # only the first creates a cluster, and only while there is no token to join one
             - |
+              # A peer refuses keys that its group can read. Some storage drivers apply fsGroup whatever the policy says.
+              [ ! -d /data/peer ] || chmod -R go= /data/peer
               join=raftchaos-0
               [ "$HOSTNAME" != raftchaos-0 ] || join=${RAFTCHAOS_JOIN_TOKEN:+raftchaos-1}
               exec raftchaos peer --name "$HOSTNAME" --data-dir /data/peer \
