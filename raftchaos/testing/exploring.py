@@ -27,7 +27,7 @@ Names = tuple[str, ...]
 _REPEATS: Final = 3  # of the call without faults, and of a set that has failed beside its smaller ones
 _SLOW_MS: Final = 3000
 _PAUSE: Final = 0.05  # seconds between two calls that wait for the recovery
-_USE: Final = ("connections", "bytes_up")  # counters that grow when a client uses a proxy
+_USE: Final = ("connections", "bytesUp")  # counters that grow when a client uses a proxy
 _SAID: Final = 200  # characters of an error
 
 
@@ -205,13 +205,17 @@ class Explorer:
         return AssertionError("it returned False") if result is False else None
 
     def _counts(self, *counters: str) -> dict[Proxy, int]:
-        """The sum of these counters for each proxy, with those of its cluster."""
+        """Return the sum of these counters for each proxy, including the proxies of its cluster.
+
+        Counters are named as in the API. An unknown name raises KeyError: read as zero, it would hide weak spots.
+        """
         views = self._chaos.ask(lambda client: client.proxies())
+        running = [view for view in views if view.stats]  # There are no counters while the proxy process is down.
         return {
-            one: sum(
-                view.stats.get(name, 0) for view in views if one.name in (view.name, view.part_of) for name in counters
+            proxy: sum(
+                view.stats[name] for view in running if proxy.name in (view.name, view.part_of) for name in counters
             )
-            for one in self._proxies
+            for proxy in self._proxies
         }
 
     def _down(self, proxy: Proxy) -> AbstractContextManager[Fault]:

@@ -8,7 +8,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import grpc
@@ -88,6 +88,24 @@ def test_it_names_the_least_that_breaks_a_function(raftchaos: Chaos, web: Opener
         assert found == []
     assert "<2 weak spots: redis.down; prices.down + catalogue.down> == []" in str(failure.value)
     assert "prices.down + catalogue.down: HTTPError: HTTP Error 503" in str(failure.value)
+
+
+def test_a_dependency_behind_a_pooled_connection_is_explored(raftchaos: Chaos, web: Opener, tmp_path: Path) -> None:
+    banner = web("banner")
+    with (
+        redis(tmp_path) as port,
+        raftchaos.proxy("redis", f"127.0.0.1:{port}") as cache,
+        closing(Carts(cache)) as carts,
+    ):
+        carts.ping()  # The connection is open before the search begins.
+
+        def page() -> None:
+            with suppress(OSError):
+                get(banner)
+            carts.ping()
+
+        found = raftchaos.explore(page, at_once=1, known=[["redis.slow"], ["banner.slow"]])
+    assert found == [("redis.down",)]
 
 
 def test_a_service_with_grpc_can_be_down(raftchaos: Chaos) -> None:
