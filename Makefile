@@ -133,6 +133,7 @@ release: $(READY)
 pages: $(READY)
 	$(BIN)/python -m grafana.source
 	$(BIN)/python -m docs.pages
+	$(BIN)/python -m tests.stored_schemas
 
 demo-svg: $(READY)
 	$(BIN)/python docs/demo_picture.py

@@ -186,6 +186,12 @@ class DataCorrupt(MachineUnusable):
     )
 
 
+class UnsupportedFormat(MachineUnusable):
+    """Stored data has a format version that this build does not read. It is intact, and is left as it is."""
+
+    spec = ErrorSpec("unsupported-format", 500, 5, True, "use the build of raftchaos that wrote it")
+
+
 class FaultRefused(Refused):
     """The proxy process did not begin a fault: the lease has ended, the run is over, a parameter is unusable."""
 

@@ -16,7 +16,8 @@ from raftchaos.clock import Clock
 from raftchaos.errors import Conflict, DataCorrupt, MachineUnusable
 from raftchaos.files import open_lock
 from raftchaos.identity.private import check_writers
-from raftchaos.records.files import read_record, write_record
+from raftchaos.records import formats
+from raftchaos.records.files import check_format_versions, read_record, write_record
 from raftchaos.records.record import Count, Record
 
 _STEPS: Final = 2**20
@@ -44,12 +45,18 @@ class DataDirectory:
     """Opens the directory, holds its lock, and keeps the identity in `identity.msgpack`."""
 
     def __init__(self, path: Path) -> None:
-        """Create the directory if needed and lock it. Raises MachineUnusable, also if others may write to it, and
-        DataCorrupt."""
+        """Create the directory if needed and lock it.
+
+        Raises:
+            UnsupportedFormat: If another build wrote it in other formats. Nothing in it has been changed then.
+            DataCorrupt: If the identity file is damaged or missing.
+            MachineUnusable: If it cannot be used, or if others may write to it.
+        """
         self.path = path
         try:
             if path.exists():
                 check_writers(path)
+                check_format_versions(path)
             self._lock = open_lock(path / "lock")  # even if nothing can be written, the reaper still reverts faults
         except OSError as error:
             raise MachineUnusable(
@@ -70,7 +77,7 @@ class DataDirectory:
 
     def _read(self) -> Identity | None:
         file = self.path / "identity.msgpack"
-        identity = read_record(file, Identity)
+        identity = read_record(file, formats.DATA_DIRECTORY, Identity)
         if identity is None and (self.path / "raft").exists():
             raise DataCorrupt(f"{file} is missing, but {self.path / 'raft'} exists")
         return identity
@@ -123,7 +130,7 @@ class DataDirectory:
             self._write(replace(self.identity, voted=True))
 
     def _write(self, identity: Identity) -> None:
-        write_record(self.path / "identity.msgpack", identity)
+        write_record(self.path / "identity.msgpack", formats.DATA_DIRECTORY, identity)
         self.identity = identity
 
     def close(self) -> None:

@@ -23,6 +23,7 @@ from raftchaos.core.commands import Halt, encode
 from raftchaos.core.state import HaltRecord
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown, RaftchaosError, UsageError
 from raftchaos.model.api.cluster import HaltAnswer
+from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
 from raftchaos.records.record import Message, Text
 from raftchaos.subprocesses.shielded import shielded
@@ -146,14 +147,14 @@ class LocalHalts:
     # ---- disk, peers, log
 
     def _read(self) -> dict[str, HaltRecord]:
-        return {halt.id: halt for halt in read_record(self._file, list[HaltRecord]) or ()}
+        return {halt.id: halt for halt in read_record(self._file, formats.HALTS, list[HaltRecord]) or ()}
 
     async def _persist(self) -> None:
         """Bring the file up to date. The halt is obeyed even if the disk cannot be written."""
         if self._written == set(self._halts):
             return
         halts = dict(self._halts)
-        work = asyncio.ensure_future(asyncio.to_thread(write_record, self._file, list(halts.values())))
+        work = asyncio.ensure_future(asyncio.to_thread(write_record, self._file, formats.HALTS, list(halts.values())))
         try:
             await shielded(work)
         except asyncio.CancelledError:

@@ -23,6 +23,7 @@ from raftchaos.core.proxied import OWN, Announced, ClusterSpec, ProxySpec, TlsFi
 from raftchaos.core.service_records import ProxyRecord
 from raftchaos.errors import Conflict, MachineUnusable, NotFound, RaftchaosError, Refused, UsageError
 from raftchaos.identity.stand_in import stand_in
+from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
 
 log = logging.getLogger(__name__)
@@ -250,7 +251,8 @@ class NodeProxies:
         """The first proxy of a cluster, and those of its servers."""
         parts = self._kept[first.name].parts if first.name in self._kept else {}
         try:
-            known = await asyncio.to_thread(read_record, self._servers(first.name), Announced) or Announced()
+            file = self._servers(first.name)
+            known = await asyncio.to_thread(read_record, file, formats.CLUSTER_SERVERS, Announced) or Announced()
         except RaftchaosError as error:
             known = Announced(problems=(str(error),))
         servers = dict(zip(parts, known.servers, strict=False))
@@ -336,11 +338,11 @@ class NodeProxies:
             await asyncio.to_thread(self._servers(kept.name).unlink, missing_ok=True)
 
     def _read(self) -> dict[str, KeptProxy]:
-        return {kept.name: kept for kept in read_record(self._file, list[KeptProxy]) or ()}
+        return {kept.name: kept for kept in read_record(self._file, formats.PROXIES, list[KeptProxy]) or ()}
 
     async def _write(self) -> None:
         kept = [*(self._kept[name] for name in sorted(self._kept)), *self._shut.values()]
-        await asyncio.to_thread(write_record, self._file, kept)
+        await asyncio.to_thread(write_record, self._file, formats.PROXIES, kept)
 
 
 def _listen_again(listen: str, asked: str, taken: HasFileno | None) -> HasFileno:

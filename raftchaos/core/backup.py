@@ -5,10 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.records import sealed
+from raftchaos.records import formats, sealed
 from raftchaos.records.record import Count, Record, pack, unpack
 
-_KIND: Final = b"raftchaos backup 1\n"
 LARGEST: Final = limits.SNAPSHOT + 4 * 1024
 """Bytes of a backup, at most: the state, and the fields around it."""
 
@@ -32,12 +31,18 @@ class Backup(Record, frozen=True):
 
 def encode(backup: Backup) -> bytes:
     """The bytes of the file."""
-    return sealed.seal(_KIND, pack(backup))
+    return sealed.seal(formats.BACKUP.header, pack(backup))
 
 
-def decode(data: bytes) -> Backup:
-    """The backup in these bytes. Raises ValueError that says what was found instead."""
-    body = sealed.unseal(_KIND, data)
+def decode(data: bytes, source: str = "the backup") -> Backup:
+    """Return the backup in these bytes, which error messages call `source`.
+
+    Raises:
+        UnsupportedFormat: If the backup has another format version.
+        ValueError: If the bytes are damaged or are not a backup.
+    """
+    formats.BACKUP.check_version(data, source)
+    body = sealed.unseal(formats.BACKUP.header, data)
     try:
         return unpack(body, Backup)
     except ValueError as error:

@@ -25,10 +25,11 @@ from raftchaos.model.runs import Survival
 from raftchaos.model.schedules import Freeze, Moment, Schedule
 from raftchaos.model.weak_spots import Findings
 from raftchaos.records import record
+from raftchaos.records.formats import EARLIER_BUILD_HINT, UPGRADE_HINT
 from raftchaos.records.record import Count, Finite, Integer, Record
 
-VERSION = 1
-"""What this release reads and writes."""
+VERSION = 2
+"""The format version of commands; see `raftchaos.records.formats` for when to raise it."""
 FIRST = "0.1.0"
 """The first release: every other one knows its commands."""
 
@@ -489,7 +490,8 @@ def read(data: bytes) -> tuple[Command, Caller | None]:
         raise UsageError(f"the {len(data)} bytes are not a valid command ({error})") from None
     known = KINDS.get(wire.kind)
     if wire.version != VERSION or known is None:
-        raise _unknown(f"the command {wire.kind!r} of version {wire.version}, this release knows version {VERSION}")
+        found = f"the command {wire.kind!r} of version {wire.version}, this release knows version {VERSION}"
+        raise _unknown(found, EARLIER_BUILD_HINT if wire.version < VERSION else UPGRADE_HINT)
     try:
         command = record.unpack(wire.fields, known)
         caller = None if wire.caller == _NOBODY else record.unpack(wire.caller, Caller)
@@ -511,5 +513,5 @@ def _strange(fields: Raw, known: type[Command]) -> set[str]:
         return set()
 
 
-def _unknown(what: str) -> UnknownCommand:
-    return UnknownCommand(f"found {what}", hint="upgrade this peer to the release that the others run")
+def _unknown(what: str, hint: str = UPGRADE_HINT) -> UnknownCommand:
+    return UnknownCommand(f"found {what}", hint=hint)

@@ -96,8 +96,8 @@ class ReplicatedState:
         )
 
     def restore(self, data: bytes) -> None:
-        """Take the state of a snapshot. Raises ValueError, and changes nothing, if it is invalid; MachineUnusable for
-        one of a later release."""
+        """Take the state of a snapshot. Raises ValueError, and changes nothing, if it is invalid; UnsupportedFormat
+        for one of another version."""
         restored = snapshot.unpack(data)
         self.state = restored.state
         self.applied_index = restored.applied

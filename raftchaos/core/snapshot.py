@@ -18,18 +18,20 @@ from raftchaos.core.invariants import belongs
 from raftchaos.core.notices import Notice
 from raftchaos.core.request_window import Pair, RequestWindow
 from raftchaos.core.state import ClusterState, HaltRecord
-from raftchaos.errors import MachineUnusable
+from raftchaos.errors import UnsupportedFormat
 from raftchaos.model.library import Scenario
 from raftchaos.model.nodes import Node
 from raftchaos.model.runs import Run
 from raftchaos.model.schedules import Freeze, Schedule
 from raftchaos.model.tasks import Task
+from raftchaos.records.formats import EARLIER_BUILD_HINT, UPGRADE_HINT
 from raftchaos.records.record import Count, Record
 from raftchaos.records.record import pack as pack_record
 from raftchaos.records.record import unpack as unpack_record
 
 MAGIC: Final = "raftchaos-state"
-VERSION: Final = 1
+VERSION: Final = 2
+"""The format version of snapshots; see `raftchaos.records.formats` for when to raise it."""
 _HASH: Final = 8  # bytes of the hash of a task's id
 
 _Counts = dict[str, Count]
@@ -137,21 +139,19 @@ def pack(snapshot: Snapshot) -> bytes:
 
 
 def unpack(data: bytes) -> Snapshot:
-    """The snapshot in these bytes. Raises ValueError, with what was found, if they are invalid, and MachineUnusable for
-    one of a later release."""
+    """The snapshot in these bytes. Raises ValueError, with what was found, if they are invalid, and UnsupportedFormat
+    for one of another version."""
     try:
         head = unpack_record(data, _Head)
     except ValueError as error:
         raise ValueError(f"not a snapshot of raftchaos: {error}") from None
     if head.magic != MAGIC:
         raise ValueError("not a snapshot of raftchaos")
-    if head.version > VERSION:
-        raise MachineUnusable(
-            f"found a snapshot of version {head.version}, this release knows version {VERSION}",
-            hint="upgrade this peer to the release that the others run",
-        )
     if head.version != VERSION:
-        raise ValueError(f"found a snapshot of version {head.version}, this release knows version {VERSION}")
+        raise UnsupportedFormat(
+            f"found a snapshot of version {head.version}, this release knows version {VERSION}",
+            hint=UPGRADE_HINT if head.version > VERSION else EARLIER_BUILD_HINT,
+        )
     try:
         snapshot = _believe(unpack_record(data, _Written))
     except ValueError as error:

@@ -9,7 +9,7 @@ import logging
 from concurrent.futures import Executor, Future
 from typing import Final
 
-from raftchaos.errors import DataCorrupt, MachineUnusable, RaftchaosError
+from raftchaos.errors import DataCorrupt, MachineUnusable, RaftchaosError, UnsupportedFormat
 from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.faults.undo_records import UndoRecord
 from raftchaos.faults.undoer import Undoer
@@ -46,7 +46,8 @@ class ReaperJournal:
         except TimeoutError:
             problem = "the disk of the undo journal does not answer"
         except RaftchaosError as error:
-            problem, self._reading, self.damaged = str(error), None, isinstance(error, DataCorrupt)
+            problem, self._reading = str(error), None
+            self.damaged = isinstance(error, DataCorrupt | UnsupportedFormat)
         else:
             self._reading, self.damaged = None, False
             if late:  # that answer is as old as the question

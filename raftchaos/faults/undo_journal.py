@@ -261,7 +261,7 @@ class UndoJournal:
                 self._seen_inode = found.st_ino
             size = found.st_size
             if self._seen.end == 0 or size < self._seen.end:
-                self._seen = scan(os.pread(self._seen_fd, size, 0))
+                self._seen = scan(os.pread(self._seen_fd, size, 0), self._path)
             elif size > self._seen.end:
                 self._seen = self._seen.after(os.pread(self._seen_fd, size - self._seen.end, self._seen.end))
         except FileNotFoundError:

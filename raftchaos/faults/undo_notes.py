@@ -5,13 +5,16 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import logging
 from functools import cached_property
 from pathlib import Path
 
-from raftchaos.errors import MachineUnusable
+from raftchaos.errors import MachineUnusable, UnsupportedFormat
 from raftchaos.faults.undo_records import MAGIC, UndoRecord, open_entry, scan
 from raftchaos.files import identity_of
 from raftchaos.identity.local import own_folder
+
+log = logging.getLogger(__name__)
 
 
 class UndoNotes:
@@ -48,8 +51,12 @@ class UndoNotes:
         found: list[UndoRecord] = []
         with contextlib.suppress(OSError, MachineUnusable):
             for file in sorted(self._folder.iterdir()):
-                with contextlib.suppress(ValueError):  # its peer was killed while it wrote
-                    found += scan(file.read_bytes()).unfinished.values()
+                try:
+                    found += scan(file.read_bytes(), str(file)).unfinished.values()
+                except ValueError:
+                    continue  # Its peer was killed while writing it.
+                except UnsupportedFormat as error:
+                    log.error("a fault may still be active: %s; %s", error, error.hint)
         return found
 
     def _file(self, run: str) -> Path:

@@ -10,9 +10,9 @@ from typing import Any, Final
 
 import msgpack
 
-from raftchaos.records import sealed
+from raftchaos.records import formats, sealed
 
-MAGIC: Final = b"raftchaos undo 1\n"
+MAGIC: Final = formats.UNDO_JOURNAL.header
 
 Step = dict[str, Any]
 """One idempotent undo step as data: `do` names what is done, `fault` the index of the fault in its step, `use` its use
@@ -108,8 +108,14 @@ def entries_of(record: UndoRecord) -> bytes:
     return opened + done_entry(record.run, record.effects, record.by) if record.done else opened
 
 
-def scan(data: bytes) -> Scan:
-    """Read a whole file. Raises ValueError for anything but an incomplete last record."""
+def scan(data: bytes, source: str = "the undo journal") -> Scan:
+    """Read a whole file, which error messages call `source`.
+
+    Raises:
+        UnsupportedFormat: If the file has another format version.
+        ValueError: For any damage other than an incomplete last record.
+    """
+    formats.UNDO_JOURNAL.check_version(data, source)
     if len(data) < len(MAGIC) and MAGIC.startswith(data.rstrip(b"\0")):
         return Scan({}, 0)
     if not data.startswith(MAGIC):

@@ -62,7 +62,7 @@ def read_backup(path: Path) -> backup.Backup:
     try:
         if path.stat().st_size > backup.LARGEST:
             raise DataCorrupt(f"{path} has {path.stat().st_size} bytes, a backup has at most {backup.LARGEST}")
-        return backup.decode(path.read_bytes())
+        return backup.decode(path.read_bytes(), str(path))
     except OSError as error:
         raise UsageError(f"{path} cannot be read: {error.strerror}", hint="check the path") from None
     except ValueError as error:
@@ -80,7 +80,7 @@ def restore(saved: backup.Backup, data_dir: Path, *, name: str, address: str, cl
     except ValueError as error:
         raise DataCorrupt(
             f"the saved state of release {saved.release} cannot be restored: {error}",
-            hint="use the release of raftchaos that made the backup, or a later one",
+            hint="use the release of raftchaos that made the backup",
         ) from None
     directory = DataDirectory(data_dir)
     try:
@@ -107,7 +107,7 @@ def restore(saved: backup.Backup, data_dir: Path, *, name: str, address: str, cl
 def write_backup(path: Path, data: bytes) -> backup.Backup:
     """Check a backup and put it into a file that does not exist yet. Raises Conflict, DataCorrupt, MachineUnusable."""
     try:
-        saved = backup.decode(data)
+        saved = backup.decode(data, "the backup that the peer sent")
     except ValueError as error:
         raise DataCorrupt(f"the peer sent an invalid backup: {error}", hint="try again") from None
     if path.exists():

@@ -11,7 +11,7 @@ from typing import Final
 from raftchaos import logs
 from raftchaos.agent.data_directory import DataDirectory
 from raftchaos.config import PeerSettings
-from raftchaos.errors import MachineUnusable, RaftchaosError
+from raftchaos.errors import MachineUnusable, RaftchaosError, UnsupportedFormat
 from raftchaos.faults.reaper_process import recover, relieve, start_reaper
 from raftchaos.files import is_locked
 from raftchaos.identity.local import pid_of
@@ -33,6 +33,8 @@ def run_peer(settings: PeerSettings, *, eager: bool = False) -> int:
     try:
         try:
             directory = DataDirectory(settings.data_dir)
+        except UnsupportedFormat:
+            raise  # Without starting a reaper, which would write to the directory.
         except MachineUnusable as error:
             with contextlib.suppress(OSError):
                 if is_locked(settings.data_dir / "lock") and (pid := pid_of(settings.listen)):

@@ -28,6 +28,7 @@ from raftchaos.http_server.shares import ASIDE
 from raftchaos.model.events import Event, EventType
 from raftchaos.model.runs import RunId, RunStatus
 from raftchaos.model.statuses import FINAL
+from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
 
 _REPORTS_BYTES: Final = 64 * 1024 * 1024  # of what a node keeps of ended tasks for their reports, 50 KiB each
@@ -160,7 +161,7 @@ class TaskFiles:
     def _read(self, task: str) -> TaskRecord | None:
         self._write()
         try:
-            return read_record(self._path(task), TaskRecord)
+            return read_record(self._path(task), formats.TASK_REPORT, TaskRecord)
         except RaftchaosError as error:
             LOGGER.warning("a report lacks what this node has seen: %s", error)
             return None
@@ -171,7 +172,7 @@ class TaskFiles:
                 task = (seen := self._ended.popleft()).task
                 try:
                     self._folder.mkdir(mode=0o700, exist_ok=True)
-                    write_record(self._path(task), self._record(seen, LONGEST))
+                    write_record(self._path(task), formats.TASK_REPORT, self._record(seen, LONGEST))
                     self._forget_oldest()
                 except Exception as error:  # noqa: BLE001 - what one task has in it would end the peers of all nodes
                     LOGGER.error("what this node has seen of the task %s is lost for its report: %r", task, error)

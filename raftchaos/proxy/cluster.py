@@ -20,8 +20,9 @@ from raftchaos.address import (
     parse_ports,
 )
 from raftchaos.core.proxied import Announced, ClusterSpec
-from raftchaos.errors import RaftchaosError
+from raftchaos.errors import RaftchaosError, UnsupportedFormat
 from raftchaos.proxy.rewriter import Place
+from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
 
 _PROBLEMS: Final = 16  # that are told of one cluster; a server may announce new addresses for ever
@@ -44,9 +45,12 @@ class Cluster:
 
     @classmethod
     async def read(cls, spec: ClusterSpec) -> Cluster:
-        """With the servers that an earlier process knew."""
+        """With the servers that an earlier process knew. Raises UnsupportedFormat for a file of another version."""
         try:
-            known = await asyncio.to_thread(read_record, Path(spec.file), Announced) or Announced()
+            stored = await asyncio.to_thread(read_record, Path(spec.file), formats.CLUSTER_SERVERS, Announced)
+            known = stored or Announced()
+        except UnsupportedFormat:
+            raise  # Starting anew would overwrite the file.
         except RaftchaosError as error:
             log.error("the servers of the cluster %s get their ports anew: %s", spec.name, error)
             known = Announced()
@@ -125,7 +129,7 @@ class Cluster:
             self._changed = False
             known = Announced(tuple(format_address(*server) for server in self._given), tuple(self._problems))
             try:
-                await asyncio.to_thread(write_record, Path(self.spec.file), known)
+                await asyncio.to_thread(write_record, Path(self.spec.file), formats.CLUSTER_SERVERS, known)
             except RaftchaosError as error:
                 log.error("the ports of the cluster %s may change at a restart: %s", self.spec.name, error)
 

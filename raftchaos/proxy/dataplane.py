@@ -15,7 +15,7 @@ from raftchaos.address import format_address
 from raftchaos.clock import Clock
 from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.core.tickets import Deal, Seen, together
-from raftchaos.errors import UsageError
+from raftchaos.errors import UnsupportedFormat, UsageError
 from raftchaos.proxy.cells import Folding
 from raftchaos.proxy.cluster import Cluster
 from raftchaos.proxy.delayline import Budget
@@ -76,7 +76,11 @@ class DataPlane:
             sock.close()
             raise UsageError(f"there are {limits.PROXIES} proxies, which is the most")
         known = (one.cluster for one in self.proxies.values() if one.spec.cluster == spec.cluster)
-        cluster = None if spec.cluster is None else next(known, None) or await Cluster.read(spec.cluster)
+        try:
+            cluster = None if spec.cluster is None else next(known, None) or await Cluster.read(spec.cluster)
+        except UnsupportedFormat:
+            sock.close()
+            raise
         proxy = Proxy(spec, sock, self, cluster, shared)
         await proxy.start()
         self.proxies[spec.name] = proxy

@@ -1,37 +1,57 @@
-"""Records in files of their own, with a checksum: checked before they are believed."""
+"""Files that hold one record each, with a format version and a checksum."""
 
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 
 from raftchaos.errors import MachineUnusable
-from raftchaos.files import corrupt, write_atomically
+from raftchaos.files import corrupt, read_regular, write_atomically
 from raftchaos.records import sealed
+from raftchaos.records.formats import DATA_DIRECTORY_FILES, MAX_HEADER_BYTES, Format
 from raftchaos.records.record import unpack
 
 T = TypeVar("T")
 
-_KIND: Final = b"raftchaos record 1\n"
+
+def write_record(path: Path, file_format: Format, value: Any) -> None:
+    """Atomically replace the file with a value that is made of records and plain data."""
+    write_atomically(path, sealed.seal(file_format.header, msgspec.msgpack.encode(value)))
 
 
-def write_record(path: Path, value: Any) -> None:
-    """Write a record, or anything that is made of records and plain data, with a checksum, atomically."""
-    write_atomically(path, sealed.seal(_KIND, msgspec.msgpack.encode(value)))
+def read_record(path: Path, file_format: Format, value_type: type[T]) -> T | None:
+    """Return the value that `write_record` wrote, or None if the file does not exist.
 
-
-def read_record(path: Path, kind: type[T]) -> T | None:
-    """The value of this type that `write_record` wrote; None if there is no such file.
-
-    Raises DataCorrupt if it is damaged or something else, MachineUnusable if it cannot be read.
+    Raises:
+        UnsupportedFormat: If the file has another version of the format.
+        DataCorrupt: If the file is damaged or holds something else.
+        MachineUnusable: If the file cannot be read.
     """
     try:
-        return unpack(sealed.unseal(_KIND, path.read_bytes()), kind)
+        data = path.read_bytes()
     except FileNotFoundError:
         return None
     except OSError as error:
         raise MachineUnusable(f"cannot read {path}: {error.strerror}") from error
+    file_format.check_version(data, path)
+    try:
+        return unpack(sealed.unseal(file_format.header, data), value_type)
     except ValueError as error:
         raise corrupt(path, str(error)) from error
+
+
+def check_format_versions(data_dir: Path) -> None:
+    """Raise `UnsupportedFormat` if any file of a data directory has a version that this build does not read.
+
+    This only reads. Files that are damaged or unreadable are left to the code that uses them, which knows whether the
+    peer can do without them.
+    """
+    for pattern, file_format in DATA_DIRECTORY_FILES.items():
+        for path in sorted(data_dir.glob(pattern)):
+            try:
+                header = read_regular(path, MAX_HEADER_BYTES)
+            except OSError:
+                continue
+            file_format.check_version(header, path)

@@ -236,6 +236,8 @@ MUTANTS = (
            "unit/peer/test_start.py", "pass"),
     Mutant("nobody else writes in the data directory", "agent.data_directory:DataDirectory.__init__", "check_writers",
            "system/security/test_modes.py::test_a_data_directory_in_which_others_may_write_is_refused", "pass"),
+    Mutant("a data directory of another version is left untouched", "agent.data_directory:DataDirectory.__init__",
+           "check_format_versions", "unit/test_stored_formats.py", "pass"),
     Mutant("a service that hangs is seen though its clients only leave", "proxy.tracking:Tracker.look", "_stood",
            "unit/proxy/test_unanswered.py"),
     Mutant("what was before an outage does not hide it", "core.measures.health_spans:HealthSpans.score", "asked",

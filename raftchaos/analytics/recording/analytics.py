@@ -24,6 +24,7 @@ from raftchaos.analytics.series import Series
 from raftchaos.clock import Clock, SystemClock
 from raftchaos.core.measures.cells import Cell
 from raftchaos.errors import DataCorrupt, UsageError
+from raftchaos.records import formats
 from raftchaos.records.record import from_plain, to_plain
 
 _EVENTS_PENDING: Final = 8_192  # events that were recorded one by one and are counted together
@@ -32,7 +33,7 @@ _EVENTS_RECENT: Final = 1_000  # single events that are kept for people to look 
 _SERIES_VALUES: Final = 1_000_000  # of one answer
 _RECORDING_MEMORY: Final = 50 * 1024 * 1024  # counts and packed histograms; with what is being written 64 MiB
 
-_VERSION: Final = 1
+_VERSION: Final = formats.RECORDING.version
 
 
 class ChaosAnalytics:

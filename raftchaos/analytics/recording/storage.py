@@ -9,6 +9,7 @@ from typing import Final
 from raftchaos.analytics.recording.analytics import ChaosAnalytics
 from raftchaos.clock import Clock
 from raftchaos.errors import DataCorrupt, MachineUnusable
+from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
 
 _RECORDING_FILE: Final = 96 * 1024 * 1024  # the recording on disk; it compresses to a tenth of that
@@ -21,19 +22,20 @@ FILE: Final = "recording"
 
 def save(analytics: ChaosAnalytics, folder: Path) -> None:
     """Write the recording, with a checksum, atomically. Raises MachineUnusable if that cannot be done."""
-    write_record(folder / FILE, analytics.snapshot())
+    write_record(folder / FILE, formats.RECORDING, analytics.snapshot())
 
 
 def load(folder: Path, clock: Clock | None = None) -> ChaosAnalytics:
     """The recording of this folder, or an empty one if there is none.
 
     A damaged file is renamed to `recording.damaged`, in place of an earlier one, and this is logged: a peer without its
-    history is better than one that does not start. Raises MachineUnusable if the folder cannot be read or written.
+    history is better than one that does not start. Raises MachineUnusable if the folder cannot be read or written,
+    and UnsupportedFormat for a recording of another version, which stays where it is.
     """
     path = folder / FILE
     try:
         _check_size(path)
-        data = read_record(path, dict)
+        data = read_record(path, formats.RECORDING, dict)
         return ChaosAnalytics(clock) if data is None else ChaosAnalytics.restored(data, clock)
     except DataCorrupt as error:
         aside = path.with_name(f"{FILE}.damaged")

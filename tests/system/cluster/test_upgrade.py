@@ -18,6 +18,7 @@ from raftchaos.consensus.entries import encode_command
 from raftchaos.consensus.snapshot import SnapshotStore
 from raftchaos.core import commands
 from raftchaos.records.files import read_record
+from raftchaos.records.formats import DATA_DIRECTORY
 from tests.system.harness import ApiError, Cluster, PeerProcess, Shop, orchestration, outage, wait_until
 from tests.system.traffic import Sampler
 
@@ -224,7 +225,7 @@ def test_a_peer_of_an_older_release_that_joins_too_late_says_so(cluster: Cluster
 
 def _append(peer: PeerProcess, command: bytes) -> Path:
     """What a leader of another release would have sent this peer."""
-    identity = read_record(peer.data / "identity.msgpack", dict)
+    identity = read_record(peer.data / "identity.msgpack", DATA_DIRECTORY, dict)
     store = SnapshotStore(peer.data / "raft" / "snapshot")
     log, _ = bootstrap.load(peer.data, store, cluster_id=identity["cluster"], name=peer.name)
     log.add(encode_command("later:1:1", 0, command), log.last_index + 1, log.term)

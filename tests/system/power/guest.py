@@ -20,6 +20,7 @@ from raftchaos.agent.data_directory import Identity
 from raftchaos.errors import RaftchaosError
 from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.records.files import read_record
+from raftchaos.records.formats import DATA_DIRECTORY
 from tests.system.guests import say
 from tests.system.harness import ApiError, Cluster, PeerProcess, orchestration, outage, wait_until
 from tests.system.power.virtual_machine import DISK
@@ -153,7 +154,8 @@ def _registered_again(group: Group) -> bool:
     """Each has registered its second start, which it does when there is nothing to undo."""
     nodes = {node["name"]: node["incarnation"] for node in group.peers[0].get("/api/v1/nodes")["nodes"]}
     return all(
-        nodes[peer.name] == read_record(peer.data / "identity.msgpack", Identity).incarnation for peer in group.peers
+        nodes[peer.name] == read_record(peer.data / "identity.msgpack", DATA_DIRECTORY, Identity).incarnation
+        for peer in group.peers
     )
 
 

@@ -20,6 +20,7 @@ from raftchaos.consensus import codec
 from raftchaos.consensus.handshake import Identity
 from raftchaos.identity.local import socket_of
 from raftchaos.records.files import read_record
+from raftchaos.records.formats import DATA_DIRECTORY
 from raftchaos.records.wire import SIZE
 from tests.system.harness import Cluster, PeerProcess, orchestration, wait_until
 from tests.system.security.test_callers import cli
@@ -131,9 +132,9 @@ def test_a_member_cannot_speak_as_another_one(cluster: Cluster) -> None:
     first, second, third = (cluster[f"node-{number}"] for number in (1, 2, 3))
     trusted = authorities(first, cluster.root / "ca.pem")
     context = raft_context(trusted, second.data / "identity" / "peer.pem")
-    theirs = read_record(third.data / "identity.msgpack", dict)
+    theirs = read_record(third.data / "identity.msgpack", DATA_DIRECTORY, dict)
     lies = {
-        "its name": ("node-3", read_record(second.data / "identity.msgpack", dict)["directory"]),
+        "its name": ("node-3", read_record(second.data / "identity.msgpack", DATA_DIRECTORY, dict)["directory"]),
         "its name and its data directory": ("node-3", theirs["directory"]),
         "a data directory that is not its own": ("node-2", theirs["directory"]),
     }
@@ -158,7 +159,7 @@ def test_certificates_of_another_cluster_open_neither_port(cluster: Cluster, tmp
     status, said = curl(peer, trusted, "--cert", str(foreign), path="/api/v1/status")
     assert status in (0, 401), said
     assert "node-1" not in said
-    theirs = read_record(peer.data / "identity.msgpack", dict)
+    theirs = read_record(peer.data / "identity.msgpack", DATA_DIRECTORY, dict)
     me = Identity(theirs["cluster"], "node-9", theirs["directory"], 99, "127.0.0.1:1")
     assert raft_hello(peer, raft_context(trusted, foreign), me) is None
     wait_until(lambda: "CA that is not trusted here" in peer.output(), 10, "the peer tells why")

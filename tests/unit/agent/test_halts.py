@@ -15,6 +15,7 @@ from raftchaos.core.commands import Resume
 from raftchaos.errors import DataCorrupt, UsageError
 from raftchaos.model.runs import RunStatus
 from raftchaos.records.files import read_record, write_record
+from raftchaos.records.formats import HALTS, Format
 from tests.unit.agent.agent_world import PATIENCE, Cluster, status_is
 from tests.waiting import until
 
@@ -36,10 +37,10 @@ async def test_a_halt_reverts_is_remembered_told_and_logged(cluster: Cluster) ->
     answer = await first.halts.halt("smoke in the rack")
     assert (answer.logged, answer.told) == (True, ("a", "b"))
     await until(lambda: not first.proxy.faults and not second.proxy.faults)
-    await until(lambda: read_record(first.folder / "halt.msgpack", list))
-    assert [halt["reason"] for halt in read_record(first.folder / "halt.msgpack", list)] == ["smoke in the rack"]
+    await until(lambda: read_record(first.folder / "halt.msgpack", HALTS, list))
+    assert [halt["reason"] for halt in read_record(first.folder / "halt.msgpack", HALTS, list)] == ["smoke in the rack"]
     await until(lambda: second.state.halted and second.halts.halted)
-    await until(lambda: len(read_record(second.folder / "halt.msgpack", list) or []) == 1)
+    await until(lambda: len(read_record(second.folder / "halt.msgpack", HALTS, list) or []) == 1)
     assert first.state.halts[answer.id].origin == "a"
     assert first.halts.unlogged == ()
 
@@ -50,7 +51,7 @@ async def test_it_is_dropped_when_the_state_knows_it_as_lifted_and_a_late_messag
     await until(lambda: second.halts.halted)
     await cluster.say(Resume([answer.id]))
     await until(lambda: not first.halts.halted and not second.halts.halted)
-    await until(lambda: read_record(first.folder / "halt.msgpack", list) == [])
+    await until(lambda: read_record(first.folder / "halt.msgpack", HALTS, list) == [])
     assert first.mailbox.send("b", HaltMessage(answer.id, "late", "a"))
     await asyncio.sleep(0)  # it has arrived
     assert not second.halts.halted
@@ -109,7 +110,7 @@ async def test_more_than_can_be_remembered_keep_the_peer_halted(cluster: Cluster
     await asyncio.sleep(0)  # they have arrived
     assert len(node.halts._callers) == limits.HALTS_LOCAL
     assert node.halts.halted
-    await until(lambda: len(read_record(node.folder / "halt.msgpack", list) or []) == limits.HALTS_LOCAL)
+    await until(lambda: len(read_record(node.folder / "halt.msgpack", HALTS, list) or []) == limits.HALTS_LOCAL)
 
 
 async def test_bad_ids_are_refused(cluster: Cluster) -> None:
@@ -130,8 +131,8 @@ async def test_a_reason_that_is_no_text_is_told_as_far_as_it_is(cluster: Cluster
     answer = await node.halts.halt("smoke\ud800")
     assert answer.logged
     assert node.state.halts[answer.id].reason == "smoke?"
-    await until(lambda: read_record(node.folder / "halt.msgpack", list))
-    assert [halt["reason"] for halt in read_record(node.folder / "halt.msgpack", list)] == ["smoke?"]
+    await until(lambda: read_record(node.folder / "halt.msgpack", HALTS, list))
+    assert [halt["reason"] for halt in read_record(node.folder / "halt.msgpack", HALTS, list)] == ["smoke?"]
 
 
 async def test_a_damaged_file_is_not_taken_for_no_halt(cluster: Cluster) -> None:
@@ -147,10 +148,10 @@ async def test_a_disk_that_hangs_delays_neither_the_others_nor_the_log(
     first, second = await cluster.add("a"), await cluster.add("b")
     go_on = threading.Event()
 
-    def write(path: Path, value: object) -> None:
+    def write(path: Path, file_format: Format, value: object) -> None:
         if path.parent == first.folder:
             go_on.wait(PATIENCE)
-        write_record(path, value)
+        write_record(path, file_format, value)
 
     monkeypatch.setattr("raftchaos.agent.halts.write_record", write)
     try:
@@ -160,7 +161,7 @@ async def test_a_disk_that_hangs_delays_neither_the_others_nor_the_log(
         assert not (first.folder / "halt.msgpack").exists()
     finally:
         go_on.set()
-    await until(lambda: read_record(first.folder / "halt.msgpack", list))
+    await until(lambda: read_record(first.folder / "halt.msgpack", HALTS, list))
 
 
 async def test_a_disk_that_cannot_be_written_does_not_keep_a_halt_from_being_obeyed(cluster: Cluster) -> None:

@@ -12,6 +12,7 @@ from raftchaos.core.history import load
 from raftchaos.core.interfaces import Entry
 from raftchaos.core.invariants import check
 from raftchaos.core.machine import ReplicatedState
+from raftchaos.errors import UnsupportedFormat
 from raftchaos.model.resolved import TargetRule
 from raftchaos.model.statuses import TaskStatus
 from tests.unit.core.core_world import START_MS, World, orchestration, step
@@ -50,11 +51,11 @@ def test_every_cut_and_every_flipped_byte_is_noticed() -> None:
     for place in range(len(data)):
         with pytest.raises(ValueError):
             decode(data[:place])
-        with pytest.raises(ValueError):
+        with pytest.raises((ValueError, UnsupportedFormat)):  # the latter if the version is hit
             decode(data[:place] + bytes([data[place] ^ 1]) + data[place + 1 :])
     with pytest.raises(ValueError, match="grew"):
         decode(data + b"x")
-    with pytest.raises(ValueError, match="raftchaos backup 1"):
+    with pytest.raises(ValueError, match="raftchaos backup"):
         decode(b"")
 
 

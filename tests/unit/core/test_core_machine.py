@@ -170,8 +170,8 @@ def _damaged(index: int, value: Any) -> bytes:
         msgpack.packb({}),
         msgpack.packb(["raftchaos-state"]),
         msgpack.packb(["something-else", 1]),
-        msgpack.packb(["raftchaos-state", 0]),
-        msgpack.packb(["raftchaos-state", 1, 2, 3]),
+        msgpack.packb(["raftchaos-state", snapshot.VERSION]),
+        msgpack.packb(["raftchaos-state", snapshot.VERSION, 2, 3]),
     ],
 )
 def test_what_is_no_snapshot_is_refused(data: bytes) -> None:
@@ -213,7 +213,7 @@ def test_a_snapshot_that_contradicts_itself_is_refused() -> None:
 def test_a_command_of_a_newer_release_stops_the_peer_and_changes_nothing() -> None:
     world = World(1)
     before, index = world.state, world.machine.applied_index
-    unknown = bytes(msgpack.packb([1, "teleportNode", {"name": "n1"}]))
+    unknown = bytes(msgpack.packb([c.VERSION, "teleportNode", {"name": "n1"}]))
     result = world.machine.apply(Entry(index + 1, 1, "r1", START_MS, unknown))
     assert not result["ok"]
     assert "teleportNode" in world.machine.incompatible
@@ -226,7 +226,7 @@ def test_a_command_of_a_newer_release_stops_the_peer_and_changes_nothing() -> No
         world.machine.snapshot()
 
 
-@pytest.mark.parametrize("data", [b"", b"\xc1\xff", b"\x01", msgpack.packb([1, "drainNode", {"name": "x"}])])
+@pytest.mark.parametrize("data", [b"", b"\xc1\xff", b"\x01", msgpack.packb([c.VERSION, "drainNode", {"name": "x"}])])
 def test_what_is_no_command_is_answered_and_passed_over(data: bytes) -> None:
     world = World(1)
     index = world.machine.applied_index + 1

@@ -20,6 +20,7 @@ from raftchaos.errors import Conflict, MachineUnusable, Refused, UsageError
 from raftchaos.proxy.cluster import Cluster
 from raftchaos.proxy.workers import ProxyWorkers
 from raftchaos.records.files import read_record
+from raftchaos.records.formats import CLUSTER_SERVERS
 from tests.in_memory.proxy import InMemoryProxy
 from tests.unit.proxy.proxy_world import spare_ports
 from tests.waiting import until
@@ -53,7 +54,7 @@ async def test_a_server_keeps_its_port(tmp_path: Path) -> None:
         assert [await sent_to(entry, one) for one in ("z:1", true, "a:1")] == [first, second, "a:1"]
         assert await sent_to(second, "z:1") == first
         file = tmp_path / "cluster-db.msgpack"
-        await until(lambda: (read_record(file, Announced) or Announced()).problems, 60)
+        await until(lambda: (read_record(file, CLUSTER_SERVERS, Announced) or Announced()).problems, 60)
         records = await proxies.records()
         assert "the server a:1 got no proxy" in records[0].problems[0]
         assert [(one.name, one.upstream) for one in records] == [("db", true), ("db-1", "z:1"), ("db-2", true)]
@@ -125,7 +126,7 @@ async def test_a_client_is_not_led_to_the_peer_by_what_it_lets_a_server_announce
         with pytest.raises(BlockingIOError):
             own.accept()
         file = tmp_path / "cluster-db.msgpack"
-        await until(lambda: "link-local" in str(read_record(file, Announced)), 60)
+        await until(lambda: "link-local" in str(read_record(file, CLUSTER_SERVERS, Announced)), 60)
         assert "a port of this peer itself" in (await proxies.records())[0].problems[0]
 
 

@@ -1,0 +1,110 @@
+"""The names and versions of the formats in which raftchaos stores data.
+
+A stored file begins with a header line such as `raftchaos halts 1`. A build reads exactly one version of each format.
+It refuses any other with `UnsupportedFormat` and leaves the file as it is; there are no migrations.
+
+Raise a version whenever a stored type changes, or the meaning of a stored value such as the name of a fault.
+`tests/unit/test_stored_formats.py` fails until you do. Raft's own files are versioned in `raftchaos.consensus`, and the
+commands and snapshots inside them in `raftchaos.core`.
+
+The reaper imports this module, so it uses only the standard library.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from raftchaos.errors import UnsupportedFormat
+
+_HEADER: Final = re.compile(rb"raftchaos ([a-z-]{1,32}) ([0-9]{1,9})\n")
+MAX_HEADER_BYTES: Final = 64
+"""Reading this much of a file is enough to check its format."""
+
+_UNVERSIONED: Final = "record"
+"""The name in the header that all kinds of records shared before each had a format of its own."""
+
+UPGRADE_HINT: Final = "upgrade this peer to the release that the others run"
+"""What to do about a command or snapshot of a later version."""
+EARLIER_BUILD_HINT: Final = "an earlier build wrote it: run that build on this peer too, or create a new cluster"
+"""What to do about a command or snapshot of an earlier version."""
+
+
+@dataclass(frozen=True, slots=True)
+class Format:
+    """One kind of stored data, in the version that this build reads and writes."""
+
+    name: str
+    version: int
+    remedy: str
+    """What a user can do about a file of another version, other than running the build that wrote it."""
+
+    @property
+    def header(self) -> bytes:
+        """The first line of a file in this format."""
+        return f"raftchaos {self.name} {self.version}\n".encode()
+
+    def check_version(self, data: bytes, source: Path | str) -> None:
+        """Refuse data that another build wrote in another version of this format.
+
+        Data without a header of this format passes: it is damaged, which its reader reports.
+
+        Args:
+            data: The content of a file, or at least its first `MAX_HEADER_BYTES`.
+            source: What to call the data in the error message.
+
+        Raises:
+            UnsupportedFormat: If the header names another version.
+        """
+        header = _HEADER.match(data)
+        if header is None:
+            return
+        name = header[1].decode()
+        version = int(header[2])
+        if name == _UNVERSIONED:
+            raise self._unsupported(source, "an earlier", "no format version")
+        if name == self.name and version != self.version:
+            build = "a later" if version > self.version else "an earlier"
+            raise self._unsupported(source, build, f"version {version}")
+
+    def _unsupported(self, source: Path | str, build: str, found: str) -> UnsupportedFormat:
+        return UnsupportedFormat(
+            f"{source} was written by {build} build of raftchaos and was left untouched: "
+            f"found {found}, expected version {self.version} of the format {self.name!r}",
+            hint=f"use the build that wrote it, or {self.remedy}",
+            details={"format": self.name, "expected": self.version},
+        )
+
+
+DATA_DIRECTORY: Final = Format(
+    "data-directory",
+    1,
+    "revert any faults left there with `raftchaos fault revert --all --data-dir DIR` and start with an empty data "
+    "directory",
+)
+"""The format of the identity file, which stands for the directory as a whole.
+
+Its version also covers what has no header of its own (keys and certificates, the audit trail), and it rises with the
+version of the replicated state, so that a peer refuses the directory before it opens the Raft log.
+"""
+HALTS: Final = Format("halts", 1, "move the file away, which forgets the halts that only this peer knows")
+PROXIES: Final = Format("proxies", 1, "move the file away and add the proxies again")
+CLUSTER_SERVERS: Final = Format("cluster-servers", 1, "move the file away; the servers then get new proxy ports")
+TASK_REPORT: Final = Format("task-report", 1, "move the folder away; old reports then lack what this node saw")
+RECORDING: Final = Format("recording", 1, "move the file away to start a new recording")
+UNDO_JOURNAL: Final = Format("undo", 1, "revert its faults with that build and then move the file away")
+"""Faults can outlive the build that injected them. If this version ever rises, keep reading the earlier ones."""
+BACKUP: Final = Format("backup", 2, "take a new backup from a cluster that runs this build")
+
+DATA_DIRECTORY_FILES: Final = {
+    "identity.msgpack": DATA_DIRECTORY,
+    "undo/journal": UNDO_JOURNAL,
+    "halt.msgpack": HALTS,
+    "proxies.msgpack": PROXIES,
+    "cluster-*.msgpack": CLUSTER_SERVERS,
+    "reports/*.msgpack": TASK_REPORT,
+    "recording": RECORDING,
+}
+"""The formats of a data directory's files by glob pattern, in the order in which a starting peer checks them."""

@@ -1,0 +1,244 @@
+"""Pins the schema of everything that raftchaos stores to the version of its format.
+
+    python -m tests.stored_schemas      (part of `make pages`)
+
+writes `tests/data/schemas/FORMAT.txt`: the version, then one `PATH = DESCRIPTION` line for each part of the type.
+Within one version lines may be added (a new command, fault or parameter), because data that is already stored still
+means the same. Lines may not change or disappear: this program refuses to write that until the version is raised.
+
+Types are described by their structure, so renaming a class changes nothing unless its name is stored.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import msgpack
+import msgspec
+from msgspec import inspect
+
+from raftchaos.agent.data_directory import Identity
+from raftchaos.agent.kept_proxy import KeptProxy
+from raftchaos.analytics.recording.analytics import ChaosAnalytics, KnownFault
+from raftchaos.core import commands, snapshot
+from raftchaos.core.backup import Backup
+from raftchaos.core.callers import Caller
+from raftchaos.core.exploring.memory import Memory
+from raftchaos.core.history import FinishedTask
+from raftchaos.core.proxied import Announced
+from raftchaos.core.state import HaltRecord
+from raftchaos.core.task_records import TaskRecord
+from raftchaos.faults import undo_plan, undo_records
+from raftchaos.model import probes
+from raftchaos.model.api.access import AuditLine
+from raftchaos.model.faults import FAULTS
+from raftchaos.records import formats, sealed
+
+PINS = Path(__file__).parent / "data" / "schemas"
+
+Lines = Iterator[tuple[str, str]]
+_OBJECT_TYPES = (inspect.StructType, inspect.DataclassType, inspect.NamedTupleType, inspect.TypedDictType)
+
+
+@dataclass(frozen=True)
+class Schema:
+    """A format's version, and the description of each of its parts by path."""
+
+    version: int
+    parts: Mapping[str, str]
+
+    def to_text(self) -> str:
+        lines = [f"{path} = {description}" for path, description in sorted(self.parts.items())]
+        return "\n".join([f"version {self.version}", *lines, ""])
+
+    @classmethod
+    def from_text(cls, text: str) -> Schema:
+        first, *lines = text.splitlines()
+        return cls(int(first.removeprefix("version ")), dict(line.split(" = ", 1) for line in lines))
+
+
+def unversioned_changes(pinned: Schema, current: Schema) -> list[str]:
+    """Return the paths that have changed or disappeared although the version was not raised."""
+    if current.version > pinned.version:
+        return []
+    return [path for path, description in pinned.parts.items() if current.parts.get(path) != description]
+
+
+def describe(path: str, stored_type: Any) -> dict[str, str]:
+    """Describe a type and everything inside it, as msgspec encodes it."""
+    return dict(_describe_type(path, inspect.type_info(stored_type), ()))
+
+
+def _describe_type(path: str, info: inspect.Type, enclosing: tuple[type, ...]) -> Lines:
+    if isinstance(info, inspect.Metadata):
+        yield from _describe_type(path, info.type, enclosing)
+    elif isinstance(info, _OBJECT_TYPES):
+        yield from _describe_object(path, info, enclosing)
+    elif isinstance(info, inspect.EnumType):
+        yield path, f"one of {sorted(member.value for member in info.cls)}"
+    elif isinstance(info, inspect.CustomType):
+        yield path, info.cls.__name__
+    else:
+        constraints = []
+        for name, value in msgspec.structs.asdict(info).items():
+            if isinstance(value, inspect.Type):
+                suffix = "[key]" if name == "key_type" else "[]"
+                yield from _describe_type(path + suffix, value, enclosing)
+            elif name in ("types", "item_types"):
+                constraints.append(f"of {len(value)}")
+                for position, member in enumerate(value):
+                    yield from _describe_type(f"{path}[{position}]", member, enclosing)
+            elif value is not None:
+                # `typing` caches equal annotations, so whether a bound is 0 or 0.0 depends on the order of imports.
+                bound = float(value) if isinstance(info, inspect.FloatType) else value
+                constraints.append(f"{name}={bound!r}")
+        yield path, " ".join([type(info).__name__.removesuffix("Type"), *constraints])
+
+
+def _describe_object(path: str, info: Any, enclosing: tuple[type, ...]) -> Lines:
+    if info.cls in enclosing:
+        yield path, "recursive"
+        return
+    fields = [_field_with_default(field) for field in info.fields]
+    if isinstance(info, inspect.NamedTupleType) or getattr(info, "array_like", False):
+        layout = "array"
+    else:
+        layout = "map"
+        fields.sort()  # In a map the order of the fields means nothing.
+    if getattr(info, "tag", None) is not None:
+        fields.insert(0, f"{info.tag_field}:{info.tag}")
+    yield path, f"{layout}({', '.join(fields)})"
+    for field in info.fields:
+        yield from _describe_type(f"{path}.{field.encode_name}", field.type, (*enclosing, info.cls))
+
+
+def _field_with_default(field: inspect.Field) -> str:
+    """Defaults belong to the schema: many records omit the fields that have their default value."""
+    if field.required:
+        return field.encode_name
+    default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
+    if isinstance(default, msgspec.Raw):
+        default = msgspec.msgpack.decode(default)
+    return f"{field.encode_name}={msgspec.json.encode(default).decode()}"
+
+
+def _describe_sample(path: str, value: Any) -> dict[str, str]:
+    """Describe data that has no declared type by the keys and types in a sample of it."""
+    if isinstance(value, dict):
+        parts = {path: f"map({', '.join(sorted(map(str, value)))})"}
+        for key, item in value.items():
+            parts |= _describe_sample(f"{path}.{key}", item)
+        return parts
+    if isinstance(value, list) and value:
+        return {path: "list"} | _describe_sample(f"{path}[]", value[0])
+    return {path: type(value).__name__}
+
+
+def _describe_parameters(path: str, parameters: Any) -> dict[str, str]:
+    """List parameters and their choices one by one, so that adding one does not change the others' lines."""
+    return dict.fromkeys([path, *_names_within(path, inspect.type_info(parameters))], "exists")
+
+
+def _names_within(path: str, info: inspect.Type) -> Iterator[str]:
+    if isinstance(info, inspect.StructType):
+        for field in info.fields:
+            yield f"{path}.{field.encode_name}"
+            yield from _names_within(f"{path}.{field.encode_name}", field.type)
+    elif isinstance(info, inspect.LiteralType):
+        yield from (f"{path}:{choice}" for choice in info.values)
+    elif isinstance(info, inspect.EnumType):
+        yield from (f"{path}:{choice.value}" for choice in info.cls)
+    elif isinstance(info, inspect.UnionType):
+        for member in info.types:
+            yield from _names_within(path, member)
+    elif isinstance(info, inspect.Metadata):
+        yield from _names_within(path, info.type)
+    elif isinstance(info, inspect.CollectionType):
+        yield from _names_within(path, info.item_type)
+
+
+def _catalogue() -> dict[str, str]:
+    """The names of faults, probes and their parameters, which resolved experiments store as plain strings."""
+    parts: dict[str, str] = {}
+    for name, fault in FAULTS.items():
+        parts |= _describe_parameters(f"fault:{name}", fault.parameters)
+    for name in probes.PROBES:
+        probe = probes.declared(name)
+        parts |= _describe_parameters(f"probe:{name}", probe.parameters)
+        parts |= _describe_parameters(f"probe:{name}.expect", probe.expect)
+    return parts
+
+
+def _commands() -> dict[str, str]:
+    parts = describe("envelope", commands._Wire) | describe("caller", Caller)
+    for kind, command in commands.KINDS.items():
+        parts |= describe(kind, command)
+    return parts | _catalogue()
+
+
+def _undo_journal() -> dict[str, str]:
+    record = undo_records.UndoRecord("run", 0, "continuous", ({"do": "step"},), done=True, effects=({"touched": 1},))
+    parts: dict[str, str] = {}
+    for _, body in sealed.records(undo_records.entries_of(record), 0):
+        entry = msgpack.unpackb(body)
+        parts |= _describe_sample(entry["t"], entry)
+    for step in ("proxy.revert", undo_plan.PLUGIN_STEP, *undo_plan._STEPS, *undo_plan._TOGETHER):
+        parts[f"step:{step}"] = "exists"
+    return parts
+
+
+def _recording() -> dict[str, str]:
+    sample = ChaosAnalytics().snapshot()
+    steps = {"ring steps": str([ring["step"] for ring in sample["rings"]])}
+    return _describe_sample("recording", sample) | describe("recording.faults[]", KnownFault) | steps
+
+
+def current_schemas() -> dict[str, Schema]:
+    """Return the schemas of this build by the names of their formats."""
+    # A format that contains another one lists its version, and so has to rise with it.
+    contains_commands = {"version of commands": str(commands.VERSION)}
+    contains_snapshot = {"version of snapshots": str(snapshot.VERSION)}
+    directory = describe("identity", Identity) | describe("audit", AuditLine) | contains_commands | contains_snapshot
+    files = {
+        formats.DATA_DIRECTORY: directory,
+        formats.HALTS: describe("halts", list[HaltRecord]),
+        formats.PROXIES: describe("proxies", list[KeptProxy]),
+        formats.CLUSTER_SERVERS: describe("servers", Announced),
+        formats.TASK_REPORT: describe("report", TaskRecord) | contains_snapshot,  # for the names of faults
+        formats.RECORDING: _recording(),
+        formats.UNDO_JOURNAL: _undo_journal(),
+        formats.BACKUP: describe("backup", Backup) | contains_snapshot,
+    }
+    # Finished tasks and the memory of a search are encoded separately, and are bytes within a snapshot.
+    state = describe("state", snapshot._Written) | describe("finished", FinishedTask) | describe("search", Memory)
+    return {
+        **{file_format.name: Schema(file_format.version, parts) for file_format, parts in files.items()},
+        "commands": Schema(commands.VERSION, _commands()),
+        "snapshot": Schema(snapshot.VERSION, state | _catalogue()),
+    }
+
+
+def pinned_schema(name: str) -> Schema:
+    """Return the committed schema of a format; an empty one of version 0 if there is none yet."""
+    file = PINS / f"{name}.txt"
+    return Schema.from_text(file.read_text()) if file.exists() else Schema(0, {})
+
+
+def main() -> None:
+    """Write the schemas, except those whose version has to be raised first."""
+    refusals = []
+    for name, schema in current_schemas().items():
+        if changes := unversioned_changes(pinned_schema(name), schema):
+            refusals.append(f"Raise the version of the format {name!r}. Changed or removed: {', '.join(changes[:5])}")
+        else:
+            (PINS / f"{name}.txt").write_text(schema.to_text())
+    if refusals:
+        sys.exit("\n".join(refusals))
+
+
+if __name__ == "__main__":
+    main()
