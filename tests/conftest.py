@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+pytest_plugins = ["tests.leaks"]
+
 # A busy machine is no defect: no example is refused for the time that it takes.
 settings.register_profile("raftchaos", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("raftchaos")

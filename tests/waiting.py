@@ -3,7 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import contextlib
+import os
+import socket
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import TypeVar
+
+T = TypeVar("T")
+
+CLOSING_SECONDS = 5.0
+"""How long connections get to finish closing. They need milliseconds; only a real leak takes all of this time."""
 
 
 async def until(condition: Callable[[], object], seconds: float = 30.0) -> None:
@@ -11,3 +20,36 @@ async def until(condition: Callable[[], object], seconds: float = 30.0) -> None:
     async with asyncio.timeout(seconds):
         while not condition():  # noqa: ASYNC110 - any condition at all, seen from outside
             await asyncio.sleep(0.005)
+
+
+@contextlib.asynccontextmanager
+async def connections_finish_closing() -> AsyncIterator[None]:
+    """After the block, keep the event loop running until the network sockets that it opened are closed.
+
+    `close()` on a transport only begins to close it: TLS still exchanges `close_notify`, and the other end has yet to
+    read the end of the stream. If the loop stops first, both ends leak, which depends on the kernel's timing. A socket
+    that nobody closes at all is left for `tests.leaks` to report.
+    """
+    before = _network_sockets()
+    yield
+    with contextlib.suppress(TimeoutError):
+        await until(lambda: _network_sockets() <= before, CLOSING_SECONDS)
+
+
+async def finish_closing_after(work: Awaitable[T]) -> T:
+    """Await `work` within `connections_finish_closing`; for tests that run an event loop of their own."""
+    async with connections_finish_closing():
+        return await work
+
+
+def _network_sockets() -> set[int]:
+    """Return the inode numbers of this process's open IPv4 and IPv6 sockets."""
+    inodes = set()
+    for descriptor in map(int, os.listdir("/proc/self/fd")):
+        with contextlib.suppress(OSError):  # It is not a socket, or was closed meanwhile.
+            borrowed = socket.socket(fileno=descriptor)
+            family = borrowed.family
+            borrowed.detach()
+            if family in (socket.AF_INET, socket.AF_INET6):
+                inodes.add(os.fstat(descriptor).st_ino)
+    return inodes

@@ -2,11 +2,27 @@
 
 from __future__ import annotations
 
+import inspect
 import tempfile
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 import pytest
+
+from tests.waiting import connections_finish_closing
+
+
+@pytest.fixture
+async def _closing_connections() -> AsyncIterator[None]:
+    async with connections_finish_closing():
+        yield
+
+
+@pytest.fixture(autouse=True)
+def _async_tests_finish_closing(request: pytest.FixtureRequest) -> None:
+    """Let the connections of an async test and its fixtures finish closing before its event loop ends."""
+    if inspect.iscoroutinefunction(request.function):
+        request.getfixturevalue("_closing_connections")
 
 
 @pytest.fixture

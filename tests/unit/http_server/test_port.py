@@ -21,6 +21,7 @@ from raftchaos.http_server.port import HttpPort
 from raftchaos.identity.certificates import Authority
 from raftchaos.identity.tls import Contexts, client_context
 from tests.unit.identity.issuing import CLUSTER, peer_files
+from tests.waiting import connections_finish_closing
 
 MOST = 8
 MANY = 64  # a caller needs the time that so many others take to come
@@ -104,7 +105,7 @@ async def served(world: World) -> AsyncIterator[list[Stream]]:
     """The port is open; streams that are put into the list are closed in the end."""
     streams: list[Stream] = []
     await world.start()
-    async with asyncio.timeout(30):
+    async with connections_finish_closing(), asyncio.timeout(30):
         try:
             yield streams
         finally:
@@ -225,6 +226,7 @@ async def _without_descriptors(world: World) -> None:
     async with served(world) as streams:
         for _ in range(3):
             streams.append(await world.connect())
+            await ask(streams[-1], "/healthz")  # Only a stranger whom the port has accepted can make room.
         mine = world.socket()
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         free = os.dup(mine.fileno())

@@ -187,8 +187,10 @@ class Served:
         async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             subject = subject_of(writer.get_extra_info("peercert"))
             writer.write(f"hello {subject.names[0] if subject else 'nobody'}".encode())
-            self.received += await reader.read(100)
-            writer.close()
+            try:
+                self.received += await reader.read(100)
+            finally:
+                writer.close()
 
         self.server = await asyncio.start_server(serve, "127.0.0.1", 0, ssl=self._context)
         return int(self.server.sockets[0].getsockname()[1])

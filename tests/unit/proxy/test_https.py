@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import ssl
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -19,7 +19,7 @@ from raftchaos.model.faults import FAULTS
 from raftchaos.proxy.dataplane import DataPlane
 from raftchaos.subprocesses.starting import event_loop
 from tests.unit.proxy.certificates import write_certificate
-from tests.waiting import until
+from tests.waiting import finish_closing_after, until
 
 
 class Service:
@@ -86,10 +86,10 @@ async def world(
         server.close()
 
 
-def run(coroutine: object) -> None:
+def run(coroutine: Awaitable[None]) -> None:
     """In the loop that the proxy process has."""
     with asyncio.Runner(loop_factory=event_loop) as runner:
-        runner.run(coroutine)  # type: ignore[arg-type]
+        runner.run(finish_closing_after(coroutine))
 
 
 def test_the_service_is_asked_by_its_own_name(tmp_path: Path) -> None:

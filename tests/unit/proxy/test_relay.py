@@ -21,7 +21,7 @@ from raftchaos.proxy.relay import Relay
 from raftchaos.proxy.toxic import Fault
 from raftchaos.subprocesses.starting import event_loop
 from tests.unit.proxy.proxy_world import echo
-from tests.waiting import until
+from tests.waiting import finish_closing_after, until
 
 
 async def _open_connections(clients: int) -> int:
@@ -73,7 +73,7 @@ def test_what_strangers_say_through_a_proxy_is_not_said_by_root() -> None:
         return await found
 
     with asyncio.Runner(loop_factory=event_loop) as runner:
-        assert not runner.run(whose())
+        assert not runner.run(finish_closing_after(whose()))
 
 
 def test_a_client_that_is_lost_just_when_the_service_is_reached_leaves_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -86,7 +86,7 @@ def test_a_client_that_is_lost_just_when_the_service_is_reached_leaves_nothing(m
 
     monkeypatch.setattr(Relay, "made", made_and_lost)
     with asyncio.Runner(loop_factory=event_loop) as runner:
-        assert runner.run(_open_connections(3)) == 0
+        assert runner.run(finish_closing_after(_open_connections(3))) == 0
 
 
 def test_a_service_that_is_reached_just_as_the_time_for_it_ends_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -100,7 +100,7 @@ def test_a_service_that_is_reached_just_as_the_time_for_it_ends_is_given_up(monk
     monkeypatch.setattr(Relay, "made", made_late)
     monkeypatch.setattr(limits, "PROXY_CONNECT", 0.2)
     with asyncio.Runner(loop_factory=event_loop) as runner:
-        assert runner.run(_open_connections(3)) == 0
+        assert runner.run(finish_closing_after(_open_connections(3))) == 0
 
 
 async def _answers_after_a_revert(clients: int) -> list[bytes]:
@@ -154,7 +154,7 @@ async def _answer_after_a_removal() -> bytes:
 
 def test_a_connection_that_outlives_its_proxy_has_no_fault_any_more() -> None:
     with asyncio.Runner(loop_factory=event_loop) as runner:
-        assert runner.run(_answer_after_a_removal()) == b"x"
+        assert runner.run(finish_closing_after(_answer_after_a_removal())) == b"x"
 
 
 def test_a_connection_that_fails_when_a_fault_ends_keeps_it_on_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -168,4 +168,4 @@ def test_a_connection_that_fails_when_a_fault_ends_keeps_it_on_no_other(monkeypa
 
     monkeypatch.setattr(Relay, "set_faults", fail_once)
     with asyncio.Runner(loop_factory=event_loop) as runner:
-        assert runner.run(_answers_after_a_revert(3)) == [b"", b"x", b"x"]
+        assert runner.run(finish_closing_after(_answers_after_a_revert(3))) == [b"", b"x", b"x"]

@@ -11,6 +11,7 @@ import pytest
 
 from raftchaos.proxy.upstream import connect
 from raftchaos.subprocesses.starting import event_loop
+from tests.waiting import finish_closing_after
 
 
 class Reached(asyncio.Protocol):
@@ -73,7 +74,7 @@ def test_the_next_address_is_tried_when_the_first_is_silent_or_refuses(host, sil
         return protocol.address, address[:2]
 
     with asyncio.Runner(loop_factory=event_loop) as runner:
-        found, expected = runner.run(reached())
+        found, expected = runner.run(finish_closing_after(reached()))
     assert found == expected
 
 
@@ -89,7 +90,7 @@ def test_a_connection_to_one_of_several_addresses_lives_on_with_either_loop(new_
             return await heard.get()
 
     with asyncio.Runner(loop_factory=new_loop) as runner:
-        assert runner.run(told()) == b"hello"
+        assert runner.run(finish_closing_after(told())) == b"hello"
 
 
 def test_a_service_that_nobody_is_reports_the_reason(refusing) -> None:
@@ -97,4 +98,4 @@ def test_a_service_that_nobody_is_reports_the_reason(refusing) -> None:
     with asyncio.Runner(loop_factory=event_loop) as runner:
         for addresses in ([address], [address, address]):
             with pytest.raises(ConnectionRefusedError):
-                runner.run(connect(Reached, addresses))
+                runner.run(finish_closing_after(connect(Reached, addresses)))
