@@ -129,9 +129,13 @@ class Connection:
     async def close(self) -> None:
         """Closes it, whatever is under way."""
         self._writer.close()
-        with suppress(OSError, TimeoutError):
-            async with asyncio.timeout(_GOODBYE):
-                await self._writer.wait_closed()
+        try:
+            with suppress(OSError, TimeoutError):
+                async with asyncio.timeout(_GOODBYE):
+                    await self._writer.wait_closed()
+        finally:
+            # Otherwise the socket stays open while a TLS peer does not confirm the end, and may outlive the loop.
+            self._writer.transport.abort()
 
 
 class Pool:

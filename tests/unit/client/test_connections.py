@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import socket
+import ssl
 from collections.abc import AsyncIterator
+from pathlib import Path
 
 import pytest
 
 from raftchaos.client import Client
-from raftchaos.client.http import NoAnswer, Place, Pool
+from raftchaos.client.http import Connection, NoAnswer, Place, Pool
+from tests.unit.proxy.certificates import write_certificate
+from tests.waiting import until
 
 
 def answer(text: str) -> bytes:
@@ -96,3 +101,21 @@ async def test_a_request_without_an_answer_is_not_sent_again(pool: Pool, listene
 
 def test_a_client_takes_a_single_address_too() -> None:
     assert Client("127.0.0.1:7482").peers == Client(["127.0.0.1:7482"]).peers == ["127.0.0.1:7482"]
+
+
+async def test_closing_frees_the_socket_although_the_tls_peer_never_confirms(tmp_path: Path) -> None:
+    certificate, key = write_certificate(tmp_path, "localhost")
+    server_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server_context.load_cert_chain(certificate, key)
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        listening.settimeout(30)
+
+        def accept() -> ssl.SSLSocket:
+            return server_context.wrap_socket(listening.accept()[0], server_side=True)
+
+        place = Place(f"localhost:{listening.getsockname()[1]}", ssl.create_default_context(cafile=certificate))
+        silent_peer, connection = await asyncio.gather(asyncio.to_thread(accept), Connection.open(place, 30))
+    with silent_peer:
+        own_socket = connection._writer.get_extra_info("socket")
+        await connection.close()
+        await until(lambda: own_socket.fileno() == -1, 10)  # asyncio by itself gives up only after 30 s
