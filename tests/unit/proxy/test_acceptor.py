@@ -103,8 +103,8 @@ async def test_a_port_may_listen_only_to_learn_that_somebody_comes(host: str) ->
         assert not accepted
         acceptor.set_open(True)
         (await connected(address)).close()
+        await until(lambda: accepted)
         await acceptor.stop()
-    assert accepted
 
 
 async def test_a_new_process_listens_on_a_socket_that_the_last_one_had_taken_down() -> None:
