@@ -14,7 +14,7 @@ export OPENBLAS_NUM_THREADS := 1
 
 help:
 	@echo "make demo         a shop that fails an experiment; repaired, it passes, though the leader is killed; a minute"
-	@echo "make test         unit tests, simulation and one smoke test of real peers (about three minutes on two cores)"
+	@echo "make test         unit tests, simulation and one smoke test of real peers (about seven minutes on two cores)"
 	@echo "make simulate     whole clusters on virtual time: SEEDS=1000 of them, or SEED=17 once more with its trace"
 	@echo "make truths       experiments on services whose truth is known, and which verdicts are wrong: N=1000 FIRST=1"
 	@echo "make test-system  real processes, kills, pauses, and two minutes of torture (under half an hour)"
