@@ -192,15 +192,21 @@ async def test_a_frozen_main_does_not_matter(world: World) -> None:
         await child.wait()
 
 
+def is_listening(path: Path) -> bool:
+    """Whether a Unix socket takes connections. Its file exists a moment earlier."""
+    with socket.socket(socket.AF_UNIX) as client:
+        return client.connect_ex(str(path)) == 0
+
+
 async def test_a_process_without_main_ends_after_its_time(socket_path: Path) -> None:
     child = await asyncio.create_subprocess_exec(
-        sys.executable, "-m", "raftchaos.proxy", "--socket", socket_path, "--orphan-seconds", "0.5"
+        sys.executable, "-m", "raftchaos.proxy", "--socket", socket_path, "--orphan-seconds", "2"
     )
-    await until(socket_path.exists)
+    await until(lambda: is_listening(socket_path))
     async with connected(socket_path) as main:
         await main.hello()
-        await asyncio.sleep(1)
-        assert child.returncode is None, "a main is there"
+        with pytest.raises(TimeoutError):  # It stays for as long as a main is there.
+            await asyncio.wait_for(child.wait(), 3)
     async with connected(socket_path) as reaper:
         await reaper.hello(role="reaper")
         await until(lambda: child.returncode is not None)
