@@ -16,8 +16,8 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from raftchaos import files
-from raftchaos.consensus.storage.file_format import HARD_STATE_HEADER, check_version
 from raftchaos.records import sealed
+from raftchaos.records.formats import RAFT_VOTE
 from raftchaos.records.record import Record, pack, unpack
 
 SLOT_SIZE: Final = 512
@@ -48,7 +48,7 @@ class HardState(Record, frozen=True):
 
     def encode(self) -> bytes:
         """Return the content of a slot."""
-        return sealed.seal(HARD_STATE_HEADER, pack(self)).ljust(SLOT_SIZE, b"\0")
+        return sealed.seal(RAFT_VOTE.header, pack(self)).ljust(SLOT_SIZE, b"\0")
 
     @classmethod
     def decode(cls, slot: bytes) -> HardState:
@@ -57,9 +57,9 @@ class HardState(Record, frozen=True):
         Raises:
             ValueError: The slot is damaged.
         """
-        if not slot.startswith(HARD_STATE_HEADER):
-            raise ValueError(f"it does not begin with {HARD_STATE_HEADER!r}")
-        for _, body in sealed.records(slot[len(HARD_STATE_HEADER) :], len(HARD_STATE_HEADER)):
+        if not slot.startswith(RAFT_VOTE.header):
+            raise ValueError(f"it does not begin with {RAFT_VOTE.header!r}")
+        for _, body in sealed.records(slot[len(RAFT_VOTE.header) :], len(RAFT_VOTE.header)):
             return unpack(body, cls)
         raise ValueError("its record is incomplete")
 
@@ -99,7 +99,7 @@ class HardStateFile:
 
         Raises:
             DataCorrupt: The file is missing, or both slots are damaged.
-            MachineUnusable: The file has another format version.
+            UnsupportedFormat: The file has another format version.
         """
         self.path = path
         try:
@@ -128,7 +128,7 @@ class HardStateFile:
             except ValueError as error:
                 problems.append(str(error))
         if not states:
-            check_version(self.path, slots[0], HARD_STATE_HEADER)
+            RAFT_VOTE.check_version(slots[0], self.path)
             raise files.corrupt(self.path, problems[0])
         newest = max(states, key=lambda state: state.write_count)
         if problems:  # The damaged slot may have held a later vote.

@@ -19,11 +19,11 @@ from msgspec.structs import replace
 
 from raftchaos import files
 from raftchaos.consensus.entries import LogEntry
-from raftchaos.consensus.storage.file_format import LOG_HEADER, SNAPSHOT_HEADER, check_version
 from raftchaos.consensus.storage.hard_state import HardStateFile
 from raftchaos.consensus.storage.journal import MemoryJournal
 from raftchaos.consensus.storage.snapshot import Snapshot
 from raftchaos.records import sealed
+from raftchaos.records.formats import RAFT_LOG, RAFT_SNAPSHOT
 from raftchaos.records.record import Record, pack, unpack
 
 logger = logging.getLogger(__name__)
@@ -60,7 +60,7 @@ class Batch(Record, frozen=True):
 
 def encode_log(header: LogHeader, batch: Batch) -> bytes:
     """Return the content of a log file that holds one batch."""
-    return LOG_HEADER + sealed.record(pack(header)) + sealed.record(pack(batch))
+    return RAFT_LOG.header + sealed.record(pack(header)) + sealed.record(pack(batch))
 
 
 class _LogContent(NamedTuple):
@@ -74,7 +74,7 @@ def _read_log(path: Path) -> _LogContent:
         data = path.read_bytes()
     except FileNotFoundError:
         raise files.corrupt(path, "it is missing, but other files of this peer exist") from None
-    check_version(path, data, LOG_HEADER)
+    RAFT_LOG.check_version(data, path)
     try:
         return _parse_log(data)
     except ValueError as error:
@@ -82,9 +82,9 @@ def _read_log(path: Path) -> _LogContent:
 
 
 def _parse_log(data: bytes) -> _LogContent:
-    if not data.startswith(LOG_HEADER):
-        raise ValueError(f"it does not begin with {LOG_HEADER!r}")
-    records = list(sealed.records(data[len(LOG_HEADER) :], len(LOG_HEADER)))
+    if not data.startswith(RAFT_LOG.header):
+        raise ValueError(f"it does not begin with {RAFT_LOG.header!r}")
+    records = list(sealed.records(data[len(RAFT_LOG.header) :], len(RAFT_LOG.header)))
     if len(records) < 2:
         raise ValueError("its header or its first batch is missing")
     header = unpack(records[0][1], LogHeader)
@@ -107,7 +107,7 @@ def _read_snapshot(path: Path) -> Snapshot | None:
         data = path.read_bytes()
     except FileNotFoundError:
         return None
-    check_version(path, data, SNAPSHOT_HEADER)
+    RAFT_SNAPSHOT.check_version(data, path)
     try:
         return Snapshot.decode(data)
     except ValueError as error:
@@ -146,7 +146,7 @@ class DurableJournal(MemoryJournal):
 
         Raises:
             DataCorrupt: A file is damaged, missing, or belongs to another peer. The error names the file.
-            MachineUnusable: A file has another format version.
+            UnsupportedFormat: A file has another format version.
         """
         self.path = directory / "log"
         self.snapshot_path = directory / "snapshot"

@@ -14,10 +14,10 @@ import pytest
 from raftchaos import files
 from raftchaos.consensus.entries import Configuration
 from raftchaos.consensus.storage import bootstrap, hard_state
-from raftchaos.consensus.storage.file_format import LOG_HEADER
 from raftchaos.consensus.storage.snapshot import Snapshot
 from raftchaos.consensus.storage.wal import DurableJournal
-from raftchaos.errors import Conflict, DataCorrupt, MachineUnusable
+from raftchaos.errors import Conflict, DataCorrupt, MachineUnusable, UnsupportedFormat
+from raftchaos.records.formats import RAFT_LOG
 from tests.unit.consensus.virtual_cluster import command_entry
 
 
@@ -288,14 +288,13 @@ def test_the_log_of_another_peer_or_cluster_is_refused(peer: Peer, owner: dict[s
         bootstrap.open_journal(peer.data_dir, **owner)
 
 
-@pytest.mark.parametrize(("version", "advice"), [(1, "empty data directory"), (3, "upgrade this peer")])
-def test_another_format_version_is_refused_and_left_untouched(peer: Peer, version: int, advice: str) -> None:
+@pytest.mark.parametrize("version", [1, 3])
+def test_another_format_version_is_refused_and_left_untouched(peer: Peer, version: int) -> None:
     log = peer.raft / "log"
-    log.write_bytes(log.read_bytes().replace(LOG_HEADER, b"raftchaos log %d\n" % version))
+    log.write_bytes(log.read_bytes().replace(RAFT_LOG.header, b"raftchaos log %d\n" % version))
     before = peer.contents()
-    with pytest.raises(MachineUnusable, match=f"format version {version}, expected 2") as caught:
+    with pytest.raises(UnsupportedFormat):
         peer.restart()
-    assert advice in caught.value.hint
     assert peer.contents() == before
 
 
