@@ -79,6 +79,7 @@ test-vm: $(READY)
 
 soak: $(READY)
 	RAFTCHAOS_DOCUMENTS=100000 $(PYTEST) -q -p no:cacheprovider --timeout 0 tests/unit/model/test_generated_documents.py
+	$(BIN)/python -m tests.unit.consensus.random_faults --seeds 10000
 	$(BIN)/python -m tests.simulation --seeds 10000 --seconds 8 --again 10
 	RAFTCHAOS_SOAK=1 $(PYTEST) -v -p no:cacheprovider --timeout 3600 tests/system
 

@@ -59,7 +59,8 @@ class Leader:
         uncommitted_entries = state.journal.last_index + self.queued_entries - state.library.commit_index
         if uncommitted_entries >= MAX_UNCOMMITTED_ENTRIES or self._uncommitted_bytes >= MAX_UNCOMMITTED_BYTES:
             return False
-        if len(state.available_voters()) < state.configuration.majority:
+        # Counting the voters once for each batch is enough, because a batch is appended as a whole.
+        if self.queued_entries == 0 and len(state.available_voters()) < state.configuration.majority:
             return False
         self.queued_entries += 1
         self._uncommitted_bytes += size

@@ -146,11 +146,8 @@ class RaftNode:
         state = self.state
         outgoing = library_tick()
         self._snapshots.raise_swallowed_error()
-        for recipient, message in outgoing:
-            if message["type"] == "apply_command":
-                self._send_forwarded_command(recipient, message)
-            else:
-                state.send(recipient, message)
+        if outgoing:
+            self._send_tick_output(outgoing)
         self._forwarding_attempts.clear()
         self.leader.on_library_tick()
         corrections.take_voters_from_log(state)
@@ -158,6 +155,17 @@ class RaftNode:
         self._handle_role_change()
         self.flow_control.restore_library_progress()
         self._snapshots.request_if_due()
+
+    def _send_tick_output(self, outgoing: Outgoing) -> None:
+        forwarded_by_leader: dict[str, list[Message]] = {}
+        for recipient, message in outgoing:
+            if message["type"] != "apply_command":
+                self.state.send(recipient, message)
+            elif (attempt := self._forwarding_attempt(message["command"])) is not None:
+                forwarded_by_leader.setdefault(recipient, []).append({**message, "attempt": attempt})
+        # Sent together, the commands cost one system call, and the leader syncs them as one batch.
+        for leader, messages in forwarded_by_leader.items():
+            self.state.network.send(leader, *messages)
 
     def _send_as_leader(self) -> None:
         if self.membership.removed_peers:
@@ -231,16 +239,14 @@ class RaftNode:
         self._commands.confirm_recovery(request_id, self._wall_ms(), b"")
         self.state.owner.wake()
 
-    def _send_forwarded_command(self, leader: str, message: Message) -> None:
-        """Forward only what was meant to be forwarded.
+    def _forwarding_attempt(self, payload: bytes) -> int | None:
+        """Return the attempt under which a queued entry is forwarded, or None if it must not be.
 
         A leader that has just been deposed may still have its own decisions and membership changes in the queue.
         """
-        if not message["command"].startswith(CALL):
-            return
-        attempt = self._forwarding_attempts.pop(Call.decode(message["command"]).request_id, None)
-        if attempt is not None:
-            self.state.network.send(leader, {**message, "attempt": attempt})
+        if not payload.startswith(CALL):
+            return None
+        return self._forwarding_attempts.pop(Call.decode(payload).request_id, None)
 
     def _on_forwarded_command(self, sender: str, message: Message) -> None:
         """Queue another peer's command. Only a refusal is answered, because success shows in the log."""

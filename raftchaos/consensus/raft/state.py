@@ -25,8 +25,8 @@ class Network(Protocol):
     def remove_peer(self, name: str) -> None:
         """Close the connection to this peer and stop accepting it as a member."""
 
-    def send(self, name: str, message: Message) -> bool:
-        """Send a message, and return False if that was not possible."""
+    def send(self, name: str, *messages: Message) -> bool:
+        """Send messages in one write, and return False if that was not possible."""
 
 
 class RaftOwner(Protocol):

@@ -114,14 +114,14 @@ class Connection(asyncio.Protocol):
         """The number of bytes that the kernel has not accepted yet."""
         return 0 if self._transport is None else self._transport.get_write_buffer_size()
 
-    def send(self, body: bytes) -> bool:
-        """Send a frame. Return False if it is too large, the connection is closing, or the peer does not read."""
-        if self.is_closing or len(body) > limits.FRAME:
+    def send(self, bodies: list[bytes]) -> bool:
+        """Send frames. Return False if one is too large, the connection is closing, or the peer does not read."""
+        if self.is_closing or max(map(len, bodies)) > limits.FRAME:
             return False
         if self.unsent_bytes > MAX_UNSENT_BYTES:
             self.abort()
             return False
-        self.write(wire.frame(body))
+        self.write(b"".join(map(wire.frame, bodies)))
         return True
 
     def write(self, frames: bytes) -> None:

@@ -19,9 +19,10 @@ from raftchaos.address import parse_address
 from raftchaos.clock import Backoff
 from raftchaos.consensus import codec
 from raftchaos.consensus.config import ReplicaConfig
-from raftchaos.consensus.transport import handshake, messages
+from raftchaos.consensus.transport import handshake
 from raftchaos.consensus.transport.connection import KEEPALIVE, Connection
 from raftchaos.consensus.transport.handshake import HandshakeRefused, Hello, PeerIdentity, Refusal, RejectionLog
+from raftchaos.consensus.transport.messages import validate
 from raftchaos.errors import MachineUnusable, UsageError
 from raftchaos.identity.tls_listener import TlsListener, unfailing
 
@@ -190,10 +191,10 @@ class TcpNetwork:
         if name in self.connections:
             self.connections[name].close()
 
-    def send(self, name: str, message: dict[str, Any]) -> bool:
-        """Send a message, and return False if that was not possible."""
+    def send(self, name: str, *messages: dict[str, Any]) -> bool:
+        """Send messages in one write, and return False if that was not possible."""
         connection = self.connections.get(name)
-        return connection is not None and connection.send(codec.dumps(message))
+        return connection is not None and connection.send([codec.dumps(message) for message in messages])
 
     def unsent_bytes(self, name: str) -> int:
         """Return the number of bytes that wait to be sent to a peer."""
@@ -367,7 +368,7 @@ class TcpNetwork:
         if connection.peer is None or self.connections.get(connection.peer) is not connection:
             return False
         try:
-            message = messages.validate(codec.loads(body))
+            message = validate(codec.loads(body))
         except ValueError as error:
             reason = f"{connection.peer} sent an invalid message"
             self.rejections.record(connection.socket_address, reason, str(error)[:200])

@@ -185,14 +185,15 @@ class VirtualPeer:
     def remove_peer(self, name: str) -> None:
         del self.addresses[name]
 
-    def send(self, name: str, message: Message) -> bool:
+    def send(self, name: str, *messages: Message) -> bool:
         if name not in self.state.connected:
             return False
-        received = validate(codec.loads(codec.dumps(message)))
-        if name in self.cluster.peers:
-            self.cluster.transmit(self.name, name, received)
-        else:
-            self.sent.append((name, received))
+        for message in messages:
+            received = validate(codec.loads(codec.dumps(message)))
+            if name in self.cluster.peers:
+                self.cluster.transmit(self.name, name, received)
+            else:
+                self.sent.append((name, received))
         return True
 
     # raft.state.RaftOwner
