@@ -77,7 +77,8 @@ class ApiServer:
         guard = Guard(context.services, context.clock, self._failures, self._times, door, port.remember)
         for route in ROUTES:
             handler = guard.guarded(route.role, partial(route.handler, self._context), scraped=route.scraped)
-            port.router.add_route(route.method, route.path, handler)
+            # aiohttp's default pattern excludes braces, but a metric's labels are written in them.
+            port.router.add_route(route.method, route.path.replace("}", ":[^/]+}"), handler)
         return port
 
 

@@ -98,8 +98,8 @@ class _CollectingTransport(Transport):
     def send(self, node: Node, message: Message) -> bool:
         if message["type"] == "append_entries":
             chunk = message.get("serialized")
-            more_chunks_follow = chunk and not chunk[2]
-            if not more_chunks_follow:
+            _, _, is_last_message = chunk or (None, None, True)
+            if is_last_message:
                 self._onNodeDisconnected(node)
             if "serialized" in message and not chunk:  # The snapshot is being replaced, or cannot be read.
                 return False
@@ -158,7 +158,8 @@ class PySyncObjRaft:
 
         def deserialize(path: str) -> tuple[LogEntry, LogEntry, set[Node]]:
             previous_entry, last_entry = read_snapshot(Path(path))
-            return last_entry, previous_entry, self._syncobj.otherNodes  # `set_other_voters` follows.
+            # The voters stay as they are for now. They are set from the log afterwards.
+            return last_entry, previous_entry, self._syncobj.otherNodes
 
         settings = SyncObjConf(
             autoTick=False,
@@ -183,8 +184,8 @@ class PySyncObjRaft:
         self._transport = _CollectingTransport()
         self._nodes: dict[str, _NamedNode] = {}
         self._syncobj = SyncObj(name, [], settings, [consumer], nodeClass=_to_node, transport=self._transport)
-        # The period is also the time after which a tick leaves commands in the queue, where they could outlive their
-        # term. Heartbeats are timed by `raft.flow_control`. The constructor insists on a short period.
+        # Heartbeats are timed by `raft.flow_control`, but the library also uses this period as a tick's time budget.
+        # It is made endless, which the constructor would refuse, so that no queued command outlives its term.
         settings.appendEntriesPeriod = _NEVER
 
     @property

@@ -52,7 +52,7 @@ def correction(name: str, function: str, body: str) -> Mutant:
 
 MUTANTS = (
     # ---- a lease, exactly
-    Mutant("rule 1: a round counts own-term answers", "consensus.raft.node:RaftNode._on_message_of_term",
+    Mutant("rule 1: a round counts own-term answers", "consensus.raft.node:RaftNode._on_message_with_term",
            "is_from_earlier_term", CORRECTIONS),
     Mutant("rule 1: acts after its own entry", "agent.leader:Leader._may_act", "announced", PEERS, "return True"),
     Mutant("rule 1: pings of this incarnation", "core.leases.leader_leases:LeaderLeases.on_ping", "incarnation",

@@ -65,7 +65,7 @@ class Arima:
         with _statsmodels_warnings_ignored():
             forecast = self._filter(values).get_forecast(horizon)
         baseline = self._baseline(values, len(values) + np.arange(horizon))
-        return baseline + self._unit * forecast.predicted_mean, self.sigma * forecast.se_mean
+        return baseline + self._scale * forecast.predicted_mean, self.sigma * forecast.se_mean
 
     def predict_from(self, values: Floats, origins: npt.NDArray[np.int_], horizon: int) -> Floats:
         """Return forecasts of shape (len(origins), horizon), where row i is based on `values[:origins[i]]` alone.
@@ -80,7 +80,7 @@ class Arima:
         for step in range(horizon):
             forecasts[:, step] = filtered.design[0, :, 0] @ states
             states = filtered.transition[:, :, 0] @ states
-        return self._baseline(values, origins[:, None] + np.arange(horizon)) + self._unit * forecasts
+        return self._baseline(values, origins[:, None] + np.arange(horizon)) + self._scale * forecasts
 
     def impulse_response(self, horizon: int) -> Floats:
         """Return the effect of a unit innovation on the next `horizon` readings (the ψ weights), starting with 1."""
@@ -92,7 +92,7 @@ class Arima:
         return np.asarray(response, dtype=np.float64)
 
     @property
-    def _unit(self) -> float:
+    def _scale(self) -> float:
         return self.sigma or 1.0
 
     def _baseline(self, values: Floats, positions: npt.NDArray[np.int_]) -> Floats:
@@ -106,7 +106,7 @@ class Arima:
         """Run the Kalman filter. Its diffuse prior assumes values that start near 0, in units of the innovations."""
         from statsmodels.tsa.statespace.sarimax import SARIMAX
 
-        standardized = (values - self._baseline(values, np.arange(len(values)))) / self._unit
+        standardized = (values - self._baseline(values, np.arange(len(values)))) / self._scale
         model = SARIMAX(standardized, order=(self.order.p, self.order.d, self.order.q))
         return model.filter(np.r_[self.ar, self.ma, 1.0], cov_type="none")
 

@@ -20,8 +20,8 @@ _MIN_CYCLES_FOR_OUTLIERS: Final = 3  # of two values at a phase, either could be
 _OUTLIER_WINDOW: Final = 5  # cycles: a change that has lasted for three of them is part of the season
 _OUTLIER_THRESHOLD: Final = 10.0  # median absolute deviations: five to six standard deviations of normal noise
 _EVALUATIONS_PER_PERIOD: Final = 10  # LOESS is interpolated in between, as in R, which makes STL linear in time
-_SEASON_RESOLUTION: Final = 96  # details per cycle that a long season retains: quarter-hours of a day
-_LOWESS_SHARE: Final = 0.3  # of a series without a season that each point of its trend is fitted to
+_SEASON_RESOLUTION: Final = 96  # a long season is smoothed to this many points per cycle: quarter-hours of a day
+_LOWESS_SHARE: Final = 0.3  # the fraction of a non-seasonal series that each local fit of its trend uses
 _LOWESS_EVALUATIONS: Final = 100  # interpolated in between, for the same reason as above
 _MIN_LOWESS_POINTS: Final = 7  # a local line through fewer points follows the noise
 

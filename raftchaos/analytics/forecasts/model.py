@@ -68,7 +68,7 @@ class Prediction:
     def crossing(self, limit: float) -> Crossing:
         """Estimate the risk that any reading exceeds `limit`, by simulating paths of the model with a fixed seed.
 
-        The share of paths without any error is that of past forecasts that were exactly right. Otherwise a metric that
+        If x % of past forecasts were exactly right, then x % of the paths get no noise at all. Otherwise a metric that
         is 0 except for one outage would seem likely to rise at any moment.
         """
         from scipy.signal import lfilter

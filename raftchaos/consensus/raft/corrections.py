@@ -63,12 +63,13 @@ def keep_matching_entries(journal: MemoryJournal, message: Message) -> None:
     The library deletes everything after `prevLogIdx`, so a late or repeated message would delete acknowledged entries.
     The message, whose previous entry must be in the log, is rewritten to begin at the first entry that the log lacks.
     """
-    entries: tuple[LogEntry, ...] = message["entries"]
-    matching = 0
-    while matching < len(entries) and journal.contains(*entries[matching][1:]):
-        matching += 1
-    new_entries = entries[matching:]
-    previous_index = new_entries[0][1] - 1 if new_entries else journal.last_index
+    new_entries: tuple[LogEntry, ...] = ()
+    previous_index = journal.last_index
+    for position, (_, index, term) in enumerate(message["entries"]):
+        if not journal.contains(index, term):
+            new_entries = message["entries"][position:]
+            previous_index = index - 1
+            break
     message.update(entries=new_entries, prevLogIdx=previous_index, prevLogTerm=journal.term_at(previous_index))
 
 
@@ -147,16 +148,16 @@ class ChunkSequence:
 def countable_index(journal: MemoryJournal, acknowledged_index: int) -> int:
     """Rule: a leader counts itself only for entries that are on its own disk (dissertation, 10.2.1).
 
-    The library always counts itself. It therefore learns of a follower's acknowledgment only as far as the leader has
-    synced its own log.
+    The library always counts itself. So a follower's acknowledgment is reported to it only up to the index that the
+    leader has synced.
     """
     return min(acknowledged_index, journal.stable_index)
 
 
 def leader_may_tick(state: RaftState) -> bool:
-    """Rule: the same, for the only voter of a cluster.
+    """Rule: the only voter of a cluster commits only entries that are on its disk (5.3).
 
-    The library then commits its whole log in each tick, so it is ticked only while the journal is synced.
+    The library commits its whole log in each tick, so it is ticked only while the journal is synced.
     """
     return state.journal.is_synced or not state.is_only_voter
 
@@ -183,10 +184,10 @@ def previous_change_is_committed(state: RaftState) -> bool:
 
 
 def may_send_entries(state: RaftState) -> bool:
-    """Rule: a peer whose removal is uncommitted may be needed as the next leader (dissertation, 4.2.2).
+    """Rule: a leader syncs a membership change before it sends it.
 
-    The library cannot lead without counting itself, so such a peer does not campaign. If it had its removal and the
-    leader lost that entry in a crash, neither could win. A leader therefore syncs a change before it sends it.
+    After a crash of the leader, a removed voter could otherwise hold the only copy of its own removal. Raft then needs
+    that voter to lead without counting itself (dissertation, 4.2.2), which the library cannot do.
     """
     return state.configuration.index <= state.journal.stable_index
 

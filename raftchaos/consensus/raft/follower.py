@@ -45,7 +45,8 @@ class Follower:
         if state.journal.contains(previous_index, previous_term):
             corrections.keep_matching_entries(state.journal, message)
             if message["entries"]:
-                corrections.protect_committed_entry(state, *message["entries"][0][1:])
+                _, first_new_index, first_new_term = message["entries"][0]
+                corrections.protect_committed_entry(state, first_new_index, first_new_term)
         ((_, reply),) = state.library.deliver(leader, message)
         if reply["success"]:
             self._verified_index = max(self._verified_index, verified_index)

@@ -24,7 +24,7 @@ from raftchaos.consensus.raft.state_machine import ReplicatedCommands
 from raftchaos.consensus.storage.journal import MemoryJournal
 from raftchaos.core.interfaces import Entry
 
-_REQUESTS_OF_LEADERS_AND_CANDIDATES = ("append_entries", "ping", "pre_vote", "request_vote")
+_REQUEST_TYPES = ("append_entries", "ping", "pre_vote", "request_vote")
 _MESSAGES_WITHOUT_TICK = ("ping", "next_node_idx")
 """A ping is answered at once. For replies, flow control asks for a tick unless they come from observers."""
 
@@ -157,14 +157,14 @@ class RaftNode:
         self._snapshots.request_if_due()
 
     def _send_tick_output(self, outgoing: Outgoing) -> None:
-        forwarded_by_leader: dict[str, list[Message]] = {}
+        commands_per_leader: dict[str, list[Message]] = {}
         for recipient, message in outgoing:
             if message["type"] != "apply_command":
                 self.state.send(recipient, message)
             elif (attempt := self._forwarding_attempt(message["command"])) is not None:
-                forwarded_by_leader.setdefault(recipient, []).append({**message, "attempt": attempt})
+                commands_per_leader.setdefault(recipient, []).append({**message, "attempt": attempt})
         # Sent together, the commands cost one system call, and the leader syncs them as one batch.
-        for leader, messages in forwarded_by_leader.items():
+        for leader, messages in commands_per_leader.items():
             self.state.network.send(leader, *messages)
 
     def _send_as_leader(self) -> None:
@@ -180,7 +180,7 @@ class RaftNode:
     # Roles and terms
 
     def _record_role(self, role: Role) -> None:
-        """Run inside the library, which must not be called back. `_handle_role_change` does the rest."""
+        """Note a new role. The library calls this and must not be called in turn; `_handle_role_change` follows."""
         self.state.role = role
         if role is Role.LEADER:
             self.state.no_op_index = self.state.journal.last_index + 1
@@ -229,7 +229,7 @@ class RaftNode:
         return True
 
     def forward_command(self, request_id: str, command: bytes, attempt: int) -> None:
-        """Have the library forward a command to the leader, whose refusal would name `attempt`."""
+        """Have the library forward a command to the leader. A refusal echoes `attempt`."""
         self._forwarding_attempts[request_id] = attempt
         self._commands.apply_command(request_id, self._wall_ms(), command)
         self.state.owner.wake()
@@ -296,7 +296,7 @@ class RaftNode:
         """Handle a message that has passed `transport.messages.validate`."""
         kind = message["type"]
         if kind in self._handlers:
-            self._on_message_of_term(sender, message)
+            self._on_message_with_term(sender, message)
         elif kind == "apply_command":
             self._on_forwarded_command(sender, message)
         elif kind == "recovery_status":
@@ -304,11 +304,11 @@ class RaftNode:
         else:
             self.state.owner.on_peer_message(sender, message)
 
-    def _on_message_of_term(self, sender: str, message: Message) -> None:
+    def _on_message_with_term(self, sender: str, message: Message) -> None:
         state = self.state
         kind = message["type"]
         if corrections.is_from_earlier_term(state, message):
-            if kind in _REQUESTS_OF_LEADERS_AND_CANDIDATES:
+            if kind in _REQUEST_TYPES:
                 state.send(sender, {"type": "later_term"})
             return
         corrections.adopt_later_term(state, message)

@@ -35,5 +35,5 @@ class ReplicatedCommands(SyncObjConsumer):
 
     @replicated
     def confirm_recovery(self, request_id: str, wall_ms: int, command: bytes) -> None:
-        """Show the recovering peer that chose `request_id` that it has caught up. The state does not change."""
+        """Change nothing. A recovering peer has caught up once it applies this entry with its own `request_id`."""
         self._on_recovery_confirmed(request_id)

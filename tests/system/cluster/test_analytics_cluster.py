@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 
@@ -53,6 +54,8 @@ def test_a_question_about_another_node_is_answered_from_its_own_recording(cluste
     assert health["target"] == "node-2"
     for question in ("anomalies", "insights", "trends/cpu_percent"):
         assert asked(peer, f"{question}?node=node-2")["node"] == "node-2"
+    for metric in ('requests{node="node-2"}', 'requests{endpoint="GET /node-2"}'):
+        assert asked(peer, f"trends/{quote(metric, safe='')}?node=node-2")["trend"]["metric"] == metric
     refusals = {
         "health?node=nowhere": (404, "nowhere"),
         "trends/nonsense?node=node-2": (404, "expected one of total_events"),
