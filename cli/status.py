@@ -64,6 +64,8 @@ def summary(status: Status) -> list[Any]:
     rows.add_row("leader", f"{plain(status.leader)} in term {status.term}")
     missing = "" if quorum.has_quorum else f", [red]no quorum: {quorum.missing} more needed[/]"
     rows.add_row("quorum", reachable + missing)
+    if quorum.recovering:
+        rows.add_row("restored", f"{plain(', '.join(quorum.recovering))}: no vote until caught up with a leader")
     if status.observers:
         rows.add_row("observers", str(len(status.observers)))
     rows.add_row("tasks", f"{status.tasks_unfinished} unfinished, {status.tasks_finished} finished")

@@ -25,9 +25,10 @@ if TYPE_CHECKING:
 def command(data_dir: Path | None, name: str | None, sure: bool, output: str) -> None:
     """Create a new cluster from one survivor, when the majority of the voters is lost for good.
 
-    Runs on the survivor's machine with its peer stopped, on the data directory. Choose the survivor whose `lastIndex`
-    in `raftchaos status -o json` is the highest, and copy its data directory first. The new cluster has a new id, so
-    old members are refused. Empty their data directories before they start again, or they continue as the old cluster.
+    Runs on the survivor's machine with its peer stopped, on the data directory. Choose the survivor with the highest
+    `lastTerm` in `raftchaos status -o json`, and among equals the highest `lastIndex`. Copy its data directory first.
+    The new cluster has a new id, so old members are refused. Empty their data directories before they start again, or
+    they continue as the old cluster.
 
     \b
     Example:
@@ -48,6 +49,7 @@ def command(data_dir: Path | None, name: str | None, sure: bool, output: str) ->
         "cluster": cluster,
         "was": {"cluster": has.cluster_id, "members": sorted(has.members)},
         "commitIndex": has.commit_index,
+        "lastTerm": has.last_term,
         "lastIndex": has.last_index,
     }
     show(
@@ -66,9 +68,9 @@ def _ask_twice(candidate: Candidate) -> None:
     others = ", ".join(sorted(set(has.members) - {name})) or "nobody else"
     click.echo(f"{name} is a member of the cluster {has.cluster_id} with {others}.", err=True)
     click.echo(
-        f"Its log ends with entry {has.last_index}; it knows that those up to {has.commit_index} are committed. Later "
-        "ones are kept, although it is unknown whether they were. What the others committed after entry "
-        f"{has.last_index} is lost for good, even if it was confirmed.",
+        f"Its log ends with entry {has.last_index} of term {has.last_term}; it knows that those up to "
+        f"{has.commit_index} are committed. Later ones are kept, although it is unknown whether they were. Whatever "
+        "the others committed and this log lacks is lost for good, even if it was confirmed.",
         err=True,
     )
     try:

@@ -72,6 +72,7 @@ def status_view(services: PeerServices, said: Json) -> Status:
         notices=Notices(len(state.notices), state.notices_dropped),
         active_faults=tuple(services.active_faults()),
         commit_index=replica.commit_index,
+        last_term=replica.last_term,
         last_index=replica.last_index,
         state_hash=services.state_hash(),
         **said,

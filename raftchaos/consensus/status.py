@@ -28,6 +28,7 @@ def replica_status(node: RaftNode, *, stopped: bool, removed: bool) -> ReplicaSt
         commit_index=state.library.commit_index,
         applied_index=state.library.applied_index,
         last_index=state.journal.last_index + node.leader.queued_entries,
+        last_term=state.journal.last_position[0],
         quorum=_quorum(node, stopped=stopped),
         ready=node.caught_up and leader is not None and not removed,
         leader_ready=state.leader_ready and not stopped,

@@ -80,6 +80,8 @@ class ReplicaStatus(Struct, frozen=True):
     """It leads, and an entry of its own term is committed and applied."""
     observers: tuple[str, ...] = ()
     """Names of the members that are sent the log and do not vote, sorted."""
+    last_term: int = 0
+    """The term of the last entry in the log."""
 
 
 class LogFigures(NamedTuple):

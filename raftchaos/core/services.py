@@ -344,6 +344,8 @@ def no_quorum_message(status: ReplicaStatus) -> str:
     """The error of a write without a quorum: which peers are missing."""
     quorum = status.quorum
     voters, reachable = len(quorum.voters), len(quorum.reachable)
+    if quorum.has_quorum and status.leader is not None:
+        return f"the leader {status.leader} is known but did not answer in time: a disk or a peer may be slow"
     if quorum.has_quorum:
         return f"no leader: {reachable} of {voters} voting peers are reachable, and an election is running"
     away = ", ".join(name for name in quorum.voters if name not in quorum.reachable) or "unknown"

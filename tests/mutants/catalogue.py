@@ -163,6 +163,7 @@ MUTANTS = (
            "is_copy", STORAGE),
     Mutant("an older log is noticed", "consensus.storage.hard_state:HardStateFile.detect_restore", "log_is_older",
            STORAGE),
+    Mutant("every sync leaves evidence", "consensus.storage.wal:DurableJournal._write", "move_to", STORAGE, "pass"),
     Mutant("starts from copies of a directory differ", "agent.data_directory:DataDirectory.begin", "randbelow",
            "unit/peer/test_ending.py", "later = old.incarnation + 1"),
     Mutant("others know the last start", "peer.membership:PeerReplica.on_peer_message", "previous_incarnation",

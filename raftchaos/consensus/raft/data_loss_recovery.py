@@ -60,7 +60,9 @@ class DataLossRecovery:
         """Return the reachable voters that cannot vote until a leader has brought them up to date."""
         state = self._state
         names = state.recovering_peers.intersection(state.configuration.voters)
-        if state.is_voter and state.journal.recovering and not self.will_resume_alone:
+        # With an outdated configuration, this peer cannot tell what its missing vote means for the majority.
+        is_counted = state.is_voter and not state.has_outdated_configuration and not self.will_resume_alone
+        if is_counted and state.journal.recovering:
             names.add(state.name)
         return names
 
@@ -106,7 +108,8 @@ class DataLossRecovery:
             raise MachineUnusable(
                 f"{state.name} runs as the only voter, but {peer} knows that the members have changed since then: "
                 "this data directory was restored from an older backup",
-                hint="keep a copy of the data directory, remove the node, and let it join again with an empty one",
+                hint="keep a copy of the data directory, remove the node, and let it join again with an empty one; if "
+                "the others are no majority without it, run `raftchaos node force-new-cluster` on one of them first",
             )
         self.report_data_loss(f"it is the only voter in its own log, but {peer} knows of later members")
 
@@ -116,6 +119,8 @@ class DataLossRecovery:
         if message["recovering"] != (peer in peers):
             peers.symmetric_difference_update({peer})
             self._state.owner.on_status_change()
+            if not self._state.journal.recovering:  # A recovering peer does this after its wait for a leader.
+                self._log_if_majority_is_lost()
 
     def _begin(self, evidence: str) -> None:
         state = self._state
@@ -160,17 +165,26 @@ class DataLossRecovery:
             # Members may have joined after the backup and be down now. If this peer reused one of their terms, they
             # would take its new entries for their own instead of noticing the conflict.
             state.library.adopt_term(state.term + _TERM_GAP + state.rng.randrange(_TERM_GAP))
-            logger.info("%s is the only member of its cluster and continues from the restored state", state.name)
-            self._finish()
-            return
-        recovering = self.recovering_voters()
-        if state.is_voter and len(state.configuration.voters) - len(recovering) < state.configuration.majority:
-            self._contact_deadline = math.inf
-            logger.error(
-                "the cluster cannot continue: %s restored from a backup, and the other voters are no majority. Stop "
-                "all peers and run `raftchaos node force-new-cluster` on the one with the newest data",
-                f"{', '.join(sorted(recovering))} {'was' if len(recovering) == 1 else 'were'}",
+            logger.warning(
+                "%s continues alone from the restored state. Peers that joined it after the backup must not start "
+                "again with their old data directories",
+                state.name,
             )
+            self._finish()
+        elif self._log_if_majority_is_lost():
+            self._contact_deadline = math.inf
+
+    def _log_if_majority_is_lost(self) -> bool:
+        configuration = self._state.configuration
+        recovering = self.recovering_voters()
+        if not recovering or len(configuration.voters) - len(recovering) >= configuration.majority:
+            return False
+        logger.error(
+            "the cluster cannot continue: %s restored from a backup, and the other voters are no majority. Stop all "
+            "peers and run `raftchaos node force-new-cluster` on the one with the newest data",
+            f"{', '.join(sorted(recovering))} {'was' if len(recovering) == 1 else 'were'}",
+        )
+        return True
 
     def _finish(self) -> None:
         self._state.journal.set_recovering(False)

@@ -20,6 +20,8 @@ class LogSummary:
     cluster_id: str
     members: dict[str, str]
     """The name and Raft address of every voter and observer in the peer's newest configuration."""
+    last_term: int
+    """The term of the last entry. The most complete log has the highest one, and then the highest index."""
     last_index: int
     commit_index: int
     """The highest index that the peer knows to be committed. Later entries may or may not have been."""
@@ -35,7 +37,8 @@ def summarize_log(data_dir: Path, *, name: str) -> LogSummary:
     """
     with _member_journal(data_dir, name) as journal:
         members = journal.configuration.members
-        return LogSummary(journal.header.cluster_id, members, journal.last_index, journal.commit_index)
+        last_term, last_index = journal.last_position
+        return LogSummary(journal.header.cluster_id, members, last_term, last_index, journal.commit_index)
 
 
 def force_new_cluster(data_dir: Path, *, name: str, cluster_id: str) -> None:

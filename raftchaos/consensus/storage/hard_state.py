@@ -43,8 +43,6 @@ class HardState(Record, frozen=True):
     """Whether the files may lack something that this peer has promised. A restart does not clear it."""
     file_id: str = ""
     """The `file_identity` of the file that this state was written to. In a copy it no longer matches."""
-    log_sequence: int = 0
-    """The sequence number of the log's last batch at the last start or clean stop. An older log has a lower one."""
 
     def encode(self) -> bytes:
         """Return the content of a slot."""
@@ -77,20 +75,6 @@ def file_identity(descriptor: int) -> str:
     return f"{os.fstat(descriptor).st_ino}-{birth_ns}"
 
 
-def _create(path: Path, state: HardState) -> tuple[int, HardState]:
-    """Write and sync a new file with the state in both slots. Return its descriptor and the state as written."""
-    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
-    try:
-        state = replace(state, write_count=state.write_count + 1, file_id=file_identity(descriptor))
-        slot = state.encode()
-        files.write_all(descriptor, slot.ljust(SLOT_DISTANCE, b"\0") + slot)
-        os.fsync(descriptor)
-    except BaseException:
-        os.close(descriptor)
-        raise
-    return descriptor, state
-
-
 class HardStateFile:
     """The open file. Every change is on disk when its method returns, or the method raises OSError."""
 
@@ -115,8 +99,13 @@ class HardStateFile:
     @staticmethod
     def create(path: Path) -> None:
         """Write the file of a peer that has never started."""
-        descriptor, _ = _create(path, HardState())
-        os.close(descriptor)
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        try:
+            slot = HardState(file_id=file_identity(descriptor)).encode()
+            files.write_all(descriptor, slot.ljust(SLOT_DISTANCE, b"\0") + slot)
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
 
     def _read(self) -> HardState:
         slots = [os.pread(self._descriptor, SLOT_SIZE, offset) for offset in (0, SLOT_DISTANCE)]
@@ -135,36 +124,18 @@ class HardStateFile:
             return replace(newest, recovering=True)
         return newest
 
-    def detect_restore(self, log_sequence: int) -> None:
-        """Mark the peer as recovering if this file is a copy or the log is older than it was. Called at each start."""
-        is_copy = self.state.file_id != file_identity(self._descriptor)
-        log_is_older = log_sequence < self.state.log_sequence
-        self.recreate(recovering=self.state.recovering or is_copy or log_is_older, log_sequence=log_sequence)
+    def detect_restore(self, *, log_is_older: bool) -> None:
+        """Mark the peer as recovering if this file is a copy or the log is older than it was. Called at each start.
 
-    def recreate(self, **changes: Any) -> None:
-        """Replace the file with a new one, so that even a backup that is copied over it in place is detected."""
-        new_path = self.path.with_name(self.path.name + ".new")
-        new_path.unlink(missing_ok=True)
-        try:
-            descriptor, state = _create(new_path, replace(self.state, **changes))
-        except OSError as error:
-            new_path.unlink(missing_ok=True)
-            if error.errno not in files.NO_ROOM:
-                raise
-            self.update(file_id=file_identity(self._descriptor), **changes)
-            return
-        os.close(self._descriptor)
-        self._descriptor = descriptor
-        self.state = state
-        new_path.rename(self.path)
-        files.sync_folder(self.path.parent)
+        This write and the one that ends the recovery also repair a damaged slot.
+        """
+        file_id = file_identity(self._descriptor)
+        is_copy = self.state.file_id != file_id
+        self.update(recovering=self.state.recovering or is_copy or log_is_older, file_id=file_id)
 
     def update(self, **changes: Any) -> None:
         """Change fields of the state in place."""
-        state = replace(self.state, **changes)
-        if state == self.state:
-            return
-        state = replace(state, write_count=state.write_count + 1)
+        state = replace(self.state, **changes, write_count=self.state.write_count + 1)
         offset = SLOT_DISTANCE * (state.write_count % 2)
         if os.pwrite(self._descriptor, state.encode(), offset) != SLOT_SIZE:
             raise OSError(errno.EIO, "the vote was written only in part", str(self.path))

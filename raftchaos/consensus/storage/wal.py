@@ -21,6 +21,7 @@ from raftchaos import files
 from raftchaos.consensus.entries import LogEntry
 from raftchaos.consensus.storage.hard_state import HardStateFile
 from raftchaos.consensus.storage.journal import MemoryJournal
+from raftchaos.consensus.storage.sequence_marker import SequenceMarker
 from raftchaos.consensus.storage.snapshot import Snapshot
 from raftchaos.records import sealed
 from raftchaos.records.formats import RAFT_LOG, RAFT_SNAPSHOT
@@ -126,6 +127,7 @@ class _Checkpoint:
 class PendingWrite:
     """The work of the writing thread."""
 
+    sequence: int
     batch_record: bytes
     checkpoint: _Checkpoint | None
     last_index: int
@@ -170,6 +172,7 @@ class DurableJournal(MemoryJournal):
         self.commit_index = max(self.commit_index, stored.commit_index)
         self._written_commit_index = self.commit_index
         self._sequence = stored.sequence
+        self._marker = SequenceMarker(directory)
 
         self._hard_state = HardStateFile(directory / "vote")
         try:
@@ -216,7 +219,8 @@ class DurableJournal(MemoryJournal):
         # A killed process may have left changes that only the kernel has.
         os.fdatasync(self._descriptor)
         files.sync_folder(self.path.parent)
-        self._hard_state.detect_restore(self._sequence)
+        self._hard_state.detect_restore(log_is_older=self._sequence < self._marker.highest_sequence)
+        self._marker.move_to(self._sequence)
         self.recovering = self._hard_state.state.recovering
 
     # Changes
@@ -294,7 +298,7 @@ class DurableJournal(MemoryJournal):
             later_entries = self.entries[self.snapshot_index + 1 - self.first_index :]
             log_content = encode_log(header, replace(batch, entries=later_entries))
             checkpoint = _Checkpoint(self.snapshot, log_content, self._checkpoint_required)
-        write = PendingWrite(sealed.record(pack(batch)), checkpoint, self.last_index)
+        write = PendingWrite(self._sequence, sealed.record(pack(batch)), checkpoint, self.last_index)
         self.pending_write = write
         self._unwritten = []
         self._written_commit_index = self.commit_index
@@ -310,6 +314,7 @@ class DurableJournal(MemoryJournal):
         else:
             files.write_all(self._descriptor, write.batch_record)
             os.fdatasync(self._descriptor)
+        self._marker.move_to(write.sequence)
         write.complete = True
 
     def _stage(self, checkpoint: _Checkpoint) -> bool:
@@ -356,7 +361,6 @@ class DurableJournal(MemoryJournal):
             if self._descriptor >= 0 and self.pending_write is None and not discard_changes:
                 self.onOneSecondTimer()
                 self.sync()
-                self._hard_state.recreate(log_sequence=self._sequence)
         finally:
             self._hard_state.close()
             if self._descriptor >= 0:

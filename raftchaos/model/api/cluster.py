@@ -94,6 +94,8 @@ class Status(Answer, frozen=True):
     active_faults: tuple[ActiveFault, ...]
     """What is active at this peer."""
     commit_index: int
+    last_term: int
+    """The term of the last entry. The most complete log has the highest one, and then the highest `lastIndex`."""
     last_index: int
     state_hash: str
     """Equal on all peers at equal `index`."""

@@ -73,7 +73,8 @@ def test_voters_that_are_not_reached_are_named(capsys: pytest.CaptureFixture[str
         name="node-1", version="0", cluster="c", insecure=False, api_address="h:1", role="leader",
         leader="node-1", term=1, quorum=quorum, observers=(), ready=True, reasons=(), confirmed_ms=0, halted=False,
         halts=(), unsafe=(), faulty=(), nodes=NodeCounts(3, 0, 2, 0, 1), tasks_unfinished=0, tasks_finished=0,
-        notices=Notices(0, 0), active_faults=(), commit_index=1, last_index=1, state_hash="",
+        notices=Notices(0, 0), active_faults=(), commit_index=1, last_term=1, last_index=1,
+        state_hash="",
     )  # fmt: skip
     render(*summary(status))
     assert "2 of 3 voters reachable, not node-2" in capsys.readouterr().out

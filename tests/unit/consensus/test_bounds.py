@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from pathlib import Path
 
 from tests.unit.consensus.consensus_support import RealCluster, write
@@ -28,7 +29,7 @@ async def test_the_raft_log_is_compacted_while_it_is_written(tmp_path: Path) -> 
         written += 50 * SIZE
         # A snapshot is written aside while more is added: on a slow disk the log is longer for a moment.
         await until(lambda: size() < 3 * KEPT)
-        assert {file.name.partition(".")[0] for file in folder.iterdir()} <= {"log", "vote", "snapshot"}
+        assert {re.split("[.-]", file.name)[0] for file in folder.iterdir()} <= {"log", "vote", "snapshot", "synced"}
     assert written > 10 * KEPT
     assert replica.node.state.journal.snapshot_index > 800
     await cluster.close()

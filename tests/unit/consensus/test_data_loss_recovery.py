@@ -126,8 +126,19 @@ def test_without_an_intact_majority_the_peers_refuse_and_name_the_command(
     for peer in cluster.peers.values():
         assert "raftchaos node force-new-cluster" in quorum_error(peer)
     errors = [record.getMessage() for record in caplog.records if record.levelno == logging.ERROR]
-    assert len(errors) == len(restored)
+    assert len(errors) == len(voters + observers)
     assert all("raftchaos node force-new-cluster" in error for error in errors)
+
+
+def test_a_peer_with_an_outdated_configuration_does_not_claim_that_the_majority_is_lost(
+    make_cluster: MakeCluster, caplog: pytest.LogCaptureFixture
+) -> None:
+    cluster = make_cluster("ab")
+    cluster.disks["a"].recovering = True
+    cluster.start("a")
+    cluster["a"].node.recovery.on_peer_configuration("c", committed_index=9)
+    cluster.run(10)
+    assert "force-new-cluster" not in quorum_error(cluster["a"]) + caplog.text
 
 
 def test_a_restored_single_peer_starts_in_a_term_that_it_cannot_have_used(make_cluster: MakeCluster) -> None:

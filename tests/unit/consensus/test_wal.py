@@ -330,15 +330,20 @@ def test_a_copy_is_recovering_until_it_has_caught_up(peer: Peer, tmp_path: Path)
     assert not peer.restart().recovering
 
 
-@pytest.mark.parametrize("file_names", [("log",), ("log", "vote")])
-def test_a_backup_that_is_written_over_the_files_is_noticed(peer: Peer, file_names: tuple[str, ...]) -> None:
+def test_a_backup_that_is_written_into_the_files_of_a_crashed_peer_is_noticed(peer: Peer) -> None:
     journal = peer.restart()
+    add(journal, 1)
+    journal.flush()
     backup = peer.contents()
     add(journal, 1)
-    journal.close()
-    for name in file_names:
-        (peer.raft / name).write_bytes(backup[name])
-    assert peer.restart().recovering
+    journal.flush()
+    peer.kill()
+    for name, data in backup.items():
+        (peer.raft / name).write_bytes(data)
+    journal = peer.restart()
+    assert journal.recovering
+    journal.set_recovering(False)
+    assert not peer.restart().recovering
 
 
 def test_a_log_that_a_leader_has_shortened_is_not_taken_for_a_backup(peer: Peer) -> None:
@@ -359,7 +364,10 @@ def test_one_damaged_slot_starts_a_recovery_and_two_are_refused(peer: Peer) -> N
             file.write(b"damage")
 
     damage(0)
-    assert peer.restart().recovering
+    journal = peer.restart()
+    assert journal.recovering
+    journal.set_recovering(False)
+    assert not peer.restart().recovering
     damage(0)
     damage(hard_state.SLOT_DISTANCE)
     peer.assert_refused("vote")

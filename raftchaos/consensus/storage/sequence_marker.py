@@ -1,0 +1,51 @@
+"""An empty file whose name records how far the log has got, as evidence that survives a restore.
+
+A backup that is copied over the data directory replaces the content of every file, but it cannot undo a rename. The
+marker of the later run then remains beside that of the backup, and shows that the log is older than it was.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from pathlib import Path
+from typing import Final
+
+logger = logging.getLogger(__name__)
+
+_PREFIX: Final = "synced-"
+
+
+class SequenceMarker:
+    """The marker of one log. It is renamed only after a sync, so it is never ahead of an intact log."""
+
+    def __init__(self, directory: Path) -> None:
+        """Read the markers in the folder without changing them."""
+        self._path_prefix = os.path.join(directory, _PREFIX)
+        suffixes = (path.name.removeprefix(_PREFIX) for path in directory.glob(f"{_PREFIX}*"))
+        self._sequences = sorted(int(suffix) for suffix in suffixes if suffix.isdecimal())
+        self._failure_logged = False
+
+    @property
+    def highest_sequence(self) -> int:
+        """The latest batch that any marker names, or 0."""
+        return max(self._sequences, default=0)
+
+    def _path(self, sequence: int) -> str:
+        return f"{self._path_prefix}{sequence}"
+
+    def move_to(self, sequence: int) -> None:
+        """Leave only a marker for this batch. A failure is logged once, because the log is safe without a marker."""
+        path = self._path(sequence)
+        try:
+            while len(self._sequences) > 1:
+                os.unlink(self._path(self._sequences.pop(0)))
+            if self._sequences:
+                os.rename(self._path(self._sequences.pop()), path)
+            else:
+                Path(path).touch(mode=0o600)
+            self._sequences = [sequence]
+        except OSError as error:
+            if not self._failure_logged:
+                logger.warning("cannot write %s, so a restored backup may go unnoticed: %s", path, error.strerror)
+            self._failure_logged = True
