@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import ssl
 import subprocess
 import sys
@@ -46,6 +47,7 @@ def test_only_the_tests_that_leak_fail(tmp_path: Path) -> None:
     result = subprocess.run(
         [sys.executable, "-m", "pytest", *options, str(file)],
         cwd=Path(__file__).parents[2],
+        env={**os.environ, "PYTEST_ADDOPTS": ""},  # Options for plugins would be errors without those plugins.
         capture_output=True,
         text=True,
         check=False,

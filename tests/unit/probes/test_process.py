@@ -136,10 +136,11 @@ async def test_a_process_that_can_open_nothing_asks_everything(prober: Prober, p
             "file": ("file", {"path": "/etc/passwd"}, {"contains": "root"}, ""),
             "other file": ("file", {"path": str(tmp_path / "check")}, {"contains": "id"}, "every user of this machine"),
         }
-        prober.ask({key: ResolvedProbe(key, *one[:3], timeout_seconds=50.0) for key, one in asked.items()})
+        # Each probe runs only once: a connection that arrives while a server shuts down would never be closed.
+        timing = {"timeout_seconds": 50.0, "interval_seconds": 3600.0}
+        prober.ask({key: ResolvedProbe(key, *one[:3], **timing) for key, one in asked.items()})
         await until(lambda: {result.key for result in prober.told} == asked.keys(), 60.0)
-        told = prober.told[:]  # they are asked again while the servers end
-    for result in told:
+    for result in prober.told:
         wanted = asked[result.key][3]
         assert wanted in result.told, result
         assert (result.outcome == "ok") == (not wanted), result
