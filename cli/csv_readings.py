@@ -12,6 +12,7 @@ from raftchaos.errors import UsageError
 
 HEADER = "timestamp,value"
 _LINE = 4096  # bytes; a longer line is no reading, and a file of one line must not fill the memory
+_EXCERPT = 60  # characters of a bad line that an error shows
 
 
 class Reading(NamedTuple):
@@ -28,11 +29,17 @@ def readings(source: BinaryIO, name: str) -> Iterator[Reading]:
         try:
             text = line.decode("utf-8-sig").strip()
             if number == 1:
-                if text.lower() != HEADER:
+                if [field.lower() for field in _fields(text)] != HEADER.split(","):
                     raise ValueError
             elif text:
-                stamp, value = next(csv.reader([text]))
+                stamp, value = _fields(text)
                 yield Reading(text, read_time(stamp), float(value or math.nan))
         except (ValueError, OverflowError, csv.Error):
             expected = f"the header `{HEADER}`" if number == 1 else "a time (ISO 8601, or seconds) and a number"
-            raise UsageError(f"{name}:{number}: found {line[:60]!r}, expected {expected}") from None
+            found = line.decode("utf-8-sig", errors="replace").strip()[:_EXCERPT]
+            raise UsageError(f"{name}:{number}: found {found!r}, expected {expected}") from None
+
+
+def _fields(line: str) -> list[str]:
+    """Split a line of CSV, and remove the quotes and spaces around each field."""
+    return [field.strip() for field in next(csv.reader([line], skipinitialspace=True))]

@@ -67,6 +67,14 @@ def test_bad_files_are_refused_and_leave_nothing(raftchaos, tmp_path: Path, text
     assert [path.name for path in tmp_path.iterdir()] == ["data.csv"]
 
 
+def test_a_header_may_be_quoted_and_a_wrong_one_is_shown_as_text(raftchaos, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
+    file = tmp_path / "data.csv"
+    file.write_text('"Timestamp", "value"\r\n"1","2"\r\n')
+    assert raftchaos("analytics", "detect", str(file)).code == 0
+    file.write_text("time,größe\n", encoding="utf-8")
+    assert "found 'time,größe', expected" in raftchaos("analytics", "detect", str(file)).err
+
+
 def test_files_that_cannot_be_read_or_written(raftchaos, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
     file = tmp_path / "data.csv"
     assert "cannot read" in raftchaos("analytics", "detect", str(file)).err
