@@ -10,8 +10,8 @@ from typing import Final
 import numpy as np
 
 from raftchaos.analytics.forecasts.imputation import FilledSeries, fill_gaps
-from raftchaos.analytics.forecasts.seasonality import find_periods
-from raftchaos.analytics.forecasts.wording import duration
+from raftchaos.analytics.forecasts.seasonality import by_cycle, find_periods
+from raftchaos.analytics.forecasts.wording import duration, reading_count
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.errors import UsageError
 
@@ -21,6 +21,10 @@ _OUTLIER_WINDOW: Final = 5  # cycles: a change that has lasted for three of them
 _OUTLIER_THRESHOLD: Final = 10.0  # median absolute deviations: five to six standard deviations of normal noise
 _EVALUATIONS_PER_PERIOD: Final = 10  # LOESS is interpolated in between, as in R, which makes STL linear in time
 _SEASON_RESOLUTION: Final = 96  # a long season is smoothed to this many points per cycle: quarter-hours of a day
+_SHARP_THRESHOLD: Final = 5.0  # standard errors: normal noise reaches this at one phase in two million
+_SHARP_CONSISTENCY: Final = 2.0  # times the variation between cycles; an event in a single cycle reaches only 1
+_MAX_EFFECTIVE_CYCLES: Final = 6  # about as many as the seasonal window of STL averages at the end of a series
+_PERIOD_TOLERANCE: Final = 0.01  # rounding may change a period this much, so that 365 days are 12 months or 52 weeks
 _LOWESS_SHARE: Final = 0.3  # the fraction of a non-seasonal series that each local fit of its trend uses
 _LOWESS_EVALUATIONS: Final = 100  # interpolated in between, for the same reason as above
 _MIN_LOWESS_POINTS: Final = 7  # a local line through fewer points follows the noise
@@ -62,8 +66,24 @@ def readings_needed(period: int) -> int:
 
 
 def periods_in_steps(periods_seconds: Sequence[float], step: float) -> list[int] | None:
-    """Round periods to whole steps of `step` seconds. Without any, return None, so that `decompose` detects them."""
-    return [round(seconds / step) for seconds in periods_seconds] or None
+    """Convert periods to whole steps of `step` seconds. Without any, return None, so that `decompose` detects them.
+
+    Raises:
+        UsageError: A period is not a positive, finite number, or is more than 1 % away from a whole number of steps.
+    """
+    periods = []
+    for seconds in periods_seconds:
+        steps = seconds / step
+        if not 0 < steps < math.inf:
+            raise UsageError(f"a period must be a positive, finite number of seconds, not {seconds:g}")
+        if abs(round(steps) - steps) > _PERIOD_TOLERANCE * steps:
+            raise UsageError(
+                f"a period must be a whole number of steps, but {seconds:.10g} s is {steps:.4g} steps of "
+                f"{duration(step)}",
+                hint="use a period that is a multiple of the step and at least two steps long, or another step",
+            )
+        periods.append(round(steps))
+    return periods or None
 
 
 def decompose(series: Series, periods: Sequence[int] | None = None) -> DecomposedSeries:
@@ -147,9 +167,9 @@ def _check_periods(series: Series, periods: Sequence[int]) -> None:
     period = max(periods)
     if length < readings_needed(period):
         raise UsageError(
-            f"the series is too short for a period of {duration(period * series.step)}: it has {length} readings, "
-            f"and at least {readings_needed(period)} are needed (more than two periods, in steps of "
-            f"{duration(series.step)})",
+            f"the series is too short for a period of {duration(period * series.step)}: it has "
+            f"{reading_count(length)}, and at least {readings_needed(period)} are needed (more than two periods, "
+            f"in steps of {duration(series.step)})",
             hint="use a longer time range or a shorter period",
         )
 
@@ -168,7 +188,9 @@ def _mstl(values: Floats, periods: Sequence[int]) -> tuple[Floats, dict[int, Flo
     }
     result = MSTL(values, periods=periods, stl_kwargs=options).fit()
     columns = np.reshape(result.seasonal, (len(values), len(periods))).T
-    seasonal = {period: _smooth_season(column, period) for period, column in zip(periods, columns, strict=True)}
+    seasonal = {
+        period: _smooth_season(column, result.resid, period) for period, column in zip(periods, columns, strict=True)
+    }
     return result.trend, seasonal
 
 
@@ -180,8 +202,7 @@ def _replace_outliers(values: Floats, trend: Floats, period: int) -> Floats:
     """
     if len(values) < _MIN_CYCLES_FOR_OUTLIERS * period:
         return values
-    padding = np.full(-len(values) % period, np.nan)
-    cycles = np.concatenate([values - trend, padding]).reshape(-1, period)
+    cycles = by_cycle(values - trend, period)
     width = min(_OUTLIER_WINDOW, len(cycles))
     medians = np.nanmedian(np.lib.stride_tricks.sliding_window_view(cycles, width, axis=0), axis=-1)
     nearest_window = np.clip(np.arange(len(cycles)) - width // 2, 0, len(medians) - 1)
@@ -200,15 +221,29 @@ def _lowess(values: Floats) -> Floats:
     return np.asarray(lowess(values, positions, frac=share, it=0, delta=delta, return_sorted=False))
 
 
-def _smooth_season(season: Floats, period: int) -> Floats:
-    """Average neighboring phases of a long season.
+def _smooth_season(season: Floats, remainder: Floats, period: int) -> Floats:
+    """Average neighboring phases of a long season, except around its sharp features.
 
     STL estimates every phase separately. With three days of minutes, each of the 1440 estimates would retain a third of
-    the noise, and a forecast would repeat it.
+    the noise, and a forecast would repeat it. But averaging would also flatten a nightly job. So the estimates are kept
+    wherever averaging would remove something that is far above the noise and similar in most cycles (hard
+    thresholding, as in Donoho & Johnstone 1994).
     """
     margin = period // _SEASON_RESOLUTION // 2
     if margin == 0:
         return season
+    smoothed = _moving_average(season, period, margin)
+    removed = np.abs(season - smoothed)
+    cycles = min(len(season) / period, _MAX_EFFECTIVE_CYCLES)
+    standard_error = float(np.std(remainder)) / math.sqrt(cycles - 1)
+    variation = np.resize(np.nanmedian(by_cycle(np.abs(remainder), period), axis=0), len(season))
+    sharp = (removed > _SHARP_THRESHOLD * standard_error) & (removed > _SHARP_CONSISTENCY * variation)
+    near_sharp = _moving_average(sharp.astype(np.float64), period, margin) > 0
+    return np.where(near_sharp, season, smoothed)
+
+
+def _moving_average(season: Floats, period: int, margin: int) -> Floats:
+    """Average each value with `margin` neighbors on each side. The ends are continued with their own cycles."""
     padded = np.concatenate([season[period - margin : period], season, season[-period : -period + margin]])
     width = 2 * margin + 1
     return np.convolve(padded, np.full(width, 1 / width), mode="valid")

@@ -9,12 +9,17 @@ from typing import Final
 import numpy as np
 import numpy.typing as npt
 
-from raftchaos.analytics.series import LARGEST, Series
+from raftchaos.analytics.forecasts.wording import reading_count
+from raftchaos.analytics.series import LARGEST, Floats, Series
 from raftchaos.errors import UsageError
 
 MIN_READINGS: Final = 10  # fewer cannot separate a trend from noise
 MAX_STEPS: Final = 600_000  # of a resampled series: a year of minutes, which takes about 1 GiB to analyze
 _MAX_MISSING_SHARE: Final = 1 / 3  # beyond this, a model would mostly describe the interpolation
+_ALIGNMENT_MARGIN: Final = 0.01  # a step of whole seconds is preferred unless another fits the times this much better
+_MIN_ALIGNMENT: Final = 0.5  # below this, the times stray from a grid by about a third of a step or more
+_DAY: Final = 86_400
+_MAX_START_OFFSET: Final = 0.1  # steps: the grid starts at the first reading if that is this close to the others' phase
 
 
 @dataclass(frozen=True, eq=False)
@@ -29,11 +34,13 @@ class FilledSeries:
 def resample(times: Sequence[float], values: Sequence[float], step: float | None = None) -> Series:
     """Put readings on a grid of equal steps. Readings that share a step are averaged; a step without any is a gap.
 
+    Every reading is placed by its own time, so errors do not accumulate. A step begins half a sampling interval before
+    its nominal time, so that a reading that is slightly early still belongs to it.
+
     Args:
         times: Seconds since the epoch, in any order.
         values: A value for each time; NaN if it is missing.
-        step: Seconds. By default each distance between two times counts as a whole number of median distances, so that
-            a clock that is slightly off, or months of different lengths, cause no gaps.
+        step: Seconds. The default is the usual interval between the readings.
 
     Raises:
         UsageError: The grid would have more than `MAX_STEPS` steps.
@@ -41,12 +48,11 @@ def resample(times: Sequence[float], values: Sequence[float], step: float | None
     distinct, index = np.unique(np.asarray(times, dtype=np.float64), return_inverse=True)
     if len(distinct) < 2:
         return Series.regular(0.0, step or 1.0, values[:1])
-    if step is None:
-        distances = np.diff(distinct)
-        positions = np.concatenate([[0], np.cumsum(np.round(distances / np.median(distances)))])
-        step = float((distinct[-1] - distinct[0]) / positions[-1])
-    else:
-        positions = (distinct - distinct[0]) // step
+    interval = _sampling_interval(distinct)
+    step = step or interval
+    interval = min(interval, step)
+    start = _grid_start(distinct, interval)
+    positions = np.maximum(0, (distinct - start + interval / 2) // step)
     if positions[-1] >= MAX_STEPS:
         raise UsageError(
             f"the readings span more than {MAX_STEPS:,} steps", hint="use a longer step or a shorter time range"
@@ -57,7 +63,7 @@ def resample(times: Sequence[float], values: Sequence[float], step: float | None
     counts = np.bincount(slots)
     sums = np.bincount(slots, weights=numbers[present])
     means = np.divide(sums, counts, out=np.full(len(counts), np.nan), where=counts > 0)
-    return Series.regular(float(distinct[0]), step, means)
+    return Series.regular(start, step, means)
 
 
 def fill_gaps(series: Series) -> FilledSeries:
@@ -70,7 +76,7 @@ def fill_gaps(series: Series) -> FilledSeries:
     present = np.flatnonzero(np.isfinite(series.values))
     if len(present) < MIN_READINGS:
         raise UsageError(
-            f"the series is too short: it has {len(present)} readings, and at least {MIN_READINGS} are needed",
+            f"the series is too short: it has {reading_count(len(present))}, and at least {MIN_READINGS} are needed",
             hint="use a longer time range or a shorter step",
         )
     if np.abs(series.values[present]).max() > LARGEST:
@@ -84,3 +90,44 @@ def fill_gaps(series: Series) -> FilledSeries:
         )
     values = np.interp(positions, present, series.values[present])
     return FilledSeries(Series(series.times[positions], values, series.step), ~np.isfinite(series.values[positions]))
+
+
+def _sampling_interval(times: Floats) -> float:
+    """Return the usual number of seconds between two or more distinct, ascending times.
+
+    Gaps and stretches at another rate are ignored. The median of the other distances suits a timer, even with extra
+    readings in between. Their mean suits months, and a clock that is slightly off. The one that fits better is used.
+    If neither fits, the nearest divisor of a day is as good, and lets a daily season be a whole number of steps.
+    """
+    distances = np.diff(times)
+    usual = distances[np.round(distances / np.quantile(distances, 0.5, method="higher")) == 1]
+    median = float(np.median(usual))
+    nominal = float(round(median)) or median
+    mean = float(np.mean(usual))
+    nominal_alignment = abs(_mean_phase(times, nominal))
+    mean_alignment = abs(_mean_phase(times, mean))
+    if max(nominal_alignment, mean_alignment) < _MIN_ALIGNMENT and 1 <= median <= _DAY:
+        divisors = np.flatnonzero(_DAY % np.arange(1, _DAY + 1) == 0) + 1
+        return float(divisors[np.argmin(np.abs(np.log(divisors / median)))])
+    if mean_alignment > nominal_alignment + _ALIGNMENT_MARGIN:
+        return mean
+    return nominal
+
+
+def _mean_phase(times: Floats, interval: float) -> complex:
+    """Return the circular mean of the times within an interval, relative to the first (Mardia & Jupp 2000).
+
+    Its angle is their typical phase. Its length is 1 if they lie exactly on a grid, and near 0 if they ignore it.
+    """
+    return complex(np.mean(np.exp(2j * np.pi * (times - times[0]) / interval)))
+
+
+def _grid_start(times: Floats, interval: float) -> float:
+    """Return the point nearest to the first time on the grid that most of the times follow."""
+    center = np.angle(_mean_phase(times, interval)) / (2 * np.pi)
+    phases = (times - times[0]) / interval
+    offset = float(np.median(phases - np.round(phases - center)))
+    offset -= round(offset)
+    if abs(offset) <= _MAX_START_OFFSET:
+        return float(times[0])
+    return float(times[0] + offset * interval)

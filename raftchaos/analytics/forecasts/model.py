@@ -16,7 +16,7 @@ from raftchaos.analytics.forecasts.arima import MAX_READINGS, Arima, FitError, O
 from raftchaos.analytics.forecasts.backtest import MIN_SCORES, backtest, interval_multiplier
 from raftchaos.analytics.forecasts.decomposition import extend_seasons, readings_needed, split
 from raftchaos.analytics.forecasts.imputation import FilledSeries, fill_gaps
-from raftchaos.analytics.forecasts.seasonality import find_periods
+from raftchaos.analytics.forecasts.seasonality import find_periods, has_recurring_jump
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.errors import UsageError
 
@@ -187,12 +187,19 @@ def _adjust(values: Floats, seasonal: dict[int, Floats]) -> Floats:
 
 
 def _strong_seasons(values: Floats, candidates: Sequence[int]) -> dict[int, Floats]:
-    """Return the seasonal components of those candidate periods that are worth removing."""
+    """Return the seasonal components of those candidate periods that are worth removing.
+
+    Strength is a share of the variance, to which a short event adds little however clearly it recurs.
+    """
     periods = {period for period in candidates if period > 1 and readings_needed(period) + MIN_SCORES <= len(values)}
     if not periods:
         return {}
     components = split(values, sorted(periods))
-    strong = [period for period in components.seasonal if components.strength(period) >= _MIN_SEASONAL_STRENGTH]
+    strong = [
+        period
+        for period in components.seasonal
+        if components.strength(period) >= _MIN_SEASONAL_STRENGTH or has_recurring_jump(values, period)
+    ]
     if len(strong) == len(periods):
         return components.seasonal
     return _seasons(values, strong)

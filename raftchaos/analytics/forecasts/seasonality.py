@@ -1,6 +1,7 @@
 """Detects the periods of a series, which STL has to be given.
 
-Candidates come from the calendar or from the periodogram, and each must pass a significance test.
+Candidates come from the calendar or from the periodogram, and each must pass a significance test: an F test for a
+smooth curve or, for the calendar only, a binomial test for a short event such as a nightly job.
 """
 
 from __future__ import annotations
@@ -22,6 +23,8 @@ _MIN_OTHER_CYCLES: Final = 3  # a period that the calendar does not suggest need
 _MIN_READINGS: Final = 12  # fewer give the tests no power
 _MAX_PEAKS: Final = 3  # of the periodogram that are tested
 _MULTIPLES: Final = (2, 3, 4)  # the highest peak is often a harmonic of the true period
+_JUMP_THRESHOLD: Final = 4.0  # standard deviations of the changes between neighbors, which noise rarely reaches
+_MIN_JUMP_SHARE: Final = 0.75  # of the cycles: a job may skip a night, but one in every other cycle has a longer period
 _ROUNDING_ERROR: Final = 1e-12  # relative to a sum of squares
 
 
@@ -33,14 +36,58 @@ def find_periods(series: Series) -> tuple[int, ...]:
     of the periodogram tested.
     """
     residuals = detrended(series.values)
-    periods = []
+    periods: list[int] = []
     for seconds in _CALENDAR_SECONDS:
         period = round(seconds / series.step)
         drift_seconds = abs(period * series.step - seconds) * len(series) / max(period, 1)
-        if drift_seconds < series.step / 2 and _is_significant(residuals, period, _MIN_CALENDAR_CYCLES):
+        if drift_seconds >= series.step / 2:
+            continue
+        shorter_period = max(periods, default=1)
+        if _is_significant(residuals, period, _MIN_CALENDAR_CYCLES) or has_recurring_jump(
+            residuals, period, shorter_period
+        ):
             periods.append(period)
             residuals = residuals - seasonal_means(residuals, period)
     return tuple(periods) or _periodogram_period(residuals)
+
+
+def has_recurring_jump(values: Floats, period: int, shorter_period: int = 1) -> bool:
+    """Test whether the values jump at the same phase of most cycles, as they do when a scheduled job starts.
+
+    Such an event can be too short for the `MAX_KNOTS` points of the F test; for periods that these resolve, the answer
+    is False. If jumps came at random times, their number at one phase would be binomial. The probability that any phase
+    collects as many as the best one is bounded by the sum over the phases (Bonferroni).
+
+    Args:
+        values: Shape (n,); NaN marks a gap.
+        period: The length of a cycle in steps.
+        shorter_period: A period that is already known. Jumps may prefer its phases without being evidence for `period`.
+    """
+    from scipy.stats import binom
+
+    changes = np.diff(values, prepend=np.nan)
+    present = np.isfinite(changes)
+    if period <= MAX_KNOTS or present.sum() < _MIN_CALENDAR_CYCLES * period:
+        return False
+    threshold = _JUMP_THRESHOLD * float(np.nanstd(changes))
+    if threshold <= _ROUNDING_ERROR * float(np.nanmax(np.abs(values))):
+        return False
+    trials = np.nansum(by_cycle(present.astype(np.float64), period), axis=0)
+    directions = (changes > threshold, changes < -threshold)
+    for is_jump in directions:
+        jumps = np.where(present, is_jump, np.nan)
+        counts = np.nansum(by_cycle(jumps, period), axis=0)
+        best_count = np.max(counts, where=counts >= _MIN_JUMP_SHARE * trials, initial=0)
+        rates = seasonal_means(jumps, shorter_period)[:period]
+        if len(directions) * np.sum(binom.sf(best_count - 1, trials, rates)) < _ALPHA:
+            return True
+    return False
+
+
+def by_cycle(values: Floats, period: int) -> Floats:
+    """Return the values with one row per cycle, shape (cycles, period). The last row is padded with NaN."""
+    padding = np.full(-len(values) % period, np.nan)
+    return np.concatenate([values, padding]).reshape(-1, period)
 
 
 def seasonal_means(values: Floats, period: int) -> Floats:
@@ -69,10 +116,12 @@ def _periodogram_period(residuals: Floats) -> tuple[int, ...]:
     exponentially distributed, so the largest exceeds mean × ln(n / 2α) with probability α (Fisher 1929). The mean is
     estimated from the median, which peaks do not raise.
     """
-    values = np.nan_to_num(residuals)
-    count = len(values)
-    if count < _MIN_READINGS or np.ptp(values) == 0:
+    count = len(residuals)
+    present = np.flatnonzero(np.isfinite(residuals))
+    if len(present) < _MIN_READINGS or np.ptp(residuals[present]) == 0:
         return ()
+    # Zeros in the gaps would be jumps, which prewhitening amplifies until they hide the peaks.
+    values = np.interp(np.arange(count), present, residuals[present])
     prewhitened = values[1:] - dependence(residuals).rho * values[:-1]
     power = np.abs(np.fft.rfft(prewhitened)) ** 2
     threshold = float(np.median(power)) / np.log(2) * np.log(count / 2 / _ALPHA)

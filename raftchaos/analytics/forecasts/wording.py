@@ -27,6 +27,11 @@ def duration(seconds: float) -> str:
     return f"{seconds:.0f} s" if seconds >= 1 else f"{seconds:.2g} s"
 
 
+def reading_count(count: int) -> str:
+    """Format a number of readings: `1 reading`, `9 readings`."""
+    return "1 reading" if count == 1 else f"{count} readings"
+
+
 def order_name(order: Order) -> str:
     """Name an order, for example `ARIMA(1,1,0) with drift`."""
     name = f"ARIMA({order.p},{order.d},{order.q})"

@@ -11,7 +11,7 @@ import numpy.typing as npt
 from msgspec.structs import replace
 
 from raftchaos.analytics.forecasts.seasonality import MAX_KNOTS, find_periods, seasonal_means
-from raftchaos.analytics.forecasts.wording import duration
+from raftchaos.analytics.forecasts.wording import duration, reading_count
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.analytics.trends.changes import change_points
 from raftchaos.analytics.trends.dependence import Dependence
@@ -72,7 +72,7 @@ def find_trend(series: Series, metric: str = "value") -> Trend:
     periods, rest, odd, found, _ = _without_seasons(series)
     times, values, step = condensed(series.times, np.where(odd, np.nan, rest), series.step)
     if len(values) < LEAST_READINGS:
-        told = f"not enough data: {len(values)} readings, at least {LEAST_READINGS} are needed"
+        told = f"not enough data: {reading_count(len(values))}, at least {LEAST_READINGS} are needed"
         return _without(metric, "unknown", 0.0, len(values), told)
     if np.ptp(values) == 0:
         rhythm = np.nanmax(series.values) > np.nanmin(series.values)

@@ -5,8 +5,9 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from raftchaos.analytics.forecasts.decomposition import decompose, periodic_season
+from raftchaos.analytics.forecasts.decomposition import decompose, periodic_season, periods_in_steps
 from raftchaos.analytics.forecasts.imputation import fill_gaps, resample
+from raftchaos.analytics.forecasts.model import fit_model
 from raftchaos.analytics.forecasts.results import to_decomposition
 from raftchaos.analytics.forecasts.seasonality import find_periods
 from raftchaos.analytics.series import Series
@@ -93,6 +94,8 @@ def test_a_constant_series_is_all_trend() -> None:
     ("count", "periods", "message"),
     [
         (9, None, "it has 9 readings, and at least 10 are needed"),
+        (1, None, "it has 1 reading, and"),
+        (1, [24], "it has 1 reading, and"),
         (0, None, "it has 0 readings, and at least 10 are needed"),
         (48, [24], "period of 24 h: it has 48 readings, and at least 49 are needed"),
         (5, [24, 168], "period of 7 d: it has 5 readings, and at least 337 are needed"),
@@ -122,3 +125,86 @@ def test_irregular_readings_are_put_on_a_grid() -> None:
     assert resample([0.0, 60.0, 120.0], [1.0, 3.0, 5.0], step=120.0).values.tolist() == [2.0, 5.0]
     with pytest.raises(UsageError, match="more than 600,000 steps"):
         resample([0.0, 1.0, 2.0, 1e9], [1.0] * 4)
+
+
+@pytest.mark.parametrize("jitter", [0.0, 1.0])
+def test_readings_keep_their_times_when_the_rate_changes(jitter: float) -> None:
+    times = np.concatenate([np.arange(0, 7 * 86_400, 300.0), np.arange(7 * 86_400, 8 * 86_400, 60.0)])
+    times += np.random.default_rng(1).uniform(-jitter, jitter, len(times))
+    series = resample(times.tolist(), times.tolist())
+    assert series.step == 300.0
+    assert series.values == pytest.approx(series.times, abs=150)
+
+
+@pytest.mark.parametrize("step", [None, 60.0, 300.0])
+@pytest.mark.parametrize("first_delay", [0.0, 29.0])
+def test_jitter_moves_no_reading_into_another_step(step: float | None, first_delay: float) -> None:
+    minutes = np.arange(3000.0)
+    times = 60 * minutes + np.random.default_rng(1).uniform(-1, 1, len(minutes))
+    times[0] += first_delay
+    series = resample(times.tolist(), minutes.tolist(), step)
+    assert series.values == pytest.approx(minutes.reshape(-1, round(series.step / 60)).mean(axis=1))
+
+
+def test_months_and_a_slow_clock_have_only_their_real_gaps() -> None:
+    months = np.arange("2000-01", "2020-01", dtype="datetime64[M]").astype("datetime64[s]").astype(np.float64)
+    kept = np.r_[0:100, 160:240]
+    for times in (months, 60.4 * np.arange(240)):
+        series = resample(times[kept].tolist(), kept.tolist())
+        assert np.flatnonzero(np.isfinite(series.values)).tolist() == kept.tolist()
+
+
+@pytest.mark.parametrize("period", [288, 200])
+def test_readings_at_irregular_times_keep_their_season(period: int) -> None:
+    times = np.cumsum(np.random.default_rng(1).uniform(200, 400, 4000))
+    values = 20 * np.sin(2 * np.pi * times / (300 * period)) + ar1(len(times), 0.0, 1)
+    series = resample(times.tolist(), values.tolist())
+    assert series.step == 300.0
+    assert find_periods(series) == (period,)
+
+
+def test_extra_readings_do_not_change_the_step() -> None:
+    times = [3600.0 * hour for hour in range(100)] + [3600.0 * hour + 1000 for hour in range(0, 100, 10)]
+    assert resample(times, times).step == 3600.0
+
+
+@pytest.mark.parametrize(("minutes", "height"), [(1, 1000), (5, 1000), (1, 15), (120, 100)])
+def test_a_nightly_job_is_part_of_the_season(minutes: int, height: float) -> None:
+    phase = np.arange(5 * 1440) % 1440
+    job = height * ((phase >= 180) & (phase < 180 + minutes))
+    components = decompose(Series.regular(0.0, 60.0, 100 + job + ar1(len(job), 0.0, 1))).components
+    assert list(components.seasonal) == [1440]
+    assert components.seasonal[1440] == pytest.approx(job - job.mean(), abs=2.5)
+
+
+def test_a_nightly_job_is_forecast_although_it_adds_little_variance() -> None:
+    job = 15.0 * (np.arange(4 * 1440) % 1440 == 10)
+    model = fit_model(Series.regular(0.0, 60.0, 100 + job + ar1(len(job), 0.0, 1)), 30)
+    assert model.predict(30).median == pytest.approx(100 + job[:30], abs=2.5)
+
+
+def test_a_single_spike_in_two_cycles_stays_in_the_remainder() -> None:
+    values = ar1(2 * 1440 + 100, 0.0, 1)
+    values[500] += 1000
+    assert decompose(Series.regular(0.0, 60.0, values), [1440]).components.remainder[500] > 900
+
+
+def test_random_spikes_and_an_hourly_job_have_no_daily_season() -> None:
+    count = 4 * 1440
+    for seed in range(5):
+        random = np.random.default_rng(seed)
+        spikes = 100 * (random.random(count) < 0.01)
+        job = random.normal(100, 20, count) * (np.arange(count) % 60 == 20)
+        assert find_periods(Series.regular(0.0, 60.0, spikes + ar1(count, 0.0, seed))) == ()
+        assert find_periods(Series.regular(0.0, 60.0, job + ar1(count, 0.0, seed))) == (60,)
+
+
+@pytest.mark.parametrize("seconds", [np.nan, np.inf, -np.inf, -7200.0, 0.0, 5400.0, 9000.0])
+def test_a_period_that_is_no_whole_number_of_steps_is_refused(seconds: float) -> None:
+    with pytest.raises(UsageError, match="a period must be"):
+        periods_in_steps([seconds], 3600.0)
+
+
+def test_a_year_is_a_whole_number_of_months_or_weeks() -> None:
+    assert periods_in_steps([365 * 86_400], 30.44 * 86_400) == [12]
+    assert periods_in_steps([365 * 86_400], 7 * 86_400) == [52]
