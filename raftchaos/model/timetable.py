@@ -34,6 +34,7 @@ _DAYS: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 _WINDOW: Final = re.compile(r"(?:(\w{3})(?:-(\w{3}))? )?(\d{1,2}):([0-5]\d)-(\d{1,2}):([0-5]\d)")
 _AHEAD: Final = 8  # days: within them every window opens
 _SPAN_MS: Final = 60_000  # a cron line has no two moments within a minute
+_SHORTEST_GAP_SECONDS: Final = 0.002  # a shorter random gap could round to the same millisecond, which would fire twice
 
 
 def following(when: When, after_ms: int, name: str) -> int:
@@ -54,7 +55,8 @@ def following(when: When, after_ms: int, name: str) -> int:
     if not when.mean_seconds:
         raise ValueError("found no time")  # else it would be due at every moment
     first, second = _chances(f"{name}/{after_ms}")
-    drawn = datetime.fromtimestamp(after_ms / 1000 - math.log(1 - first) * when.mean_seconds, zone)
+    gap_seconds = max(-math.log(1 - first) * when.mean_seconds, _SHORTEST_GAP_SECONDS)
+    drawn = datetime.fromtimestamp(after_ms / 1000 + gap_seconds, zone)
     if not when.window:
         return _ms(drawn)
     opens, closes = next(span for span in _spans(when.window, drawn) if span[1] > drawn)

@@ -90,6 +90,12 @@ def test_random_moments_lie_in_their_window_and_are_the_same_for_all() -> None:
     assert 86_400_000 < sum(gaps) / len(gaps) < 3 * 86_400_000
 
 
+def test_a_random_moment_is_later_even_if_the_drawn_gap_is_tiny() -> None:
+    start_ms = _ms(2027, 1, 1)
+    for after_ms in range(start_ms, start_ms + 200):
+        assert following(When(mean_seconds=0.001), after_ms, "often") > after_ms
+
+
 def test_what_was_missed_does_not_pile_up() -> None:
     when = When(cron="*/5 * * * *")
     due, now = _ms(2027, 1, 1), _ms(2027, 1, 20, 12, 3)
