@@ -72,7 +72,7 @@ def test_a_survivor_goes_on_alone(cluster: Cluster, shop: Shop) -> None:
 
 def _every_file_is_documented(peer: PeerProcess) -> None:
     page = (Path(__file__).parents[3] / "docs" / "operations.md").read_text()
-    names = r"(?<=authority-)[0-9a-f]+|(?<=audit/)\d+|(?<=reports/).+(?=\.)"
+    names = r"(?<=authority-)[0-9a-f]+|(?<=audit/)\d+|(?<=synced-)\d+|(?<=reports/).+(?=\.)"
     for file in peer.data.rglob("*"):
         if not file.is_dir():
             assert f"`{re.sub(names, '*', str(file.relative_to(peer.data)))}`" in page, file
