@@ -17,7 +17,7 @@ def call_each(callbacks: Iterable[Callable[..., None]], *arguments: Any) -> None
     for callback in callbacks:
         try:
             callback(*arguments)
-        except Exception:
+        except Exception:  # A defect in one listener must not stop the replica; the log gets its traceback.
             logger.exception("a listener of the replicated log failed")
 
 

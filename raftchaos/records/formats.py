@@ -34,7 +34,7 @@ EARLIER_BUILD_HINT: Final = "an earlier build wrote it: run that build on this p
 
 @dataclass(frozen=True, slots=True)
 class Format:
-    """One kind of stored data, in the version that this build reads and writes."""
+    """A kind of stored data, in the version that this build reads and writes."""
 
     name: str
     version: int
@@ -69,10 +69,10 @@ class Format:
             build = "a later" if version > self.version else "an earlier"
             raise self._unsupported(source, build, f"version {version}")
 
-    def _unsupported(self, source: Path | str, build: str, found: str) -> UnsupportedFormat:
+    def _unsupported(self, source: Path | str, build: str, actual_version: str) -> UnsupportedFormat:
         return UnsupportedFormat(
             f"{source} was written by {build} build of raftchaos and was left untouched: "
-            f"found {found}, expected version {self.version} of the format {self.name!r}",
+            f"found {actual_version}, expected version {self.version} of the format {self.name!r}",
             hint=f"use the build that wrote it, or {self.remedy}",
             details={"format": self.name, "expected": self.version},
         )
