@@ -3,6 +3,8 @@
 # reading that is 100 standard deviations off, it sometimes puts that reading into the seasonal component instead, depending on the
 # noise. Anyone who looks for anomalies in the remainder misses the largest one.
 #
+# Output seen: "seed 3: seasonal -77.1, remainder -2.3, weight 0.00", and the outlier is missing in 3 of 20 series.
+#
 # Needs: python3 with venv, and PyPI. About a minute.
 set -eu
 work=$(mktemp -d); trap 'rm -rf "$work"' EXIT
@@ -24,5 +26,5 @@ for seed in range(20):
         parts = (result.seasonal[outlier], result.resid[outlier], result.weights[outlier])
         print("seed {}: seasonal {:.1f}, remainder {:.1f}, weight {:.2f}".format(seed, *parts))
 print(f"the outlier of -100 is missing from the remainder in {missed} of 20 series")
-raise SystemExit(0 if missed else 1)
+raise SystemExit(0 if missed == 3 else 1)
 PYTHON
