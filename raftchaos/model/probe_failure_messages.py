@@ -1,0 +1,213 @@
+"""The sentences that describe probe failures to users. No other module words them, and none parses them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, assert_never
+
+from raftchaos.model import probe_failures as failures
+from raftchaos.model.probe_failures import PendingOperation, ProbeFailure, truncate_text
+
+_SIMPLIFY: Final = "expected a simpler expression or a shorter answer"
+_PENDING_OPERATIONS: Final[Mapping[PendingOperation, str]] = {
+    "secret": "the reading of a secret has not ended",
+    "certificates": "the reading of its certificates has not ended",
+    "dns": "the lookup of its name has not ended",
+    "monitoring": "the monitoring did not answer in time",
+    "kubernetes": "the question to the API server has not ended",
+    "processes": "the look at the processes has not ended",
+    "file": "the reading of the file has not ended",
+    "cpu": "this machine is too busy to measure",
+}
+_COUNTED_SUBJECTS: Final = {
+    "processes": "such processes",
+    "readyPods": "ready pods",
+    "unreadyPods": "pods that are not ready",
+    "restarts": "restarts of containers",
+}
+
+
+def describe_failure(failure: ProbeFailure) -> str:
+    """Return a clause that says what went wrong, such as "found the status 502, expected 200".
+
+    It begins in lower case and has no full stop, so that it fits into a longer sentence. It has at most
+    `MAX_TEXT_BYTES`, and it may quote a response: escape it as any untrusted text.
+    """
+    return truncate_text(_describe(failure))
+
+
+def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat case for each kind
+    match failure:
+        case failures.ResponseTimeout():
+            return f"no answer within {failure.timeout_seconds:g} s"
+        case failures.ConnectRefused():
+            return "cannot connect to it: Connection refused"
+        case failures.HostNotFound():
+            return "cannot connect to it: its host name cannot be resolved"
+        case failures.ConnectFailed():
+            return f"cannot connect to it: {failure.error}"
+        case failures.ClosedAfterAccept():
+            return "cannot connect to it: it accepts connections and closes them at once"
+        case failures.TlsHandshakeFailed():
+            return f"its certificate is not trusted, or TLS failed: {failure.verify_error or 'not TLS'}"
+        case failures.TunnelRejected():
+            return f"the proxy on the way to it answers {failure.status}"
+        case failures.InvalidHttpResponse():
+            return "what it answered is not HTTP, or too long a head"
+        case failures.ClosedWithoutResponse():
+            return "the connection ended without an answer"
+        case failures.ConnectionBroken():
+            return f"the connection failed ({failure.error_type})"
+        case failures.SlowResponse():
+            return (
+                f"found an answer after {failure.elapsed_ms:.0f} ms, expected one in less than {failure.limit_ms:g} ms"
+            )
+        case failures.UnexpectedStatus():
+            return _describe_status(failure)
+        case failures.HeaderMismatch(actual=None):
+            return f"found no such header, expected {failure.name}: {failure.expected}"
+        case failures.HeaderMismatch():
+            return f'found "{failure.actual}", expected {failure.name}: {failure.expected}'
+        case failures.TextNotFound():
+            return f'found "{failure.actual}", expected "{failure.expected}" in it'
+        case failures.PatternNotMatched():
+            return f'found "{failure.actual}", expected a match of "{failure.pattern}"'
+        case failures.InvalidJsonBody():
+            return f'found "{failure.body}", expected JSON'
+        case failures.JsonPathNotFound():
+            return f'found nothing at {failure.path} in "{failure.body}"'
+        case failures.JsonValueMismatch():
+            return f"found {failure.actual} at {failure.path}, expected {failure.expected}"
+        case failures.UnexpectedExitCode():
+            return f'found the exit code {failure.actual} and "{failure.output}", expected {failure.expected}'
+        case failures.CountOutOfRange():
+            return f"found {failure.actual} {_COUNTED_SUBJECTS[failure.subject]}, expected {_describe_range(failure)}"
+        case failures.FileMissing():
+            return f"found no file {failure.path}, expected one"
+        case failures.UnexpectedFile():
+            return f"found the file {failure.path}, expected none"
+        case failures.StaleFile():
+            return (
+                f"found a file that was changed {failure.age_seconds:.0f} s ago, "
+                f"expected a change within {failure.limit_seconds:g} s"
+            )
+        case failures.MetricOutOfRange():
+            return _describe_metric(failure)
+        case failures.AlertFiring():
+            return f"found the alert {failure.name}{_label_suffix(failure.labels)} firing, expected none"
+        case failures.HealthScoreTooLow():
+            return _describe_health(failure)
+        case failures.UnexplainedAnomaly():
+            return failure.summary
+        case failures.MeasurementTimeout():
+            return f"no answer within {failure.timeout_seconds:g} s: {_PENDING_OPERATIONS[failure.waiting_for]}"
+        case failures.UnsupportedProbe():
+            return "this peer's release does not know such a probe: upgrade it"
+        case failures.AddressForbidden() | failures.HealthScoreUnavailable():
+            return failure.reason
+        case failures.LocalNetworkError():
+            return f"this machine cannot ask: {failure.error}"
+        case failures.ResolverFailed():
+            return f"its name cannot be looked up: {failure.error}"
+        case failures.CertificatesUnreadable():
+            return f"cannot read certificates from {failure.path or 'this machine'}: {failure.error}"
+        case failures.SecretUnavailable():
+            return _describe_secret(failure)
+        case failures.FileUnreadable():
+            return f"{failure.path} cannot be read: {failure.error}"
+        case failures.FileModifiedInFuture():
+            return f"found a file that was changed {failure.ahead_seconds:.0f} s in the future: the clock was set back"
+        case failures.HelperFailed():
+            return failure.error
+        case failures.ProbeProcessUnresponsive():
+            return "the probe process did not answer in time"
+        case failures.ProbeCrashed():
+            return f"it could not be asked: {failure.error}"
+        case failures.EvaluationTimeout():
+            return f"the answer was not searched within {failure.limit_ms:g} ms of CPU time, {_SIMPLIFY}"
+        case failures.PatternTooExpensive():
+            return f"{failure.error}, {_SIMPLIFY}"
+        case failures.BodyPartlySearched():
+            return f"{_describe(failure.mismatch)}, but only the first {failure.limit_bytes:,} bytes were read"
+        case failures.JsonBodyTooLarge():
+            return f"found a body of more than {failure.limit_bytes:,} bytes, expected a shorter one for jsonPath"
+        case failures.MonitoringUnreachable():
+            return f"the monitoring does not answer: {_describe(failure.cause)}"
+        case failures.MonitoringResponseTooLarge():
+            return f"the monitoring answered with more than {failure.limit_bytes:,} bytes, expected fewer"
+        case failures.InvalidMonitoringResponse():
+            return (
+                f'found "{failure.body}" (status {failure.status}), '
+                "expected the JSON of a Prometheus or an Alertmanager"
+            )
+        case failures.QueryRejected():
+            return f"the monitoring answered with an error: {failure.error}"
+        case failures.UnsupportedResultType():
+            return f"the query gives a {failure.result_type}, expected a scalar or an instant vector"
+        case failures.EmptyQueryResult():
+            return "the query finds no series, expected at least one; `or vector(0)` says what none means"
+        case failures.NonNumericSample(sample="histogram"):
+            return f"the query gives a histogram{_label_suffix(failure.labels)}, expected numbers"
+        case failures.NonNumericSample():
+            return (
+                f"the query gives NaN{_label_suffix(failure.labels)}, "
+                "expected a number: perhaps nothing was there to divide by"
+            )
+        case failures.AlertRuleMissing():
+            return f"the monitoring has no alert {failure.names}, expected the name of a rule"
+        case failures.AlertRuleBroken():
+            return f"the monitoring cannot evaluate the alert {failure.name}: {failure.error}"
+        case failures.AlertFlapping():
+            return (
+                f"the alert {failure.name}{_label_suffix(failure.labels)} was pending {failure.times_pending} times: "
+                "its `for` may hide a service that flaps"
+            )
+        case failures.AlertExpired():
+            return "the Alertmanager has not heard that the alert is over: the Prometheus may be down"
+        case _:
+            assert_never(failure)
+
+
+def _describe_status(failure: failures.UnexpectedStatus) -> str:
+    actual = f"the status {failure.actual}"
+    if failure.redirect is not None:
+        actual += f' and a redirect to "{failure.redirect}", which is not followed'
+    return f"found {actual}, expected {' or '.join(failure.expected)}"
+
+
+def _describe_range(failure: failures.CountOutOfRange) -> str:
+    if failure.maximum is None:
+        return f"at least {failure.minimum}"
+    if failure.minimum is None:
+        return f"at most {failure.maximum}"
+    if failure.minimum == failure.maximum:
+        return str(failure.minimum)
+    return f"{failure.minimum} to {failure.maximum}"
+
+
+def _describe_metric(failure: failures.MetricOutOfRange) -> str:
+    expected = f"{failure.bound:g}"
+    if failure.comparison != "equals":
+        expected = f"{failure.comparison} {expected}"
+    return f"found {float(failure.actual):g}{_label_suffix(failure.labels)}, expected {expected}"
+
+
+def _describe_health(failure: failures.HealthScoreTooLow) -> str:
+    sentence = f"the health is {failure.score:.2f}, expected at least {failure.minimum:g}"
+    return f"{sentence} ({failure.factors})" if failure.factors else sentence
+
+
+def _describe_secret(failure: failures.SecretUnavailable) -> str:
+    match failure.problem:
+        case "noDirectory":
+            return f"this peer has no secret {failure.name}: its operator starts it with --secrets DIR"
+        case "invalidHost":
+            return "its host can have no secrets"
+        case "unreadable":
+            return f"this peer cannot read its secret {failure.host}/{failure.name}: {failure.error}"
+        case "malformed":
+            return f"the secret {failure.host}/{failure.name} is no line of visible ASCII characters"
+
+
+def _label_suffix(labels: str) -> str:
+    return f" for {labels}" if labels else ""

@@ -1,0 +1,507 @@
+"""The ways in which a probe, a hook or a request of a load can fail.
+
+Each kind of failure is a frozen struct with its facts and a stable `code`, under which it appears in the log and in
+JSON. There are two families:
+
+- A `ServiceFailure` counts against the service: it answered wrongly, late or not at all.
+- A `MeasurementFailure` says nothing about the service: raftchaos could not check it.
+
+Failures come from a sandboxed process that reads untrusted responses, and they end up in the replicated log and in
+reports. Their size is therefore bounded (see `FailureText`). They never hold the URL, headers or body of a request,
+which may contain secrets.
+
+To add a kind, define its struct here, add it to `ProbeFailure`, and give it a sentence in `probe_failure_messages`;
+mypy insists on the sentence. Codes and field names are part of the API and of the stored formats.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, Literal
+
+from msgspec import Meta
+from msgspec.structs import force_setattr
+
+from raftchaos.records.record import Count, Finite, Integer, Record
+
+MAX_TEXT_BYTES: Final = 200
+"""The size limit of each text in a failure, and of the sentence that describes it."""
+MAX_EXCERPT_LENGTH: Final = 60
+"""Characters of a response that a failure quotes: enough to recognize it, and short enough for one line."""
+_ELLIPSIS: Final = "…"
+
+FailureText = Annotated[str, Meta(max_length=MAX_TEXT_BYTES)]
+"""A text in a failure. The constructor truncates it, so that no response can produce a failure that is undecodable."""
+
+PendingOperation = Literal["secret", "certificates", "dns", "monitoring", "kubernetes", "processes", "file", "cpu"]
+"""Something other than the service that a probe can be waiting for when its time is up."""
+
+
+def truncate_text(text: str) -> str:
+    """Return the text as valid UTF-8 of at most `MAX_TEXT_BYTES`, ending in an ellipsis if it was cut."""
+    encoded = text.encode("utf-8", "replace")
+    if len(encoded) <= MAX_TEXT_BYTES:
+        return encoded.decode()
+    prefix = encoded[: MAX_TEXT_BYTES - len(_ELLIPSIS.encode())]
+    return prefix.decode("utf-8", "ignore") + _ELLIPSIS
+
+
+def excerpt(text: str) -> str:
+    """Return the beginning of a text as a single line, for a failure to quote."""
+    # Collapsing the whitespace of a whole response would be slow. This much is enough for indented HTML or JSON.
+    line = " ".join(text[: 4 * MAX_EXCERPT_LENGTH].split())
+    if len(line) <= MAX_EXCERPT_LENGTH:
+        return line
+    return line[:MAX_EXCERPT_LENGTH] + _ELLIPSIS
+
+
+class _TaggedFailure(Record, frozen=True, tag_field="code"):
+    """The base of all failures, which bounds their texts."""
+
+    def __post_init__(self) -> None:
+        for name in self.__struct_fields__:
+            value = getattr(self, name)
+            if isinstance(value, str):
+                force_setattr(self, name, truncate_text(value))
+
+    @property
+    def code(self) -> str:
+        """The stable name of this kind of failure."""
+        return str(self.__struct_config__.tag)
+
+
+class ServiceFailure(_TaggedFailure, frozen=True):
+    """The base of the failures that count against the service."""
+
+
+class MeasurementFailure(_TaggedFailure, frozen=True):
+    """The base of the failures that leave the state of the service unknown."""
+
+
+# The service did not respond.
+
+
+class ResponseTimeout(ServiceFailure, frozen=True, tag="timeout"):
+    """The service did not respond in time."""
+
+    timeout_seconds: Finite
+
+
+class ConnectRefused(ServiceFailure, frozen=True, tag="connectionRefused"):
+    """Nothing listens on the port of the service."""
+
+
+class HostNotFound(ServiceFailure, frozen=True, tag="hostNotFound"):
+    """The host name of the service cannot be resolved."""
+
+
+class ConnectFailed(ServiceFailure, frozen=True, tag="connectFailed"):
+    """Connecting failed for another reason, which `error` gives in the words of the operating system."""
+
+    error: FailureText
+
+
+class ClosedAfterAccept(ServiceFailure, frozen=True, tag="closedAfterAccept"):
+    """The connection was accepted and closed at once, as by a load balancer without a backend."""
+
+
+class TlsHandshakeFailed(ServiceFailure, frozen=True, tag="tlsHandshakeFailed"):
+    """The TLS handshake failed. `verify_error` is set if the certificate was rejected."""
+
+    verify_error: FailureText | None = None
+
+
+class TunnelRejected(ServiceFailure, frozen=True, tag="tunnelRejected"):
+    """The HTTP proxy on the way to the service refused to open a tunnel."""
+
+    status: Count
+
+
+class InvalidHttpResponse(ServiceFailure, frozen=True, tag="invalidHttpResponse"):
+    """The response is not HTTP, or its headers are too long."""
+
+
+class ClosedWithoutResponse(ServiceFailure, frozen=True, tag="closedWithoutResponse"):
+    """The connection ended after the request was sent and before a response arrived."""
+
+
+class ConnectionBroken(ServiceFailure, frozen=True, tag="connectionBroken"):
+    """The request failed in another way. Only the type of the exception is given: its message may contain the URL."""
+
+    error_type: FailureText
+
+
+NetworkFailure = (
+    ConnectRefused
+    | HostNotFound
+    | ConnectFailed
+    | ClosedAfterAccept
+    | TlsHandshakeFailed
+    | TunnelRejected
+    | InvalidHttpResponse
+    | ClosedWithoutResponse
+    | ConnectionBroken
+)
+
+
+# The service responded, but not as expected.
+
+
+class SlowResponse(ServiceFailure, frozen=True, tag="slowResponse"):
+    """The response was correct but took at least `limit_ms`."""
+
+    elapsed_ms: Finite
+    limit_ms: Finite
+
+
+class UnexpectedStatus(ServiceFailure, frozen=True, tag="unexpectedStatus"):
+    """The HTTP status is none of the `expected` codes and classes, such as "200" and "2xx"."""
+
+    actual: Count
+    expected: Annotated[tuple[Annotated[str, Meta(max_length=3)], ...], Meta(max_length=MAX_TEXT_BYTES)]
+    redirect: FailureText | None = None
+    """An excerpt of the Location header. Probes do not follow redirects."""
+
+
+class HeaderMismatch(ServiceFailure, frozen=True, tag="headerMismatch"):
+    """No value of a response header matches. Several values or patterns are joined with commas, as in HTTP."""
+
+    name: FailureText
+    actual: FailureText | None
+    """None if the header is missing."""
+    expected: FailureText
+
+
+class TextNotFound(ServiceFailure, frozen=True, tag="textNotFound"):
+    """A body, a file or the output of a command lacks the expected text. Both fields are excerpts."""
+
+    actual: FailureText
+    expected: FailureText
+
+
+class PatternNotMatched(ServiceFailure, frozen=True, tag="patternNotMatched"):
+    """A body, a file or the output of a command does not match a regular expression. Both fields are excerpts."""
+
+    actual: FailureText
+    pattern: FailureText
+
+
+class InvalidJsonBody(ServiceFailure, frozen=True, tag="invalidJsonBody"):
+    """The probe has a JSONPath, but the body is not JSON."""
+
+    body: FailureText
+
+
+class JsonPathNotFound(ServiceFailure, frozen=True, tag="jsonPathNotFound"):
+    """The JSONPath selects nothing in the body."""
+
+    path: FailureText
+    body: FailureText
+
+
+class JsonValueMismatch(ServiceFailure, frozen=True, tag="jsonValueMismatch"):
+    """The JSONPath selects another value than expected. Both values are given as JSON text."""
+
+    path: FailureText
+    actual: FailureText
+    expected: FailureText
+
+
+class UnexpectedExitCode(ServiceFailure, frozen=True, tag="unexpectedExitCode"):
+    """A command ended with another exit code than expected."""
+
+    actual: Integer | None
+    expected: Integer
+    output: FailureText
+
+
+class CountOutOfRange(ServiceFailure, frozen=True, tag="countOutOfRange"):
+    """There are too few or too many processes, pods or container restarts. A bound that is None does not apply."""
+
+    subject: Literal["processes", "readyPods", "unreadyPods", "restarts"]
+    actual: Integer
+    minimum: Count | None = None
+    maximum: Count | None = None
+
+
+class FileMissing(ServiceFailure, frozen=True, tag="fileMissing"):
+    """A file that should exist does not."""
+
+    path: FailureText
+
+
+class UnexpectedFile(ServiceFailure, frozen=True, tag="unexpectedFile"):
+    """A file that should not exist does."""
+
+    path: FailureText
+
+
+class StaleFile(ServiceFailure, frozen=True, tag="staleFile"):
+    """A file has not been modified recently enough."""
+
+    age_seconds: Finite
+    limit_seconds: Finite
+
+
+class MetricOutOfRange(ServiceFailure, frozen=True, tag="metricOutOfRange"):
+    """A Prometheus query returned a value that is not above, below or equal to `bound`, as `comparison` requires."""
+
+    actual: Finite | Literal["inf", "-inf"]
+    """Infinities are texts, because JSON has no number for them."""
+    comparison: Literal["above", "below", "equals"]
+    bound: Finite
+    labels: FailureText = ""
+    """The labels of the series in Prometheus notation, such as `{job="shop"}`; empty if it has none."""
+
+
+class AlertFiring(ServiceFailure, frozen=True, tag="alertFiring"):
+    """An alert is firing."""
+
+    name: FailureText
+    labels: FailureText = ""
+
+
+class HealthScoreTooLow(ServiceFailure, frozen=True, tag="healthScoreTooLow"):
+    """The health score of a node is below the minimum. `factors` lists what lowers it most."""
+
+    score: Finite
+    minimum: Finite
+    factors: FailureText = ""
+
+
+class UnexplainedAnomaly(ServiceFailure, frozen=True, tag="unexplainedAnomaly"):
+    """The analyst detected an anomaly that no fault explains."""
+
+    summary: FailureText
+
+
+# The probe could not be run on this node.
+
+
+class MeasurementTimeout(MeasurementFailure, frozen=True, tag="measurementTimeout"):
+    """The time of the probe ran out while it was waiting for something other than the service."""
+
+    timeout_seconds: Finite
+    waiting_for: PendingOperation
+
+
+class UnsupportedProbe(MeasurementFailure, frozen=True, tag="unsupportedProbe"):
+    """The probe has a type or a parameter that only a later release knows."""
+
+
+class AddressForbidden(MeasurementFailure, frozen=True, tag="addressForbidden"):
+    """The peer does not let probes connect to this address."""
+
+    reason: FailureText
+
+
+class LocalNetworkError(MeasurementFailure, frozen=True, tag="localNetworkError"):
+    """This machine could not open a connection, for example because it has run out of ports or file descriptors."""
+
+    error: FailureText
+
+
+class ResolverFailed(MeasurementFailure, frozen=True, tag="resolverFailed"):
+    """No name server said whether the host name exists."""
+
+    error: FailureText
+
+
+class CertificatesUnreadable(MeasurementFailure, frozen=True, tag="certificatesUnreadable"):
+    """The trusted certificates cannot be read. `path` is None for those of the machine."""
+
+    path: FailureText | None
+    error: FailureText
+
+
+class SecretUnavailable(MeasurementFailure, frozen=True, tag="secretUnavailable"):
+    """The peer cannot provide a secret for a request header. `error` is set if its file is unreadable."""
+
+    host: FailureText
+    name: FailureText
+    problem: Literal["noDirectory", "invalidHost", "unreadable", "malformed"]
+    error: FailureText = ""
+
+
+class FileUnreadable(MeasurementFailure, frozen=True, tag="fileUnreadable"):
+    """The file of a probe cannot be read."""
+
+    path: FailureText
+    error: FailureText
+
+
+class FileModifiedInFuture(MeasurementFailure, frozen=True, tag="fileModifiedInFuture"):
+    """The age of a file is unknown, because the clock was set back after it was modified."""
+
+    ahead_seconds: Finite
+
+
+class HelperFailed(MeasurementFailure, frozen=True, tag="helperFailed"):
+    """A helper of the sandbox could not run a command, list processes or pods, or read a secret."""
+
+    error: FailureText
+
+
+class ProbeProcessUnresponsive(MeasurementFailure, frozen=True, tag="probeProcessUnresponsive"):
+    """The process that runs probes did not report a result in time."""
+
+
+class ProbeCrashed(MeasurementFailure, frozen=True, tag="probeCrashed"):
+    """The probe raised an unexpected exception, whose traceback is in the log of the peer."""
+
+    error: FailureText
+
+
+class HealthScoreUnavailable(MeasurementFailure, frozen=True, tag="healthScoreUnavailable"):
+    """The node has no health score."""
+
+    reason: FailureText
+
+
+# There was a response, but it could not be evaluated.
+
+
+class EvaluationTimeout(MeasurementFailure, frozen=True, tag="evaluationTimeout"):
+    """Evaluating the response took more CPU time than a probe may use."""
+
+    limit_ms: Finite
+
+
+class PatternTooExpensive(MeasurementFailure, frozen=True, tag="patternTooExpensive"):
+    """The text is too long to be searched completely with such a large regular expression."""
+
+    error: FailureText
+
+
+class BodyPartlySearched(MeasurementFailure, frozen=True, tag="bodyPartlySearched"):
+    """The expected text is not in the part of the body that was read, but it may be in the rest."""
+
+    mismatch: TextNotFound | PatternNotMatched
+    limit_bytes: Count
+
+
+class JsonBodyTooLarge(MeasurementFailure, frozen=True, tag="jsonBodyTooLarge"):
+    """The body is too large to evaluate a JSONPath on it."""
+
+    limit_bytes: Count
+
+
+# Prometheus or Alertmanager could not say how the service is doing.
+
+
+class MonitoringUnreachable(MeasurementFailure, frozen=True, tag="monitoringUnreachable"):
+    """The monitoring server did not respond."""
+
+    cause: NetworkFailure
+
+
+class MonitoringResponseTooLarge(MeasurementFailure, frozen=True, tag="monitoringResponseTooLarge"):
+    """The response of the monitoring server is too large to evaluate."""
+
+    limit_bytes: Count
+
+
+class InvalidMonitoringResponse(MeasurementFailure, frozen=True, tag="invalidMonitoringResponse"):
+    """The response of the monitoring server is not JSON."""
+
+    status: Count
+    body: FailureText
+
+
+class QueryRejected(MeasurementFailure, frozen=True, tag="queryRejected"):
+    """The monitoring server responded with an error."""
+
+    error: FailureText
+
+
+class UnsupportedResultType(MeasurementFailure, frozen=True, tag="unsupportedResultType"):
+    """The result of the query is neither a scalar nor an instant vector."""
+
+    result_type: FailureText
+
+
+class EmptyQueryResult(MeasurementFailure, frozen=True, tag="emptyQueryResult"):
+    """The query returned no series."""
+
+
+class NonNumericSample(MeasurementFailure, frozen=True, tag="nonNumericSample"):
+    """A series of the result has NaN or a native histogram in place of a number."""
+
+    sample: Literal["nan", "histogram"]
+    labels: FailureText = ""
+
+
+class AlertRuleMissing(MeasurementFailure, frozen=True, tag="alertRuleMissing"):
+    """Prometheus has no alerting rules with these names, which are joined with commas."""
+
+    names: FailureText
+
+
+class AlertRuleBroken(MeasurementFailure, frozen=True, tag="alertRuleBroken"):
+    """Prometheus cannot evaluate an alerting rule."""
+
+    name: FailureText
+    error: FailureText
+
+
+class AlertFlapping(MeasurementFailure, frozen=True, tag="alertFlapping"):
+    """An alert became pending several times without firing."""
+
+    name: FailureText
+    labels: FailureText
+    times_pending: Count
+
+
+class AlertExpired(MeasurementFailure, frozen=True, tag="alertExpired"):
+    """An alert disappeared from Alertmanager because it expired, not because Prometheus resolved it."""
+
+
+ProbeFailure = (
+    ResponseTimeout
+    | NetworkFailure
+    | SlowResponse
+    | UnexpectedStatus
+    | HeaderMismatch
+    | TextNotFound
+    | PatternNotMatched
+    | InvalidJsonBody
+    | JsonPathNotFound
+    | JsonValueMismatch
+    | UnexpectedExitCode
+    | CountOutOfRange
+    | FileMissing
+    | UnexpectedFile
+    | StaleFile
+    | MetricOutOfRange
+    | AlertFiring
+    | HealthScoreTooLow
+    | UnexplainedAnomaly
+    | MeasurementTimeout
+    | UnsupportedProbe
+    | AddressForbidden
+    | LocalNetworkError
+    | ResolverFailed
+    | CertificatesUnreadable
+    | SecretUnavailable
+    | FileUnreadable
+    | FileModifiedInFuture
+    | HelperFailed
+    | ProbeProcessUnresponsive
+    | ProbeCrashed
+    | HealthScoreUnavailable
+    | EvaluationTimeout
+    | PatternTooExpensive
+    | BodyPartlySearched
+    | JsonBodyTooLarge
+    | MonitoringUnreachable
+    | MonitoringResponseTooLarge
+    | InvalidMonitoringResponse
+    | QueryRejected
+    | UnsupportedResultType
+    | EmptyQueryResult
+    | NonNumericSample
+    | AlertRuleMissing
+    | AlertRuleBroken
+    | AlertFlapping
+    | AlertExpired
+)
+"""Any failure. Success is None."""
