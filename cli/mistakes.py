@@ -50,7 +50,7 @@ async def _corrections(client: Client, view: TaskView, before: Awaitable[_Failur
 async def _bypassed(client: Client, view: TaskView) -> list[str]:
     """A clause for each proxy at which a fault touched nothing and that has no client, though it had one lately."""
     idle = (step for step in view.steps if not any(one.get("touched") for run in step.runs for one in run.effects))
-    named = [name for step in idle for fault in step.faults for name in fault.parameters.get("proxy") or ()]
+    named = [name for step in idle for fault in step.faults for name in fault.common.proxies]
     return [
         f"the fault at the proxy {one.name} touched nothing: let your service connect to "
         f"{instead(one.listen, one.upstream)}, and probe a page that needs it"

@@ -30,9 +30,9 @@ async def unused(client: Client, plan: TaskView | PreviewAnswer) -> list[str]:
     called = {name for node in nodes for name in node.called}
     missing: set[str] = set()
     for fault in faults:
-        named = fault.parameters.get("proxy") or [name for node in nodes for name in node.proxies]
-        wanted = {named} if isinstance(named, str) else set(named)
-        missing |= set() if wanted & called else wanted
+        proxy_names = fault.common.proxies or [name for node in nodes for name in node.proxies]
+        if called.isdisjoint(proxy_names):
+            missing.update(proxy_names)
     near = {one.name: one for one in await client.proxies()} if missing else {}
     found = []
     for name in sorted(missing):

@@ -7,7 +7,7 @@ is read here: two peers of different releases must come to the same answer.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Final
 
 from raftchaos.core.answers import listing
 from raftchaos.model.nodes import Node
@@ -37,16 +37,9 @@ def _lacks(node: Node, fault: ResolvedFault, step: ResolvedStep) -> list[str]:
     if fault.type not in node.capabilities:
         can = listing(sorted(node.capabilities)) or "none"
         return [f"it does not support {fault.type} (it supports: {can})"]
-    wanted = _proxies(fault.parameters.get("proxy"))
-    if wanted:
+    if fault.common.proxies:
         there = f" (it has: {listing(sorted(node.proxies), 3)})" if node.proxies else ""
-        return [f"it has no proxy {name}{there}" for name in wanted if name not in node.proxies]
+        return [f"it has no proxy {name}{there}" for name in fault.common.proxies if name not in node.proxies]
     if fault.type in ON_PROXIES and not node.proxies and not step.pod_rules:
         return [f"it has no proxy, and {fault.type} needs one"]
     return []
-
-
-def _proxies(value: Any) -> list[str]:
-    if isinstance(value, str):
-        return [value]
-    return [str(name) for name in value] if isinstance(value, list | tuple) else []

@@ -35,7 +35,7 @@ def types_of(state: ClusterState, run: Run) -> frozenset[str]:
 
 
 def _matched(fault: ResolvedFault) -> str:
-    match = fault.parameters.get("match")
+    match = fault.common.match
     return f"{fault.type} {msgspec.json.encode(match, order='sorted').decode()}" if match else fault.type
 
 

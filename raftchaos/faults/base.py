@@ -73,14 +73,14 @@ class Host:
         return identity_of(self.data_dir)
 
 
-Check = Callable[[str, Mapping[str, Any]], Awaitable[None]]
+Check = Callable[[str, Parameters], Awaitable[None]]
 """Raises `RaftchaosError` if a target of a fault with these parameters may not be touched now."""
 
 CHECK: ContextVar[Check | None] = ContextVar("CHECK", default=None)
 """That of the use which is being injected, also for the tasks that the injection starts."""
 
 
-async def check_found(target: str, parameters: Mapping[str, Any]) -> None:
+async def check_found(target: str, parameters: Parameters) -> None:
     """For what a fault finds only while it is injected, or later, and no earlier check has seen. Raises
     `RaftchaosError`."""
     if check := CHECK.get():
@@ -126,13 +126,18 @@ class Fault(Protocol):
         for some tenths of a second. Called once, when the peer starts."""
         ...
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
-        """The targets on this node, sorted, as `<what>:<name>`. Called in a thread; may block for some tenths of a
-        second; changes nothing, here or elsewhere. Raises `NotFound` for a target that is not here, `UsageError` for
-        wrong parameters, `Refused` for what must not be done."""
+    def decode(self, parameters: Mapping[str, Any]) -> Parameters:
+        """Convert the parameters of a log entry into this fault's parameter class. `resolve`, `foretell` and `inject`
+        receive the result. Raises `UsageError` if they do not fit, as those of another release may not."""
         ...
 
-    def foretell(self, parameters: Mapping[str, Any], target: str) -> str:
+    def resolve(self, parameters: Any, node: NodeContext) -> tuple[str, ...]:
+        """The targets on this node, sorted, as `<what>:<name>`. Called in a thread; may block for some tenths of a
+        second; changes nothing, here or elsewhere. Raises `NotFound` for a target that is not here, `UsageError` for
+        parameters that do not suit this machine, `Refused` for what must not be done."""
+        ...
+
+    def foretell(self, parameters: Any, target: str) -> str:
         """What it would do to a resolved target, beyond its type and parameters: how much of what, verb first. "" if
         nothing."""
         ...
@@ -142,7 +147,7 @@ class Fault(Protocol):
         has none. If a step has a field `parameters`, the parameters of its use are put there."""
         ...
 
-    async def inject(self, key: str, target: str, parameters: Mapping[str, Any], seed: int, lease_end: float) -> None:
+    async def inject(self, key: str, target: str, parameters: Any, seed: int, lease_end: float) -> None:
         """Inject it into one target; returns once it is active. Raises `RaftchaosError` if that fails, and it may be
         active all the same. A pulse injects the same key again after each `revert`."""
         ...
@@ -195,7 +200,7 @@ class CatalogueFault(Generic[P]):
     ends_targets = False
 
     def __init__(self, catalogue: FaultType, parameters: type[P], host: Host) -> None:
-        """`parameters` is the entry's class of parameters, given again so that `read` has a precise type."""
+        """`parameters` is the entry's class of parameters, given again so that `decode` has a precise type."""
         self._catalogue = catalogue
         self._parameters = parameters
         self._host = host
@@ -219,8 +224,8 @@ class CatalogueFault(Generic[P]):
         """What this machine lacks of the entry's needs; "" if nothing."""
         return needs.why_not(self._catalogue.needs)
 
-    def read(self, parameters: Mapping[str, Any]) -> P:
-        """The parameters, validated. Raises `UsageError`."""
+    def decode(self, parameters: Mapping[str, Any]) -> P:
+        """Convert the parameters of a log entry into this fault's parameter class. Raises `UsageError`."""
         try:
             return read(self._parameters, parameters)
         except InvalidDocument as error:
@@ -231,7 +236,7 @@ class CatalogueFault(Generic[P]):
                 hint="this node may run another release than the one that took the task",
             ) from None
 
-    def foretell(self, parameters: Mapping[str, Any], target: str) -> str:
+    def foretell(self, parameters: P, target: str) -> str:
         """Type and parameters say it, unless a subclass says more."""
         return ""
 

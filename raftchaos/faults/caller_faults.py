@@ -16,6 +16,8 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import quote
 
+from msgspec import ValidationError, convert
+
 from raftchaos import limits
 from raftchaos.clock import Clock
 from raftchaos.core.caller_proxies import WantedFault
@@ -23,10 +25,11 @@ from raftchaos.core.interfaces import ProxyControl
 from raftchaos.core.proxied import MAIN_LEASE, FaultSpec
 from raftchaos.errors import FaultRefused, RaftchaosError, Refused
 from raftchaos.faults.executor import FaultExecutor
-from raftchaos.faults.proxy_fault import key_on
+from raftchaos.faults.proxy_fault import encode_for_proxy, key_on
 from raftchaos.faults.uses import Use, fault_seed
 from raftchaos.faults.watching import start_of
 from raftchaos.model.api.faults import TOXIPROXY_RUN
+from raftchaos.model.proxy_faults import declared
 from raftchaos.model.runs import ON_PROXY
 
 _MAIN_RENEWAL: Final = 0.5  # main renews that lease this often
@@ -246,7 +249,11 @@ class OwnFaults:
 
     def _use(self, key: str, index: int, wanted: WantedFault, target: str) -> Use:
         fault = self._executor.fault(wanted.type)
-        return Use(index, fault, target, wanted.parameters, f"{key}#{index}", fault_seed(self._count, key, index))
+        try:  # not `Fault.decode`, which rejects the internal parameters that toxics need
+            parameters = convert(wanted.parameters, declared(wanted.type).parameters)
+        except ValidationError as error:
+            raise FaultRefused(f"{wanted.type}: {error}") from None
+        return Use(index, fault, target, parameters, f"{key}#{index}", fault_seed(self._count, key, index))
 
     def _on(self, proxy: str) -> list[str]:
         return [key for key, uses in self._uses.items() if any(use.target == ON_PROXY + proxy for use in uses)]
@@ -259,8 +266,10 @@ class OwnFaults:
                 for use in uses:
                     use.on = True
                     key, proxy = key_on(use.key, use.target), use.target.removeprefix(ON_PROXY)
-                    own, end = dict(use.parameters), self._lease_end
-                    spec = FaultSpec(key, use.fault.type, proxy, own, use.seed, end, lease=MAIN_LEASE)
+                    parameters = encode_for_proxy(use.parameters)
+                    spec = FaultSpec(
+                        key, use.fault.type, proxy, parameters, use.seed, self._lease_end, lease=MAIN_LEASE
+                    )
                     await self._proxy.inject(spec)
         except TimeoutError:
             raise Refused(f"the proxy process did not inject it within {limits.INJECT_TIMEOUT:g} s") from None

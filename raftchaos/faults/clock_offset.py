@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
 from typing import Any
 
 from raftchaos.faults import needs
@@ -23,9 +22,9 @@ class ClockOffset(HelperFault[ClockOffsetParameters]):
         folder = "" if self._host.plugins is not None else "this peer runs no commands (start it with --plugins DIR)"
         return "; ".join(problem for problem in (lacking, folder) if problem)
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
+    def resolve(self, parameters: ClockOffsetParameters, node: NodeContext) -> tuple[str, ...]:
         """The command, if this peer has it and nobody else can change it."""
-        path = program(self._host.plugins, self.read(parameters).command[0])
+        path = program(self._host.plugins, parameters.command[0])
         return (shortened("command", path.name),)
 
     def order(self, wanted: ClockOffsetParameters, target: str, files: list[str]) -> dict[str, Any]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Mapping
 from typing import Any
 
 from raftchaos.faults.base import Host, NodeContext
@@ -17,20 +16,19 @@ from raftchaos.model.resolved import Pod
 class CpuLoad(HelperFault[CpuLoadParameters]):
     """The target is `cpu`, or `cpu:pod=<pod>`."""
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
+    def resolve(self, parameters: CpuLoadParameters, node: NodeContext) -> tuple[str, ...]:
         """The CPUs of the machine as one, or those of each pod."""
-        wanted = self.read(parameters)
 
         def look(pod: Pod | None) -> str:
-            host_room.check_processes(_load(wanted)[0])
+            host_room.check_processes(_load(parameters)[0])
             return named("cpu", pod)
 
         return self.targets(node, look)
 
-    def foretell(self, parameters: Mapping[str, Any], target: str) -> str:
+    def foretell(self, parameters: CpuLoadParameters, target: str) -> str:
         """How much CPU time."""
         with self.room_of(target):
-            workers, percent = _load(self.read(parameters))
+            workers, percent = _load(parameters)
         return f"keeps {workers} of {os.cpu_count()} CPUs busy for {percent:.3g} % of their time"
 
     def order(self, wanted: CpuLoadParameters, target: str, files: list[str]) -> dict[str, Any]:

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
 
 from raftchaos.errors import InjectionFailed, NotFound, Refused
 from raftchaos.faults import effects
@@ -14,6 +12,7 @@ from raftchaos.faults.plugins import executables
 from raftchaos.faults.resources import marks
 from raftchaos.faults.threads import blocking
 from raftchaos.faults.undo_records import Step
+from raftchaos.faults.uses import undo_parameters
 from raftchaos.model.faults.custom import FAULT, CustomParameters
 from raftchaos.subprocesses import starting
 from raftchaos.subprocesses.plugin_files import problem_of
@@ -36,9 +35,9 @@ class CustomFault(CatalogueFault[CustomParameters]):
             return "this peer allows no plug-ins (start it with --plugins DIR)"
         return "" if self._host.plugins.is_dir() else f"there is no folder {self._host.plugins} (see --plugins)"
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
+    def resolve(self, parameters: CustomParameters, node: NodeContext) -> tuple[str, ...]:
         """The plug-in, if this peer has it and nobody else can change it."""
-        name = self.read(parameters).plugin
+        name = parameters.plugin
         folder = self._folder(name)
         known = executables.names(folder.parent)
         if name not in known:
@@ -58,9 +57,9 @@ class CustomFault(CatalogueFault[CustomParameters]):
         step = {"do": "plugins.revert", "folder": folder, "key": key, "target": target, "token": token}
         return [{**step, "parameters": {}}]
 
-    async def inject(self, key: str, target: str, parameters: Mapping[str, Any], seed: int, lease_end: float) -> None:
+    async def inject(self, key: str, target: str, parameters: CustomParameters, seed: int, lease_end: float) -> None:
         """Run `inject` and wait for its end. What it leaves running carries a mark and ends with the fault."""
-        step = {**self.undo_steps(key, target)[0], "parameters": dict(parameters)}
+        step = {**self.undo_steps(key, target)[0], "parameters": undo_parameters(parameters)}
         self._steps[key, target], self._counted[key, target] = step, {"touched": 0}
         path = Path(step["folder"]) / "inject"
         told = executables.environment(step, seed=seed, lease_end=repr(lease_end))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from typing import Any, Final
 
 from raftchaos import limits
@@ -26,11 +26,10 @@ _MACHINE: Final = {"/": "/", "/run": "/run", "/var/log": "/var/log", "/proc/self
 class DiskFill(HelperFault[DiskFillParameters]):
     """Targets are `path:<folder>`."""
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
+    def resolve(self, parameters: DiskFillParameters, node: NodeContext) -> tuple[str, ...]:
         """The folder, without symbolic links. Refused if there is no room to take, or if the machine or this peer needs
         it, unless the experiment disarms that check."""
-        wanted = self.read(parameters)
-        return self.targets(node, lambda pod: self._look(wanted, folders.meant(wanted.path, pod), node))
+        return self.targets(node, lambda pod: self._look(parameters, folders.meant(parameters.path, pod), node))
 
     def _look(self, wanted: DiskFillParameters, path: str, node: NodeContext) -> str:
         holds = list(self._holds(path))
@@ -51,11 +50,11 @@ class DiskFill(HelperFault[DiskFillParameters]):
             raise Refused(f"{path} is filled to {wanted.percent:g} % already", hint="say a larger percent")
         return folders.target(path)
 
-    def foretell(self, parameters: Mapping[str, Any], target: str) -> str:
+    def foretell(self, parameters: DiskFillParameters, target: str) -> str:
         """How much of which file system."""
-        wanted, path = self.read(parameters), folders.path_of(target)
+        path = folders.path_of(target)
         with self.room_of(target):
-            taken, free = words(self._room(wanted, path)), words(disks.free(path))
+            taken, free = words(self._room(parameters, path)), words(disks.free(path))
         return f"takes {taken} of {disks.below(path)}, where {free} are free"
 
     def files_of(self, target: str, token: str) -> list[str]:

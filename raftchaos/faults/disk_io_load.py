@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any
 
 from raftchaos import limits
@@ -17,10 +16,9 @@ from raftchaos.model.faults.disk_io_load import FAULT, DiskIoLoadParameters
 class DiskIoLoad(HelperFault[DiskIoLoadParameters]):
     """Targets are `path:<folder>`."""
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
+    def resolve(self, parameters: DiskIoLoadParameters, node: NodeContext) -> tuple[str, ...]:
         """The folder, without symbolic links. Refused where it is on no disk, or there is no room for the files."""
-        wanted = self.read(parameters)
-        return self.targets(node, lambda pod: self._look(wanted, folders.meant(wanted.path, pod)))
+        return self.targets(node, lambda pod: self._look(parameters, folders.meant(parameters.path, pod)))
 
     def _look(self, wanted: DiskIoLoadParameters, path: str) -> str:
         if disks.below(path).in_memory:
@@ -35,9 +33,9 @@ class DiskIoLoad(HelperFault[DiskIoLoadParameters]):
         host_room.check_processes(wanted.workers)
         return folders.target(path)
 
-    def foretell(self, parameters: Mapping[str, Any], target: str) -> str:
+    def foretell(self, parameters: DiskIoLoadParameters, target: str) -> str:
         """Which disk, and the room that the files take."""
-        path, size = folders.path_of(target), self.read(parameters).workers * limits.FAULT_IO_FILE
+        path, size = folders.path_of(target), parameters.workers * limits.FAULT_IO_FILE
         return f"keeps {disks.below(path)} busy, with files of {words(size)}, where {words(disks.free(path))} are free"
 
     def files_of(self, target: str, token: str) -> list[str]:

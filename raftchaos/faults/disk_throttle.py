@@ -6,10 +6,9 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
 
 from raftchaos.errors import InjectionFailed, NotFound, Refused
 from raftchaos.faults.base import CatalogueFault, Host, Lost, NodeContext
@@ -61,15 +60,14 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
         self._places: Recent[_Place] = Recent()
         self._throttles: dict[tuple[str, str], _Throttle] = {}
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
+    def resolve(self, parameters: DiskThrottleParameters, node: NodeContext) -> tuple[str, ...]:
         """The groups of the selected processes. Refused where the peer is in one of them, or one cannot be limited."""
-        wanted = self.read(parameters)
-        device = _disk(wanted.path)
+        device = _disk(parameters.path)
         own = {*self._host.own_pids(), os.getpid()}
         root = groups.mount()
         assert root is not None  # `needs` would have refused the fault
         found = set()
-        for each in selecting.select(wanted, own, node.pods):
+        for each in selecting.select(parameters, own, node.pods):
             group = unified(groups_of(each.pid))
             _check(root, group, own)
             name = selecting.target("io", f"{group} {device}")
@@ -91,13 +89,15 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
         self._throttles[key, target] = _Throttle(place, step, step["passed"], step["passed"])
         return [step]
 
-    async def inject(self, key: str, target: str, parameters: Mapping[str, Any], seed: int, lease_end: float) -> None:
+    async def inject(
+        self, key: str, target: str, parameters: DiskThrottleParameters, seed: int, lease_end: float
+    ) -> None:
         """Set the limits; the group's other limits stay."""
         throttle = self._throttles[key, target]
         place, throttle.effect = throttle.place, None
         try:
             throttle.passed = throttle.seen = io_limits.stat(place.group, place.device)
-            throttle.limits, throttle.touched = self.read(parameters).limits(), 0
+            throttle.limits, throttle.touched = parameters.limits(), 0
             io_limits.write(place.group, place.device, throttle.limits)
         except OSError as error:
             raise InjectionFailed(f"the limits of {place.group} cannot be set: {error}") from None

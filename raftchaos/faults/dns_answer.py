@@ -6,7 +6,6 @@ A helper process runs the resolver; rules in nftables, live until the lease ends
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -43,15 +42,14 @@ class DnsAnswer(HelperFault[DnsAnswerParameters]):
         """Where the questions are turned to the resolver, for certain, with the end that the kernel knows."""
         self._lapsed: set[tuple[str, str]] = set()
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
+    def resolve(self, parameters: DnsAnswerParameters, node: NodeContext) -> tuple[str, ...]:
         """The namespaces. Refused if this peer would not find other peers by name any more, unless the experiment
         disarms that check."""
-        wanted = self.read(parameters)
         _, named = guard.split_cluster(self._host.cluster_addresses())
         found = []
-        for place in where.places_of(wanted.namespace, node.pods):
+        for place in where.places_of(parameters.namespace, node.pods):
             if place.own and SELF_HARM not in node.disarmed:
-                guard.check_names({name for name, _ in named if matches(name, wanted.names)})
+                guard.check_names({name for name, _ in named if matches(name, parameters.names)})
             target = shortened("network", ",".join([*where.said_of(place), "dns"]))
             self._places[target] = place
             found.append(target)
@@ -65,7 +63,7 @@ class DnsAnswer(HelperFault[DnsAnswerParameters]):
         self._rules[key, target] = turned
         return [turned, *super().undo_steps(key, target), turned]
 
-    async def inject(self, key: str, target: str, parameters: Mapping[str, Any], seed: int, lease_end: float) -> None:
+    async def inject(self, key: str, target: str, parameters: DnsAnswerParameters, seed: int, lease_end: float) -> None:
         """Start the resolver, which redirects the questions to itself once it listens."""
         step = self._rules[key, target]
         self._lapsed.discard((key, target))

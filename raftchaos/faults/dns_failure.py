@@ -30,10 +30,6 @@ class DnsFailure(RulesFault[DnsFailureParameters]):
         """Silence, or a closed port."""
         return dropping(wanted.percent) if wanted.mode == "timeout" else rejecting("closed", wanted.percent)
 
-    def hosts(self, wanted: DnsFailureParameters) -> Sequence[str] | None:
-        """The name servers."""
-        return wanted.servers
-
     def look_at_net(
         self, wanted: DnsFailureParameters, traffic: Traffic, own: bool, cluster: Sequence[tuple[guard.Address, int]]
     ) -> None:

@@ -28,12 +28,11 @@ from raftchaos.faults.main_journal import MainJournal
 from raftchaos.faults.pod_states import PodStates
 from raftchaos.faults.replaced import Replacements, followed
 from raftchaos.faults.returning import until_back
-from raftchaos.faults.rhythm import beats, without_rhythm
-from raftchaos.faults.targets import Targets
+from raftchaos.faults.rhythm import beats
+from raftchaos.faults.targets import DecodedFault, Targets
 from raftchaos.faults.threads import blocking
 from raftchaos.faults.undo_records import Effects
 from raftchaos.faults.uses import (
-    Look,
     Use,
     fault_seed,
     foretold,
@@ -132,14 +131,22 @@ class FaultExecutor:
 
     async def resolve(self, step: ResolvedStep) -> tuple[str, ...]:
         """All targets of a step on this node, sorted."""
-        return tuple(sorted({target for targets in await self._look(step, resolved) for target in targets}))
+        targets_by_fault = await self._targets.look(step, self._decode(step), resolved)
+        return tuple(sorted({target for targets in targets_by_fault for target in targets}))
 
     async def foretell(self, step: ResolvedStep) -> tuple[str, ...]:
         """See `RunExecutor.foretell`."""
-        return tuple(deed for deeds in await self._look(step, foretold) for deed in deeds)
+        deeds_by_fault = await self._targets.look(step, self._decode(step), foretold)
+        return tuple(deed for deeds in deeds_by_fault for deed in deeds)
 
-    async def _look(self, step: ResolvedStep, at: Look) -> list[tuple[str, ...]]:
-        return await self._targets.look(step, [self.fault(fault.type) for fault in step.faults], at)
+    def _decode(self, step: ResolvedStep) -> list[DecodedFault]:
+        """Look up the faults of a step and decode their parameters. From here on, only typed values are passed."""
+        decoded = []
+        for logged in step.faults:
+            fault = self.fault(logged.type)
+            with told_as(Refused, fault.type):
+                decoded.append(DecodedFault(fault, fault.decode(logged.parameters)))
+        return decoded
 
     def uses(self, run: str) -> tuple[tuple[str, str], ...]:
         """The fault types and targets of a run that was started and is not forgotten."""
@@ -263,13 +270,14 @@ class FaultExecutor:
 
     async def _plan(self, run: str, step: ResolvedStep, targets: tuple[str, ...], seed: int) -> tuple[Use, ...]:
         try:
-            targets_now = await self._look(step, resolved)
+            faults = self._decode(step)
+            targets_now = await self._targets.look(step, faults, resolved)
         except Refused as error:  # `Refused` would mean that the run may be tried later
             raise InjectionFailed(str(error)) from error
         except ApiServerFailed as error:  # and so it may
             raise Refused(str(error)) from error
         uses = [
-            self._use(run, step, index, target, seed)
+            self._use(run, step, index, faults[index], target, seed)
             for index, found in enumerate(targets_now)
             for target in found
             if target in targets
@@ -280,13 +288,14 @@ class FaultExecutor:
             raise NotFound(f"the run {run} was granted {', '.join(missing) or 'no target'}, which is no longer here")
         return tuple(uses)
 
-    def _use(self, run: str, step: ResolvedStep, index: int, target: str, seed: int) -> Use:
-        wanted = step.faults[index]
-        fault, own = self.fault(wanted.type), fault_seed(seed, step.name, index)
-        use = Use(index, fault, target, wanted.parameters, f"{run}#{index}", own)
+    def _use(self, run: str, step: ResolvedStep, index: int, decoded: DecodedFault, target: str, seed: int) -> Use:
+        use = Use(
+            index, decoded.fault, target, decoded.parameters, f"{run}#{index}", fault_seed(seed, step.name, index)
+        )
         use.check = partial(self._targets.check, step)
-        if not fault.pulses_itself:
-            use.parameters, use.beats = without_rhythm(wanted.parameters), beats(wanted.parameters, own)
+        if not use.fault.pulses_itself:
+            common = step.faults[index].common
+            use.beats = beats(common.pulse or common.every, use.seed)
         if use.beats is not None:
             use.first = next(use.beats)
         return use

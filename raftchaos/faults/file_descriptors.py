@@ -7,7 +7,6 @@ from __future__ import annotations
 import contextlib
 import os
 import resource
-from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -53,24 +52,23 @@ class FileDescriptors(HelperFault[FileDescriptorsParameters]):
         super().__init__(FAULT, FileDescriptorsParameters, host)
         self._limited: dict[tuple[str, str], _Limit] = {}
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
+    def resolve(self, parameters: FileDescriptorsParameters, node: NodeContext) -> tuple[str, ...]:
         """The processes, or the host. Refused where this peer may not change a limit, or cannot hold as many."""
-        wanted = self.read(parameters)
-        if wanted.count is not None:
+        if parameters.count is not None:
             most = host_room.files()
-            if wanted.count > most:
+            if parameters.count > most:
                 raise Refused(
-                    f"{wanted.count} descriptors are wanted, a process of this peer can hold {most} without taking the "
-                    "last ones of the machine, or their memory",
+                    f"{parameters.count} descriptors are wanted, a process of this peer can hold {most} without taking "
+                    "the last ones of the machine, or their memory",
                     hint="raise LimitNOFILE= of the peer's systemd unit, or fs.file-max",
                 )
             return (_HOST,)
-        found = selecting.select(wanted, self._host.own_pids(), node.pods)
+        found = selecting.select(parameters, self._host.own_pids(), node.pods)
         for each in found:
             _limits_of(each)
         return tuple(sorted(f"process:{each.pid}" for each in found))
 
-    def foretell(self, parameters: Mapping[str, Any], target: str) -> str:
+    def foretell(self, parameters: FileDescriptorsParameters, target: str) -> str:
         """Which process: a pattern may match more than was meant."""
         return "" if target == _HOST else f"limits {selecting.named(target)}"
 
@@ -93,7 +91,9 @@ class FileDescriptors(HelperFault[FileDescriptorsParameters]):
         self._limited[key, target] = _Limit(step)
         return [step]
 
-    async def inject(self, key: str, target: str, parameters: Mapping[str, Any], seed: int, lease_end: float) -> None:
+    async def inject(
+        self, key: str, target: str, parameters: FileDescriptorsParameters, seed: int, lease_end: float
+    ) -> None:
         """Hold the files, or lower the limit to what is open now plus what is to stay free. A process that is gone is
         not touched, and not counted."""
         limit = self._limited.get((key, target))
@@ -107,7 +107,7 @@ class FileDescriptors(HelperFault[FileDescriptorsParameters]):
                 return
             try:
                 soft, hard = resource.prlimit(pid, resource.RLIMIT_NOFILE)
-                lower = limit_that_leaves(self.read(parameters).leave, open_descriptors(pid))
+                lower = limit_that_leaves(parameters.leave, open_descriptors(pid))
                 if lower >= soft:
                     return
                 undo.note_lowered(limit.step, lower)

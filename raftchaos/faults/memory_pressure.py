@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any
 
 from raftchaos.errors import Refused
@@ -18,7 +17,7 @@ from raftchaos.model.resolved import Pod
 class MemoryPressure(HelperFault[MemoryPressureParameters]):
     """The target is `memory`, or `memory:pod=<pod>`."""
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
+    def resolve(self, parameters: MemoryPressureParameters, node: NodeContext) -> tuple[str, ...]:
         """The memory of the machine, or of each pod. Refused where nothing could be held."""
 
         def look(pod: Pod | None) -> str:
@@ -34,10 +33,10 @@ class MemoryPressure(HelperFault[MemoryPressureParameters]):
 
         return self.targets(node, look)
 
-    def foretell(self, parameters: Mapping[str, Any], target: str) -> str:
+    def foretell(self, parameters: MemoryPressureParameters, target: str) -> str:
         """How much of how much."""
         with self.room_of(target):
-            size = min(self._wanted(self.read(parameters)), max(host_memory.room(), 0))
+            size = min(self._wanted(parameters), max(host_memory.room(), 0))
             total, free = host_memory.total(), host_memory.available()
         return f"holds {words(size)} of {words(total)} of memory, of which {words(free)} are available"
 

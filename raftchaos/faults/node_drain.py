@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 from raftchaos.errors import ApiServerFailed
 from raftchaos.faults.base import Host, Lost
@@ -32,7 +31,7 @@ class NodeDrain(Cordon[NodeDrainParameters]):
         """The UIDs of the pods that had to go, by use."""
         self._due = 0.0
 
-    async def inject(self, key: str, target: str, parameters: Mapping[str, Any], seed: int, lease_end: float) -> None:
+    async def inject(self, key: str, target: str, parameters: NodeDrainParameters, seed: int, lease_end: float) -> None:
         """Cordon it; then the pods are evicted, one after another."""
         await super().inject(key, target, parameters, seed, lease_end)
         self._evicted[key, target], self._due = set(), 0.0

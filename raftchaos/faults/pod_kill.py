@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 from raftchaos.errors import ApiServerFailed, InjectionFailed
 from raftchaos.faults.base import CatalogueFault, Host, NodeContext
@@ -40,7 +40,7 @@ class PodKill(CatalogueFault[PodKillParameters]):
         """Only peers on nodes of Kubernetes have an account that may do it."""
         return super().why_not() or ("" if self._host.kubernetes_node else NOWHERE)
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
+    def resolve(self, parameters: PodKillParameters, node: NodeContext) -> tuple[str, ...]:
         """The pods, if they are still there."""
         server = Kubernetes(server_of_pod())
         there = _ready_in(server, node.pods)
@@ -53,12 +53,12 @@ class PodKill(CatalogueFault[PodKillParameters]):
         """None: it is gone."""
         return []
 
-    async def inject(self, key: str, target: str, parameters: Mapping[str, Any], seed: int, lease_end: float) -> None:
+    async def inject(self, key: str, target: str, parameters: PodKillParameters, seed: int, lease_end: float) -> None:
         """Delete the pod; later another one that was made in its place."""
         times, _ = self._killed.get((key, target), (0, 0))
         self._killed[key, target] = times + 1, 0
         pod, metadata, _ = self._found[target]
-        grace = self.read(parameters).grace_seconds
+        grace = parameters.grace_seconds
         try:
             deleted = await blocking(_kill, pod, metadata, grace, f"{seed}/{times}")
         except ApiServerFailed as error:

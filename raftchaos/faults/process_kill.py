@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import random
 import signal
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from raftchaos.core.answers import listing
 from raftchaos.errors import InjectionFailed, NotFound
@@ -46,25 +46,23 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
         self._hit: dict[str, tuple[ProcessKillParameters, _Found, set[int]]] = {}
         """By key, with the numbers of the processes that took the signal."""
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
+    def resolve(self, parameters: ProcessKillParameters, node: NodeContext) -> tuple[str, ...]:
         """Each process, or the selection as a whole if it is looked up again each time."""
-        wanted = self.read(parameters)
-        before = Lineup.of(self._find(wanted, node.pods))
+        before = Lineup.of(self._find(parameters, node.pods))
         targets = [selecting.target(ONE, str(each.pid)) for each in before.processes]
-        if wanted.every is not None or wanted.count is not None:
-            targets = [selecting.target(MANY, ",".join([*(f"pod={pod}" for pod in node.pods), wanted.text()]))]
+        if parameters.every is not None or parameters.count is not None:
+            targets = [selecting.target(MANY, ",".join([*(f"pod={pod}" for pod in node.pods), parameters.text()]))]
         for target in targets:
             self._found[target] = _Found(node.pods, before)
         return tuple(sorted(targets))
 
-    def foretell(self, parameters: Mapping[str, Any], target: str) -> str:
+    def foretell(self, parameters: ProcessKillParameters, target: str) -> str:
         """Which processes: a pattern may match more than was meant."""
-        wanted = self.read(parameters)
         if target.startswith(f"{ONE}:"):
-            return f"sends {wanted.signal} to {selecting.named(target)}"
-        found = [str(each) for each in self._find(wanted, self._found[target].pods)]
-        some = "" if wanted.count is None or wanted.count >= len(found) else f"{wanted.count} of "
-        return f"sends {wanted.signal} to {some}{listing(found)}"
+            return f"sends {parameters.signal} to {selecting.named(target)}"
+        found = [str(each) for each in self._find(parameters, self._found[target].pods)]
+        some = "" if parameters.count is None or parameters.count >= len(found) else f"{parameters.count} of "
+        return f"sends {parameters.signal} to {some}{listing(found)}"
 
     def undo_steps(self, key: str, target: str) -> list[Step]:
         """None. Notes which process has the number now: only that one gets the signal."""
@@ -73,17 +71,18 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
         self._starts[key, target] = 0 if found is None else found.start
         return []
 
-    async def inject(self, key: str, target: str, parameters: Mapping[str, Any], seed: int, lease_end: float) -> None:
+    async def inject(
+        self, key: str, target: str, parameters: ProcessKillParameters, seed: int, lease_end: float
+    ) -> None:
         """Send the signal. A process that has ended, or that ignores the signal, does not count as touched."""
-        wanted = self.read(parameters)
-        number = signal.Signals[wanted.signal]
-        victims = await asyncio.to_thread(self._victims, key, target, wanted, seed)
+        number = signal.Signals[parameters.signal]
+        victims = await asyncio.to_thread(self._victims, key, target, parameters, seed)
         for each in victims if target.startswith(f"{MANY}:") else ():  # others may match since it was checked
-            await check_found(f"{ONE}:{each.pid}", {})
+            await check_found(f"{ONE}:{each.pid}", parameters)
         taken = await asyncio.gather(*(_send(each, number) for each in victims))
         self._signalled[key, target] = (taken.count(True), taken.count(False))
         if True in taken:
-            hit = self._hit.setdefault(key, (wanted, self._found[target], set()))[2]
+            hit = self._hit.setdefault(key, (parameters, self._found[target], set()))[2]
             hit.update(each.pid for each, took in zip(victims, taken, strict=True) if took)
 
     async def away(self, key: str) -> bool:

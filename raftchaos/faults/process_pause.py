@@ -5,9 +5,8 @@ from __future__ import annotations
 import asyncio
 import signal
 import time
-from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from raftchaos.errors import InjectionFailed, Refused
 from raftchaos.faults.base import CatalogueFault, Host, Lost, NodeContext
@@ -39,16 +38,16 @@ class ProcessPause(CatalogueFault[ProcessPauseParameters]):
         super().__init__(FAULT, ProcessPauseParameters, host)
         self._pauses: dict[tuple[str, str], _Pause] = {}
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
+    def resolve(self, parameters: ProcessPauseParameters, node: NodeContext) -> tuple[str, ...]:
         """Each process. One that is stopped already is refused: the revert would make it run."""
-        found = selecting.permitted(selecting.select(self.read(parameters), self._host.own_pids(), node.pods))
+        found = selecting.permitted(selecting.select(parameters, self._host.own_pids(), node.pods))
         ours = {(pause.pid, pause.start) for pause in self._pauses.values() if pause.since}
         still = [each for each in found if each.stopped and (each.pid, each.start) not in ours]
         if still:
             raise Refused(f"process {still[0]} is paused already", hint="continue it first: kill -CONT")
         return tuple(sorted(f"process:{each.pid}" for each in found))
 
-    def foretell(self, parameters: Mapping[str, Any], target: str) -> str:
+    def foretell(self, parameters: ProcessPauseParameters, target: str) -> str:
         """Which process: a pattern may match more than was meant."""
         return f"stops {selecting.named(target)}"
 
@@ -59,7 +58,9 @@ class ProcessPause(CatalogueFault[ProcessPauseParameters]):
         pause = self._pauses[key, target] = _Pause(pid, 0 if found is None else found.start)
         return [{"do": "processes.resume", "pid": pause.pid, "start": pause.start}]
 
-    async def inject(self, key: str, target: str, parameters: Mapping[str, Any], seed: int, lease_end: float) -> None:
+    async def inject(
+        self, key: str, target: str, parameters: ProcessPauseParameters, seed: int, lease_end: float
+    ) -> None:
         """Stop it, and wait until it is stopped. One that is gone does not count as touched."""
         pause = self._pauses[key, target]
         pause.effect = {"touched": 0}

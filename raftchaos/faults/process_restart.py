@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from subprocess import DEVNULL
-from typing import Any, Final
+from typing import Final
 
 from raftchaos.errors import InjectionFailed, Refused
 from raftchaos.faults import needs
@@ -59,18 +59,17 @@ class ProcessRestart(CatalogueFault[ProcessRestartParameters]):
     def _no_commands(self, systemd: str) -> bool:
         return bool(systemd) and self._host.plugins is None
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
+    def resolve(self, parameters: ProcessRestartParameters, node: NodeContext) -> tuple[str, ...]:
         """The unit or the command. Raises if it does not exist, or is the peer's own."""
-        wanted = self.read(parameters)
-        found = self._processes(wanted)
-        if wanted.unit is not None:
+        found = self._processes(parameters)
+        if parameters.unit is not None:
             if not found:  # systemd would start it, be it one that turns the machine off
                 raise Refused(
-                    f"the unit {wanted.unit} does not run: found no process of it, so nothing can be restarted",
+                    f"the unit {parameters.unit} does not run: found no process of it, so nothing can be restarted",
                     hint="`systemctl list-units --type=service --state=running` lists those that can",
                 )
-            return (selecting.target("unit", wanted.unit),)
-        return (selecting.target("command", self._program(wanted).name),)
+            return (selecting.target("unit", parameters.unit),)
+        return (selecting.target("command", self._program(parameters).name),)
 
     def _processes(self, wanted: ProcessRestartParameters) -> list[Process]:
         """The processes to be restarted."""
@@ -89,17 +88,18 @@ class ProcessRestart(CatalogueFault[ProcessRestartParameters]):
         """None: what was restarted runs."""
         return []
 
-    async def inject(self, key: str, target: str, parameters: Mapping[str, Any], seed: int, lease_end: float) -> None:
+    async def inject(
+        self, key: str, target: str, parameters: ProcessRestartParameters, seed: int, lease_end: float
+    ) -> None:
         """Ask systemd, or run the command; returns before a slow service has stopped."""
-        wanted = self.read(parameters)
         await self.forget(key, target)
-        before = await asyncio.to_thread(lambda: Lineup.of(self._processes(wanted)))
-        restart = self._restarts[key, target] = _Restart(wanted, before)
-        if wanted.unit is not None:
-            command = ["systemctl", "try-restart", "--", wanted.unit]  # never starts what does not run
+        before = await asyncio.to_thread(lambda: Lineup.of(self._processes(parameters)))
+        restart = self._restarts[key, target] = _Restart(parameters, before)
+        if parameters.unit is not None:
+            command = ["systemctl", "try-restart", "--", parameters.unit]  # never starts what does not run
         else:
-            assert wanted.command is not None
-            command = [os.fspath(self._program(wanted)), *wanted.command[1:]]
+            assert parameters.command is not None
+            command = [os.fspath(self._program(parameters)), *parameters.command[1:]]
         restart.command = self._start(command)
         code = await self._wait(restart, lambda code: code == 0 or restart.ended() > 0)
         if code:

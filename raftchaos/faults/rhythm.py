@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator, Mapping
-from typing import Any, NamedTuple
+from collections.abc import Iterator
+from typing import NamedTuple
 
-from raftchaos.model.parameters import SHARED
+from raftchaos.model.parameters import Every, Pulse
 
 
 class Beat(NamedTuple):
@@ -21,32 +21,29 @@ class Beat(NamedTuple):
 AT_ONCE = Beat(0.0, 0.0)
 
 
-def beats(parameters: Mapping[str, Any], seed: int) -> Iterator[Beat] | None:
-    """The beats that the parameters of a fault ask for, without end; None if it is simply on.
+def beats(timing: Pulse | Every | None, seed: int) -> Iterator[Beat] | None:
+    """Return the endless beats of a pulse or a repetition, or None for a fault that stays on.
 
-    The parameters are complete and validated. The same seed gives the same random intervals.
+    The same seed gives the same random intervals.
     """
-    pulse, every = parameters.get("pulse"), parameters.get("every")
-    if pulse is not None:
-        return _pulse(pulse["initialDelaySeconds"], pulse["activeSeconds"], pulse["dormantSeconds"])
-    if every is not None:
-        return _repetition(every, random.Random(seed))
+    if isinstance(timing, Pulse):
+        return _pulse(timing)
+    if isinstance(timing, Every):
+        return _repetition(timing, random.Random(seed))
     return None
 
 
-def without_rhythm(parameters: Mapping[str, Any]) -> dict[str, Any]:
-    """The parameters without those of the rhythm."""
-    return {name: value for name, value in parameters.items() if name not in SHARED}
-
-
-def _pulse(delay: float, active: float, dormant: float) -> Iterator[Beat]:
-    yield Beat(delay, active)
+def _pulse(pulse: Pulse) -> Iterator[Beat]:
+    yield Beat(pulse.initial_delay_seconds, pulse.active_seconds)
     while True:
-        yield Beat(dormant, active)
+        yield Beat(pulse.dormant_seconds, pulse.active_seconds)
 
 
-def _repetition(every: Mapping[str, float], chance: random.Random) -> Iterator[Beat]:
-    yield Beat(0.0, 0.0)
+def _repetition(every: Every, rng: random.Random) -> Iterator[Beat]:
+    yield AT_ONCE
     while True:
-        mean = every.get("meanSeconds")
-        yield Beat(every["seconds"] if mean is None else chance.expovariate(1 / mean), 0.0)
+        if every.mean_seconds is not None:
+            yield Beat(rng.expovariate(1 / every.mean_seconds), 0.0)
+        else:
+            assert every.seconds is not None, "validation requires one of the two intervals"
+            yield Beat(every.seconds, 0.0)

@@ -4,9 +4,9 @@ again when it is injected. No fault is asked for its targets in any other way, s
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, TypeVar
+from typing import NamedTuple, TypeVar
 
 from raftchaos import limits
 from raftchaos.core.interfaces import ProxyControl
@@ -15,13 +15,21 @@ from raftchaos.faults.base import Fault, NodeContext
 from raftchaos.faults.defects import told_as
 from raftchaos.faults.proxy_fault import sealed
 from raftchaos.faults.uses import Look
+from raftchaos.model.parameters import Parameters
 from raftchaos.model.resolved import ResolvedStep
 
 T = TypeVar("T")
 
-Permission = Callable[[str, Mapping[str, Any], NodeContext, ResolvedStep], None]
+Permission = Callable[[str, Parameters, NodeContext, ResolvedStep], None]
 """Asks for a target of a fault with these parameters, in this step. Raises `Refused` with what does not allow it, and
 `ApiServerFailed` while it is unknown."""
+
+
+class DecodedFault(NamedTuple):
+    """A fault of a step: its implementation on this node, and its typed parameters."""
+
+    fault: Fault
+    parameters: Parameters
 
 
 class Targets:
@@ -35,11 +43,10 @@ class Targets:
         self._ask: Permission = permission or (lambda *_: None)
         self._threads = ThreadPoolExecutor(limits.LOOKS, "looking")
 
-    async def look(self, step: ResolvedStep, faults: Iterable[Fault], at: Look) -> list[tuple[str, ...]]:
+    async def look(self, step: ResolvedStep, faults: Sequence[DecodedFault], at: Look) -> list[tuple[str, ...]]:
         """Call `at` for each fault of a step with its targets, in a thread: /proc, the kernel and a container runtime
         may be slow."""
-        wanted = list(zip(faults, step.faults, strict=True))
-        blind = await sealed(self._proxy, [fault for fault, _ in wanted])
+        blind = await sealed(self._proxy, [fault for fault, _ in faults])
         pods = step.pods_on(self._node)
         if step.pods and not pods:
             raise NotFound(f"none of the pods of the step {step.name!r} is on this node")
@@ -47,14 +54,14 @@ class Targets:
 
         def look() -> list[tuple[str, ...]]:
             return [
-                () if step.is_elsewhere(said, node.proxies) else self._look_at(fault, said.parameters, node, step, at)
-                for fault, said in wanted
+                () if step.is_elsewhere(logged, node.proxies) else self._look_at(fault, parameters, node, step, at)
+                for (fault, parameters), logged in zip(faults, step.faults, strict=True)
             ]
 
         return await self._threaded(look, step)
 
     def _look_at(
-        self, fault: Fault, parameters: Mapping[str, Any], node: NodeContext, step: ResolvedStep, at: Look
+        self, fault: Fault, parameters: Parameters, node: NodeContext, step: ResolvedStep, at: Look
     ) -> tuple[str, ...]:
         with told_as(Refused, fault.type):
             targets = fault.resolve(parameters, node)
@@ -62,7 +69,7 @@ class Targets:
                 self._ask(target, parameters, node, step)
             return at(fault, parameters, targets)
 
-    async def check(self, step: ResolvedStep, target: str, parameters: Mapping[str, Any]) -> None:
+    async def check(self, step: ResolvedStep, target: str, parameters: Parameters) -> None:
         """Raises `RaftchaosError` if a target that was found before, or that its fault has found, may not be touched
         now."""
         node = NodeContext(self._node, (), pods=step.pods_on(self._node))

@@ -11,7 +11,7 @@ import os
 import re
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.base import NodeContext
@@ -20,11 +20,11 @@ from raftchaos.faults.network.rules import Network
 from raftchaos.faults.processes import listening, pods, selecting, units
 from raftchaos.faults.processes.containers import groups_of
 from raftchaos.faults.processes.proc import processes, with_descendants
-from raftchaos.model.fitting import read
-from raftchaos.model.parameters.network import port_range
-from raftchaos.model.parameters.selection import SELECTORS, ProcessSelection
+from raftchaos.model.parameters import Parameters
+from raftchaos.model.parameters.network import NamespaceParameters, NetworkParameters, PlaceParameters, port_range
+from raftchaos.model.parameters.selection import ProcessSelection
 
-Finder = Callable[[str, Mapping[str, Any], NodeContext], "Touched"]
+Finder = Callable[[str, Parameters, NodeContext], "Touched"]
 """What one kind of target is: from its name, the parameters of the fault, and the node with the chosen pods."""
 
 _NETWORK: Final = re.compile(r"netns=(\d+)")
@@ -48,7 +48,7 @@ class Touched(NamedTuple):
 _WHOLE: Final = Touched(node=True, whole=True)
 
 
-def touched(target: str, parameters: Mapping[str, Any], node: NodeContext) -> Touched:
+def touched(target: str, parameters: Parameters, node: NodeContext) -> Touched:
     """What a target (`<what>:<name>`) of a fault with these parameters is, now. Takes some looks at /proc. Raises
     `Refused` for a way into a pod that does not tell which one."""
     what, _, name = target.partition(":")
@@ -58,52 +58,58 @@ def touched(target: str, parameters: Mapping[str, Any], node: NodeContext) -> To
         return Touched()
 
 
-def _as_chosen(name: str, parameters: Mapping[str, Any], node: NodeContext) -> Touched:
+def _as_chosen(name: str, parameters: Parameters, node: NodeContext) -> Touched:
     return Touched(pods=frozenset(pod.uid for pod in node.pods)) if node.pods else _WHOLE
 
 
-def _whole(name: str, parameters: Mapping[str, Any], node: NodeContext) -> Touched:
+def _whole(name: str, parameters: Parameters, node: NodeContext) -> Touched:
     return _WHOLE
 
 
 def _maker(kind: str) -> Finder:
-    def found(name: str, parameters: Mapping[str, Any], node: NodeContext) -> Touched:
+    def found(name: str, parameters: Parameters, node: NodeContext) -> Touched:
         namespace, _, own = name.partition("/")
         return Touched(maker=f"/apis/apps/v1/namespaces/{namespace}/{kind}/{own}")
 
     return found
 
 
-def _process(name: str, parameters: Mapping[str, Any], node: NodeContext) -> Touched:
+def _process(name: str, parameters: Parameters, node: NodeContext) -> Touched:
     return _of([int(name)])
 
 
-def _selected(name: str, parameters: Mapping[str, Any], node: NodeContext) -> Touched:
+def _selected(name: str, parameters: Parameters, node: NodeContext) -> Touched:
     return _of(_selection(parameters, node))
 
 
-def _unit(name: str, parameters: Mapping[str, Any], node: NodeContext) -> Touched:
+def _unit(name: str, parameters: Parameters, node: NodeContext) -> Touched:
     return _of(each.pid for each in units.processes_of(name, ()))
 
 
-def _command(name: str, parameters: Mapping[str, Any], node: NodeContext) -> Touched:
+def _command(name: str, parameters: Parameters, node: NodeContext) -> Touched:
     """It may do anything on the node; what it restarts is selected."""
-    selected = _of(_selection(parameters, node)) if SELECTORS.values() & parameters.keys() else Touched()
+    selects = isinstance(parameters, ProcessSelection) and parameters.selects
+    selected = _of(_selection(parameters, node)) if selects else Touched()
     return _WHOLE._replace(pods=selected.pods)
 
 
-def _limited(name: str, parameters: Mapping[str, Any], node: NodeContext) -> Touched:
+def _limited(name: str, parameters: Parameters, node: NodeContext) -> Touched:
     """The control groups of the selected processes, with all that is in them."""
     groups = {_unified(pid) for pid in _selection(parameters, node)}
     return _of(pid for pid in _everybody() if any(units.within(groups_of(pid), one) for one in groups))
 
 
-def _folder(name: str, parameters: Mapping[str, Any], node: NodeContext) -> Touched:
+def _folder(name: str, parameters: Parameters, node: NodeContext) -> Touched:
     owners = pods.owners_of(name)
     return Touched(node=not node.pods, pods=owners | {pod.uid for pod in node.pods})
 
 
-def _network(name: str, parameters: Mapping[str, Any], node: NodeContext) -> Touched:
+def _network(name: str, parameters: Parameters, node: NodeContext) -> Touched:
+    interface = parameters.interface if isinstance(parameters, PlaceParameters) else None
+    return _network_traffic(name, parameters, node, interface)
+
+
+def _network_traffic(name: str, parameters: Parameters, node: NodeContext, interface: str | None) -> Touched:
     """All that is in a network namespace. In that of the node, which passes on what pods send, those that are named:
     by their addresses, by a port on which they listen, or by the interface that leads to them."""
     if node.pods:
@@ -112,23 +118,24 @@ def _network(name: str, parameters: Mapping[str, Any], node: NodeContext) -> Tou
     inode = int(found[1]) if found else places.own().inode
     if inode not in {places.own().inode, *_networks([1])}:
         return _of(pid for pid in _everybody() if _networks([pid]) == {inode})
-    interface = parameters.get("interface")
     if interface and where.leads_out(places.own(), interface):
         raise Refused(
             f"the interface {interface} leads into a pod or a container",
             hint="choose the pod itself, with targetPods, or name it as `namespace`",
         )
-    networks, host_names = names.split(parameters.get("hosts") or parameters.get("servers") or ())
+    remote_hosts = parameters.remote_hosts if isinstance(parameters, NamespaceParameters) else None
+    local_ports = parameters.local_ports if isinstance(parameters, NetworkParameters) else None
+    networks, host_names = names.split(remote_hosts or ())
     networks += names.look_up_now(host_names)
-    ranges = [port_range(port) for port in parameters.get("localPorts") or ()]
+    ranges = [port_range(port) for port in local_ports or ()]
     users = listening.on_ports(ranges, processes()) if ranges else frozenset()
     inside = _of(users)
     return _WHOLE._replace(pods=inside.pods, addresses=tuple(each for each in networks if each.prefixlen))
 
 
-def _interface(name: str, parameters: Mapping[str, Any], node: NodeContext) -> Touched:
+def _interface(name: str, parameters: Parameters, node: NodeContext) -> Touched:
     """The interface may follow from the routes to the hosts."""
-    return _network(name, {**parameters, "interface": name.rpartition(",")[2]}, node)
+    return _network_traffic(name, parameters, node, name.rpartition(",")[2])
 
 
 _FOUND: Final[Mapping[str, Finder]] = {
@@ -155,9 +162,9 @@ def _of(found: Iterable[int]) -> Touched:
     return Touched(node="" in uids, pods=frozenset(uids - {""}))
 
 
-def _selection(parameters: Mapping[str, Any], node: NodeContext) -> list[int]:
-    said = {name: value for name, value in parameters.items() if name in SELECTORS.values()}
-    return [each.pid for each in selecting.select(read(ProcessSelection, said), (), node.pods)]
+def _selection(parameters: Parameters, node: NodeContext) -> list[int]:
+    selection = parameters if isinstance(parameters, ProcessSelection) else ProcessSelection()
+    return [each.pid for each in selecting.select(selection, (), node.pods)]
 
 
 def _everybody() -> list[int]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -18,6 +18,7 @@ from raftchaos.faults.rhythm import AT_ONCE, Beat
 from raftchaos.faults.undo_records import Effects, Step
 from raftchaos.model.described import nothing_touched, unfollowed
 from raftchaos.model.faults import FAULTS
+from raftchaos.model.parameters import SHARED, Parameters
 from raftchaos.model.resolved import SEED_MAX
 
 _INJECT_LOOK: Final = 0.1  # an injection that may not continue (a halt, a cancel) is given up within this
@@ -31,7 +32,7 @@ class Use:
     """Of the fault in its step."""
     fault: Fault
     target: str
-    parameters: Mapping[str, Any]
+    parameters: Parameters
     key: str
     seed: int
     beats: Iterator[Beat] | None = None
@@ -71,16 +72,16 @@ class Use:
         return total
 
 
-Look = Callable[[Fault, Mapping[str, Any], tuple[str, ...]], tuple[str, ...]]
+Look = Callable[[Fault, Parameters, tuple[str, ...]], tuple[str, ...]]
 """Asks a fault about its targets in a step that is not begun."""
 
 
-def resolved(fault: Fault, parameters: Mapping[str, Any], targets: tuple[str, ...]) -> tuple[str, ...]:
+def resolved(fault: Fault, parameters: Parameters, targets: tuple[str, ...]) -> tuple[str, ...]:
     """The targets themselves."""
     return targets
 
 
-def foretold(fault: Fault, parameters: Mapping[str, Any], targets: tuple[str, ...]) -> tuple[str, ...]:
+def foretold(fault: Fault, parameters: Parameters, targets: tuple[str, ...]) -> tuple[str, ...]:
     """What a fault would do to its targets, if type and parameters do not say it. Raises `RaftchaosError`."""
     deeds = [fault.foretell(parameters, target) for target in targets]
     said = listing(list(filter(None, deeds)))
@@ -102,7 +103,15 @@ def undo_plan_of(uses: Sequence[Use]) -> list[Step]:
 
 
 def _complete(step: Step, use: Use) -> Step:
-    return {**step, "fault": use.index, **({"parameters": dict(use.parameters)} if "parameters" in step else {})}
+    completed = {**step, "fault": use.index}
+    if "parameters" in step:
+        completed["parameters"] = undo_parameters(use.parameters)
+    return completed
+
+
+def undo_parameters(parameters: Parameters) -> dict[str, Any]:
+    """Encode parameters for an undo step: as plain data, which the reaper can read, and without the fault's timing."""
+    return {name: value for name, value in parameters.complete().items() if name not in SHARED}
 
 
 def total_of(uses: Sequence[Use]) -> Effects:

@@ -242,8 +242,8 @@ def _check_pulses(
     """A fault whose first pulse comes after its step would never be active."""
     places = (place for place, _ in entries(_inner(document.data, "spec"), "steps"))
     for place, (step, stronger, _) in zip(places, with_conditions(model.spec.steps, found), strict=True):
-        pulses = [fault.parameters.get("pulse") or {} for strength in stronger for fault in strength.faults]
-        first = max((pulse.get("initialDelaySeconds", 0.0) for pulse in pulses), default=0.0)
+        pulses = [fault.common.pulse for strength in stronger for fault in strength.faults]
+        first = max((pulse.initial_delay_seconds for pulse in pulses if pulse), default=0.0)
         if step.orchestration is None and first >= step.duration_seconds:
             told = f"{step.duration_seconds:g}, and a fault that is first active after {first:g} seconds"
             path = (*document.prefix, "spec", *place, "durationSeconds")

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.mandate import Mandate
+from raftchaos.model.parameters.common import CommonParameters
 from raftchaos.model.pod_probes import PodProbe
 from raftchaos.model.statuses import CoordinationMode
 from raftchaos.model.weak_spots import Exploration, Faults
@@ -118,7 +119,7 @@ class SafetyLimits(Record, frozen=True, omit_defaults=True):
     max_pods: Count | None = None
 
 
-class ResolvedFault(Record, frozen=True, omit_defaults=True):
+class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
     """One fault: a type of the registry and its complete parameters, with the names that documents use (camelCase)."""
 
     type: str
@@ -129,6 +130,11 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True):
     def __post_init__(self) -> None:
         if not is_plain(self.parameters, limits.DOCUMENT_DEPTH):
             raise ValueError("parameters that are no plain data, or are nested too deeply")
+
+    @cached_property
+    def common(self) -> CommonParameters:
+        """The parameters that can be read without the fault catalogue."""
+        return CommonParameters.decode(self.parameters)
 
 
 class Stage(Record, frozen=True, omit_defaults=True):
@@ -202,7 +208,7 @@ class ResolvedStep(Record, frozen=True):
 
     def is_elsewhere(self, fault: ResolvedFault, proxies: Collection[str]) -> bool:
         """Whether a node with these proxies leaves a fault to others: of a drawn set each does what it can."""
-        return bool(self.drawn) and all(name not in proxies for name in fault.parameters["proxy"])
+        return bool(self.drawn) and all(name not in proxies for name in fault.common.proxies)
 
     def pods_on(self, node: str) -> tuple[Pod, ...]:
         """Those of its pods that this node can reach."""
@@ -217,7 +223,7 @@ class ResolvedStep(Record, frozen=True):
     def lasts(self) -> bool:
         """Whether it continues for `duration_seconds`. One-shot faults that are not repeated end it earlier, once what
         they ended serves again."""
-        return any(not fault.one_shot or "every" in fault.parameters for fault in self.faults)
+        return any(not fault.one_shot or fault.common.every is not None for fault in self.faults)
 
 
 class Phase(StrEnum):

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Annotated, Any
+
+from msgspec import convert
 
 from raftchaos.errors import InjectionFailed
 from raftchaos.faults.base import Lost, NodeContext
 from raftchaos.faults.undo_records import Step
+from raftchaos.model.parameters import FaultParameters
 
 if TYPE_CHECKING:
     from tests.simulation.machine import Machine
@@ -39,6 +42,12 @@ class Effect:
     touched: int
 
 
+class BurnParameters(FaultParameters):
+    """The parameters of the simulated faults."""
+
+    part: Annotated[str, "The part of the machine that is affected."] = "cpu"
+
+
 class BurnFault:
     """Implements `faults.base.Fault` on a simulated machine, in a random time; may fail in either direction."""
 
@@ -55,11 +64,15 @@ class BurnFault:
         """Every simulated machine can."""
         return ""
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
-        """The whole machine, or the part of it that the parameters name."""
-        return (f"burn:{parameters.get('part', 'cpu')}",)
+    def decode(self, parameters: Mapping[str, Any]) -> BurnParameters:
+        """Convert the parameters of a log entry."""
+        return convert(parameters, BurnParameters)
 
-    def foretell(self, parameters: Mapping[str, Any], target: str) -> str:
+    def resolve(self, parameters: BurnParameters, node: NodeContext) -> tuple[str, ...]:
+        """The whole machine, or the part of it that the parameters name."""
+        return (f"burn:{parameters.part}",)
+
+    def foretell(self, parameters: BurnParameters, target: str) -> str:
         """Nobody asks a simulated machine."""
         return ""
 
@@ -67,7 +80,7 @@ class BurnFault:
         """What the reaper does."""
         return [{"do": "processes.simulated", "machine": self._machine.name, "key": key}]
 
-    async def inject(self, key: str, target: str, parameters: Mapping[str, Any], seed: int, lease_end: float) -> None:
+    async def inject(self, key: str, target: str, parameters: BurnParameters, seed: int, lease_end: float) -> None:
         """It is on after some milliseconds; main may be frozen or killed before or after."""
         machine = self._machine
         await machine.wait(0.001, 0.04)
@@ -116,7 +129,7 @@ class StrikeFault(BurnFault):
         super().__init__(machine)
         self._back: dict[str, float] = {}
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
+    def resolve(self, parameters: BurnParameters, node: NodeContext) -> tuple[str, ...]:
         """The whole machine."""
         return ("strike:all",)
 
@@ -124,7 +137,7 @@ class StrikeFault(BurnFault):
         """Nothing can be reverted."""
         return []
 
-    async def inject(self, key: str, target: str, parameters: Mapping[str, Any], seed: int, lease_end: float) -> None:
+    async def inject(self, key: str, target: str, parameters: BurnParameters, seed: int, lease_end: float) -> None:
         """It is done after some milliseconds."""
         await self._machine.wait(0.001, 0.04)
         self._back[key] = self._machine.boot() + self._machine.chance.uniform(0.1, 2.0)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -42,9 +41,9 @@ FAULT = FaultType(
 class FlagFile(CatalogueFault[FlagFileParameters]):
     """A target is `file:<path>`."""
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
+    def resolve(self, parameters: FlagFileParameters, node: NodeContext) -> tuple[str, ...]:
         """The file, if its folder is there and it is not."""
-        path = Path(self.read(parameters).path)
+        path = Path(parameters.path)
         if not path.parent.is_dir():
             raise NotFound(f"there is no folder {path.parent} on {node.name}")
         if path.exists():
@@ -55,7 +54,7 @@ class FlagFile(CatalogueFault[FlagFileParameters]):
         """One step, which `undo` carries out."""
         return [{"do": f"plugin:{self.type}", "path": target.removeprefix("file:"), "key": key}]
 
-    async def inject(self, key: str, target: str, parameters: Mapping[str, Any], seed: int, lease_end: float) -> None:
+    async def inject(self, key: str, target: str, parameters: FlagFileParameters, seed: int, lease_end: float) -> None:
         """Make the file."""
         try:
             await asyncio.to_thread(_create, target.removeprefix("file:"), key)

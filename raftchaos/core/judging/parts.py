@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.core import reasons
 from raftchaos.core.measures.spans import Window, active_ms, apart, beat_of, dormant_ms, pulse_of
 from raftchaos.core.progress import UNSETTLED, Progress
+from raftchaos.model.parameters import Pulse
 from raftchaos.model.runs import Run
 from raftchaos.model.statuses import CoordinationMode
 from raftchaos.model.tasks import Task
@@ -32,9 +33,9 @@ class Part(NamedTuple):
     """Whether its faults were over at once. What they did lasts until it is judged."""
     spans: tuple[Window, ...]
     """When runs of it were active, apart from each other and in their order."""
-    pulse: Mapping[str, float] | None = None
+    pulse: Pulse | None = None
     """When the faults of a run are active."""
-    pulses: tuple[Mapping[str, float], ...] = ()
+    pulses: tuple[Pulse, ...] = ()
     """Those of single faults, if they have none in common."""
 
     @property
@@ -117,7 +118,7 @@ def parts_of(progress: Progress) -> list[Part]:
         states = [there.state(index, node)] if alone else there.states(index).values()
         once = not step.lasts
         spans = apart((run.active_ms, _end(run, runs, once)) for run in runs if run.active_ms)
-        pulses = {beat_of(one): one for fault in step.faults if (one := fault.parameters.get("pulse"))}
+        pulses = {beat_of(pulse): pulse for fault in step.faults if (pulse := fault.common.pulse)}
         over = UNSETTLED.isdisjoint(states)
         found.append(
             Part(iteration, index, node, tuple(runs), over, once, spans, pulse_of(step), tuple(pulses.values()))
@@ -141,7 +142,7 @@ def windows_of(task: Task, runs: Iterable[Run]) -> tuple[Window, ...]:
     found: list[Window] = []
     for run in (run for run in runs if run.active_ms):
         pulse, off_ms = pulse_of(task.orchestration.steps[run.id.step]), run.ended_ms or run.active_ms
-        delay, active, dormant = beat_of(pulse or {})
+        delay, active, dormant = beat_of(pulse) if pulse else (0, 0, 0)
         begins = range(run.active_ms + delay, off_ms, active + dormant) if active >= _SHORT else ()
         found += [(at, min(at + active, off_ms)) for at in begins] or [(min(run.active_ms + delay, off_ms), off_ms)]
     return apart(found)

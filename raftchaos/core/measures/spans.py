@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import Any
+from collections.abc import Iterable
 
+from raftchaos.model.parameters import Pulse
 from raftchaos.model.resolved import ResolvedStep
 
 Window = tuple[int, int]
@@ -22,7 +22,7 @@ def apart(spans: Iterable[Window]) -> tuple[Window, ...]:
     return tuple(found)
 
 
-def active_ms(lasted_ms: int, pulse: Mapping[str, float] | None) -> int:
+def active_ms(lasted_ms: int, pulse: Pulse | None) -> int:
     """How much of its time a fault with this pulse is active."""
     if pulse is None:
         return lasted_ms
@@ -31,7 +31,7 @@ def active_ms(lasted_ms: int, pulse: Mapping[str, float] | None) -> int:
     return beats * active + min(rest, active)
 
 
-def dormant_ms(lasted_ms: int, pulse: Mapping[str, float] | None) -> int:
+def dormant_ms(lasted_ms: int, pulse: Pulse | None) -> int:
     """For how long a fault with this pulse has been dormant at the end of its time; 0 if it never was active."""
     if pulse is None:
         return 0
@@ -39,14 +39,12 @@ def dormant_ms(lasted_ms: int, pulse: Mapping[str, float] | None) -> int:
     return max(0, (lasted_ms - delay - 1) % (active + dormant) + 1 - active) if lasted_ms > delay else 0
 
 
-def pulse_of(step: ResolvedStep) -> Mapping[str, Any] | None:
+def pulse_of(step: ResolvedStep) -> Pulse | None:
     """That of its faults; None if any is always active, or they have different ones."""
-    pulses = [fault.parameters.get("pulse") for fault in step.faults]
+    pulses = [fault.common.pulse for fault in step.faults]
     return pulses[0] if all(pulse == pulses[0] for pulse in pulses) else None
 
 
-def beat_of(pulse: Mapping[str, float]) -> tuple[int, int, int]:
+def beat_of(pulse: Pulse) -> tuple[int, int, int]:
     """Milliseconds until its first beat, and for which it is active and dormant in each."""
-    names = "initialDelaySeconds", "activeSeconds", "dormantSeconds"
-    delay, active, dormant = (int(1000 * pulse.get(name, 0.0)) for name in names)
-    return delay, active, dormant
+    return int(1000 * pulse.initial_delay_seconds), int(1000 * pulse.active_seconds), int(1000 * pulse.dormant_seconds)

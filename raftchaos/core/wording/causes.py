@@ -41,8 +41,8 @@ def cause(step: ResolvedStep, runs: Iterable[Run]) -> str:
     kinds = sorted({fault.type for fault in step.faults})
     if kinds == [EXPLORE]:
         return "after searching"
-    named = step.faults[0].parameters  # a finished run does not know its targets any more
-    proxies = [named["calls"]] if named.get("calls") else named.get("proxy")
+    common = step.faults[0].common  # a finished run does not know its targets any more
+    proxies = (common.calls,) if common.calls else common.proxies
     if not proxies or kinds[0] not in PROXY_FAULTS or len(step.faults) > 1:
         nodes = sorted({run.node for run in runs if run.active_ms})
         return f"under {listing(kinds, _NAMED)} on {listing(nodes, _NAMED)}"

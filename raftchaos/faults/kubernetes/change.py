@@ -67,10 +67,10 @@ class ChangeFault(CatalogueFault[P], Generic[P]):
         """Only peers on nodes of Kubernetes have an account that may do it."""
         return super().why_not() or ("" if self._host.kubernetes_node else NOWHERE)
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
+    def resolve(self, parameters: P, node: NodeContext) -> tuple[str, ...]:
         """The resources, as Kubernetes has them now."""
         self._node = node.name
-        found = dict(self.find(Kubernetes(server_of_pod()), self.read(parameters), node))
+        found = dict(self.find(Kubernetes(server_of_pod()), parameters, node))
         for target, change in found.items():
             self._found[target] = change
         return tuple(sorted(found))
@@ -89,7 +89,7 @@ class ChangeFault(CatalogueFault[P], Generic[P]):
         self._uses[key, target] = change, step
         return [step]
 
-    async def inject(self, key: str, target: str, parameters: Mapping[str, Any], seed: int, lease_end: float) -> None:
+    async def inject(self, key: str, target: str, parameters: P, seed: int, lease_end: float) -> None:
         """Change it, unless somebody else has meanwhile."""
         change, step = self._uses[key, target]
         patch = change.patch(change.before, change.after)

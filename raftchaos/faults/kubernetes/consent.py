@@ -28,6 +28,7 @@ from raftchaos.kubernetes import (
 )
 from raftchaos.model.mandate import Mandate
 from raftchaos.model.names import NEVER, PROTECTED
+from raftchaos.model.parameters import Parameters
 from raftchaos.model.part import Part
 from raftchaos.model.probes import PROBES, declared
 from raftchaos.model.probes.base import hosts_in
@@ -46,7 +47,7 @@ def permission(kubernetes_node: str) -> Permission | None:
     """What is asked before anything is injected on this machine, whatever the fault. Only Kubernetes knows owners of
     what runs on it; elsewhere whoever runs a peer has decided that operators may touch its machine."""
 
-    def ask(target: str, parameters: Mapping[str, Any], node: NodeContext, step: ResolvedStep) -> None:
+    def ask(target: str, parameters: Parameters, node: NodeContext, step: ResolvedStep) -> None:
         check(touched(target, parameters, node), kubernetes_node, step)
 
     return ask if kubernetes_node else None

@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 import time
 from abc import abstractmethod
-from collections.abc import Awaitable, Mapping, Sequence
+from collections.abc import Awaitable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Generic, TypeVar
 
 from raftchaos.errors import InjectionFailed, NotFound, Refused, RevertFailed
 from raftchaos.faults import effects
@@ -87,17 +87,13 @@ class RulesFault(CatalogueFault[P], Generic[P]):
     def deed(self, wanted: P) -> Deed:
         """What happens to them."""
 
-    def hosts(self, wanted: P) -> Sequence[str] | None:
-        """The remote hosts: addresses, networks and names; None for all."""
-        return None
-
     def spots(self, wanted: P, place: Place, disarmed: bool, networks: Sequence[Network]) -> dict[str, Spot]:
         """Every target in a namespace and where it is; `networks` are the hosts' addresses. Raises `NotFound` and
         `Refused`."""
         interface = getattr(wanted, "interface", None) or ""
         if interface:
             where.check_interface(place, interface)
-        return {where.target("network", place, wanted, self.hosts(wanted)): Spot(place, interface, disarmed)}
+        return {where.target("network", place, wanted, wanted.remote_hosts): Spot(place, interface, disarmed)}
 
     def look_at_net(self, wanted: P, traffic: Traffic, own: bool, cluster: Sequence[tuple[guard.Address, int]]) -> None:
         """Raises `Refused` for traffic that must not be touched."""
@@ -108,17 +104,16 @@ class RulesFault(CatalogueFault[P], Generic[P]):
 
     # ---- the fault
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
+    def resolve(self, parameters: P, node: NodeContext) -> tuple[str, ...]:
         """The selected packets, one target for each namespace; all host names must resolve."""
-        wanted = self.read(parameters)
-        networks, host_names = names.split(self.hosts(wanted) or ())
+        networks, host_names = names.split(parameters.remote_hosts or ())
         networks += names.look_up_now(host_names)
         spots: dict[str, Spot] = {}
-        for place in where.places_of(wanted.namespace, node.pods):
-            spots |= self.spots(wanted, place, SELF_HARM in node.disarmed, networks)
+        for place in where.places_of(parameters.namespace, node.pods):
+            spots |= self.spots(parameters, place, SELF_HARM in node.disarmed, networks)
         for spot in spots.values():
             known, _ = guard.split_cluster(self._host.cluster_addresses())
-            self._check(wanted, spot, networks, known)
+            self._check(parameters, spot, networks, known)
         for target, spot in spots.items():
             self._resolved[target] = spot
         return tuple(sorted(spots))
@@ -139,37 +134,36 @@ class RulesFault(CatalogueFault[P], Generic[P]):
             {"do": "network.rules", "table": self._table, "name": use.name, "inode": place.inode, "path": place.path}
         ]
 
-    async def inject(self, key: str, target: str, parameters: Mapping[str, Any], seed: int, lease_end: float) -> None:
+    async def inject(self, key: str, target: str, parameters: P, seed: int, lease_end: float) -> None:
         """Look up the host names, check the traffic again, and add rules that the kernel ends with the lease."""
-        wanted = self.read(parameters)
         use = self._uses[key, target]
         await self._stop_watch(use)
         use.counted = {"touched": 0}
-        networks, host_names = names.split(self.hosts(wanted) or ())
+        networks, host_names = names.split(parameters.remote_hosts or ())
         networks += await names.look_up(host_names)
 
         async def check(addresses: Sequence[Network]) -> None:
             """A name may lead elsewhere since it was checked."""
             if host_names:
-                await check_found(target, {**parameters, "hosts": list(map(str, addresses))})
+                await check_found(target, parameters.with_remote_hosts(list(map(str, addresses))))
 
         await check(networks)
         known, cluster_names = guard.split_cluster(self._host.cluster_addresses())
         known += await names.ports_of(cluster_names)
-        traffic = replace(self._check(wanted, use.spot, networks, known), named=bool(host_names))
+        traffic = replace(self._check(parameters, use.spot, networks, known), named=bool(host_names))
         comment = rules.comment_of(key, self.type)
         use.on, use.lost = True, ""
         if use.spot.place.pod and use.held is None:
             await self._said(blocking(_hold, use))
-        await self.prepare(use, wanted)
-        said = rules.Use(self._table, use.name, comment, traffic, self.deed(wanted))
+        await self.prepare(use, parameters)
+        said = rules.Use(self._table, use.name, comment, traffic, self.deed(parameters))
         text = rules.rules_text(said, _left(lease_end))
         await self._said(self._putting.do((use.spot.place, text)))
         use.until, use.put = lease_end, True
         if host_names:
 
             async def take_up(found: list[Network]) -> None:
-                self._check(wanted, use.spot, found, known)
+                self._check(parameters, use.spot, found, known)
                 await check(found)
                 hosts = rules.hosts_text(self._table, use.name, found)
                 await self._said(blocking(refill_sets, use.spot.place, hosts, self._host.inherited))
@@ -181,7 +175,7 @@ class RulesFault(CatalogueFault[P], Generic[P]):
     ) -> Traffic:
         """The traffic, hosts included. Raises `Refused`."""
         traffic = self.traffic(wanted, spot.interface)
-        if self.hosts(wanted) is not None:
+        if wanted.remote_hosts is not None:
             traffic = replace(traffic, hosts=tuple(networks))
         if not spot.disarmed and not spot.place.pod:  # a pod may be cut off from everything
             self.look_at_net(wanted, traffic, spot.place.own, cluster)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Generic, TypeVar
 
 from raftchaos.faults.base import Host
@@ -29,10 +29,6 @@ class HostsFault(RulesFault[P], Generic[P]):
     def deed(self, wanted: P) -> Deed:
         """What this fault does."""
         return self._deed(wanted)
-
-    def hosts(self, wanted: P) -> Sequence[str] | None:
-        """As the parameters say."""
-        return wanted.hosts
 
 
 def traffic_of(wanted: NetworkParameters, interface: str, direction: str) -> Traffic:

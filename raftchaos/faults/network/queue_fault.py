@@ -44,10 +44,6 @@ class QueueFault(RulesFault[P], Generic[P]):
         """As the parameters say, on one interface."""
         return traffic_of(wanted, interface, self.direction(wanted))
 
-    def hosts(self, wanted: P) -> Sequence[str] | None:
-        """As the parameters say."""
-        return wanted.hosts
-
     def spots(self, wanted: P, place: Place, disarmed: bool, networks: Sequence[Network]) -> dict[str, Spot]:
         """One target for each interface. Raises `Refused` for one with a queueing discipline of the host's."""
         if wanted.interface is not None:

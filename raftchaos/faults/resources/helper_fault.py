@@ -8,7 +8,7 @@ import json
 import os
 import subprocess
 from abc import abstractmethod
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, Generic, TypeVar
@@ -114,13 +114,13 @@ class HelperFault(CatalogueFault[P], Generic[P]):
         self._loads[key, target] = _Load(step, beside)
         return [step]
 
-    async def inject(self, key: str, target: str, parameters: Mapping[str, Any], seed: int, lease_end: float) -> None:
+    async def inject(self, key: str, target: str, parameters: P, seed: int, lease_end: float) -> None:
         """Start the helper, and wait until it works."""
         load = self._loads[key, target]
         load.effect = None
         try:
             with self.room_of(target):
-                order = self.order(self.read(parameters), target, list(load.step["files"]))
+                order = self.order(parameters, target, list(load.step["files"]))
                 within = own_groups.joined() if load.beside is not None else []
             for folder in (self._root, load.folder):  # with `parents` the umask would decide the first one's mode
                 folder.mkdir(mode=0o700, exist_ok=True)

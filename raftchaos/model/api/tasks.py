@@ -9,6 +9,7 @@ from msgspec import Meta, field
 from raftchaos import limits
 from raftchaos.model.api.parts import Answer, Body, Part, Reason
 from raftchaos.model.mandate import Mandate
+from raftchaos.model.parameters.common import CommonParameters
 from raftchaos.model.runs import Effect, RunStatus
 from raftchaos.model.statuses import CoordinationMode, TaskStatus, Verdict
 from raftchaos.model.weak_spots import Exploration, Findings
@@ -102,6 +103,11 @@ class FaultView(Part, frozen=True, omit_defaults=True):
     parameters: dict[str, Any]
     one_shot: bool = False
     """It cannot be reverted."""
+
+    @property
+    def common(self) -> CommonParameters:
+        """The parameters that can be read without the fault catalogue."""
+        return CommonParameters.decode(self.parameters)
 
 
 class RunView(Part, frozen=True):

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Literal, Self
+
+from msgspec.structs import replace
 
 from raftchaos.model.parameters import FaultType
 from raftchaos.model.parameters.network import Hosts, PlaceParameters
@@ -21,6 +23,15 @@ class DnsFailureParameters(PlaceParameters):
         Hosts | None, "Name servers: an IP address, a network, or a list; absent: all of them, those on loopback too."
     ] = None
     percent: Annotated[SomePercent, "Share of the packets that are touched, above 0, at most 100; default 100."] = 100.0
+
+    @property
+    def remote_hosts(self) -> list[str] | None:
+        """The name servers."""
+        return self.servers
+
+    def with_remote_hosts(self, addresses: list[str]) -> Self:
+        """Return a copy with these addresses as its `servers`."""
+        return replace(self, servers=addresses)
 
 
 FAULT = FaultType(

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final, Literal, Self
 
 from msgspec import Meta
+from msgspec.structs import replace
 
 from raftchaos.model.parameters import FaultParameters
 from raftchaos.model.parameters.selection import Word
@@ -111,6 +112,15 @@ class NamespaceParameters(FaultParameters):
         "the pod.",
     ] = None
 
+    @property
+    def remote_hosts(self) -> list[str] | None:
+        """The addresses, networks and host names whose packets are affected; None for all."""
+        return None
+
+    def with_remote_hosts(self, addresses: list[str]) -> Self:
+        """Return a copy whose `remote_hosts` are the addresses to which its host names resolve."""
+        return self
+
 
 class PlaceParameters(NamespaceParameters):
     """Parameters of a fault on one interface, or on all but loopback, of one namespace."""
@@ -138,6 +148,15 @@ class NetworkParameters(PlaceParameters):
     protocol: Annotated[
         Literal["tcp", "udp", "icmp"] | None, "Only packets of this protocol (icmp: ICMPv6 too); absent: of any."
     ] = None
+
+    @property
+    def remote_hosts(self) -> list[str] | None:
+        """The parameter `hosts`."""
+        return self.hosts
+
+    def with_remote_hosts(self, addresses: list[str]) -> Self:
+        """Return a copy with these addresses as its `hosts`."""
+        return replace(self, hosts=addresses)
 
     def unfit(self) -> str:
         if self.protocol == "icmp" and (self.ports or self.local_ports):

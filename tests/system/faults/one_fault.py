@@ -11,11 +11,8 @@ from raftchaos.clock import SystemClock
 from raftchaos.errors import RevertFailed
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host, NodeContext
-from raftchaos.faults.rhythm import without_rhythm
 from raftchaos.faults.undo_plan import UndoPass
 from raftchaos.faults.undo_records import UndoRecord
-from raftchaos.model.faults import FAULTS
-from raftchaos.model.fitting import read
 from tests.in_memory.proxy import InMemoryProxy
 
 NODE = NodeContext("here", ())
@@ -42,7 +39,7 @@ class OneFault:
         )
         self.node = node
         self.fault = build_fault(host, name)
-        self.parameters = read(FAULTS[name].parameters, parameters).complete()
+        self.parameters = self.fault.decode(parameters)
         self.targets: tuple[str, ...] = ()
         self.plan: list[dict[str, Any]] = []
 
@@ -66,9 +63,8 @@ class OneFault:
 
     async def again(self, lease: float = 60.0, seed: int = 7) -> None:
         """Put it on under the plan that there is, as a pulse or a repetition does."""
-        own = without_rhythm(self.parameters)
         for target in self.targets:
-            await self.fault.inject(KEY, target, own, seed, boot() + lease)
+            await self.fault.inject(KEY, target, self.parameters, seed, boot() + lease)
 
     async def revert(self) -> dict[str, int]:
         """Take it back as main does; the sum of what it did."""

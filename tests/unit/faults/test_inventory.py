@@ -10,6 +10,7 @@ from raftchaos.faults.inventory import take_inventory
 from raftchaos.faults.undo_records import UndoRecord
 from raftchaos.faults.uses import Use
 from raftchaos.model.api.faults import SeenFault
+from raftchaos.model.parameters import Parameters
 
 RUN = "t/1/0/a/1"
 
@@ -38,7 +39,7 @@ def record(run: str = RUN) -> UndoRecord:
 
 async def seen(observed: Any, *, on: bool = True, targets: tuple[str, ...] = ("p:a",), run: str = RUN) -> list[Any]:
     fault: Any = Readable("slow", observed)
-    uses = {RUN: [Use(0, fault, target, {}, f"{RUN}#0", 1, on=on) for target in targets]}
+    uses = {RUN: [Use(0, fault, target, Parameters(), f"{RUN}#0", 1, on=on) for target in targets]}
     found = await take_inventory({"slow": fault}, uses, [record(run)])
     return [(one.run, one.fault, one.target, one.journal, one.mark) for one in found]
 
@@ -75,6 +76,6 @@ async def test_what_an_earlier_start_left_is_matched_by_its_run() -> None:
 
 async def test_what_it_did_so_far_is_told() -> None:
     fault: Any = Readable("slow", [(f"{RUN}#0", "p:a")])
-    use = Use(0, fault, "p:a", {}, f"{RUN}#0", 1, on=True, past={"touched": 2})
+    use = Use(0, fault, "p:a", Parameters(), f"{RUN}#0", 1, on=True, past={"touched": 2})
     (found,) = await take_inventory({"slow": fault}, {RUN: [use]}, [record()])
     assert found.effect == {"touched": 7}

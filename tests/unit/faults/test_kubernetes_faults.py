@@ -59,9 +59,9 @@ def host(data_dir: Path) -> Host:
 
 async def test_a_drain_that_is_reverted_evicts_no_more_pods(server: Server, host: Host) -> None:
     fault, evicting, reverted = node_drain.make(host), threading.Event(), threading.Event()
-    (target,) = fault.resolve({}, NodeContext("node-1", ()))
+    (target,) = fault.resolve(fault.decode({}), NodeContext("node-1", ()))
     fault.undo_steps("run#0", target)
-    await fault.inject("run#0", target, {}, 1, 0.0)
+    await fault.inject("run#0", target, fault.decode({}), 1, 0.0)
 
     def hold(method: str, path: str) -> None:
         if path.endswith("/eviction"):
@@ -79,7 +79,7 @@ async def test_a_drain_that_is_reverted_evicts_no_more_pods(server: Server, host
 
 def test_the_note_for_other_peers_stays_as_long_as_the_change(server: Server, host: Host) -> None:
     fault = node_cordon.make(host)
-    (target,) = fault.resolve({}, NodeContext("node-1", ()))
+    (target,) = fault.resolve(fault.decode({}), NodeContext("node-1", ()))
     record = UndoRecord("run", 1, "continuous", tuple(fault.undo_steps("run#0", target)))
 
     def busy(method: str, _: str) -> None:
@@ -97,10 +97,13 @@ def test_the_note_for_other_peers_stays_as_long_as_the_change(server: Server, ho
 
 
 async def test_each_deleted_pod_counts_once(server: Server, host: Host) -> None:
-    fault, said = pod_kill.make(host), {"every": {"seconds": 1}}
-    (target,) = fault.resolve(said, NodeContext("node-1", (), pods=(Pod("shop", "web-0", "uid-0", "app", "node-1"),)))
+    fault = pod_kill.make(host)
+    parameters = fault.decode({"every": {"seconds": 1}})
+    (target,) = fault.resolve(
+        parameters, NodeContext("node-1", (), pods=(Pod("shop", "web-0", "uid-0", "app", "node-1"),))
+    )
     deleted = []
     for _ in range(3):
-        await fault.inject("run#0", target, said, 1, 0.0)
+        await fault.inject("run#0", target, parameters, 1, 0.0)
         deleted.append((await fault.revert("run#0", target))["deleted"])
     assert deleted == [1, 1, 1]

@@ -49,7 +49,8 @@ async def test_a_throttle_above_the_traffic_touches_nothing(limit: int, touched:
     throttle = DiskThrottle(Host(proxy=InMemoryProxy(SystemClock()), data_dir=tmp_path))
     throttle._places["io:/a 8:0"] = _Place(group(tmp_path, "", ""), "8:0")
     throttle.undo_steps("run", "io:/a 8:0")
-    await throttle.inject("run", "io:/a 8:0", {"name": "x", "path": "/", "writeBytesPerSecond": limit}, 0, 0)
+    parameters = throttle.decode({"name": "x", "path": "/", "writeBytesPerSecond": limit})
+    await throttle.inject("run", "io:/a 8:0", parameters, 0, 0)
     (tmp_path / "io.stat").write_text("8:0 rbytes=0 wbytes=4096 rios=0 wios=5")
     assert await throttle.lost() == {}
     assert await throttle.effects("run", "io:/a 8:0") == {"read_bytes": 0, "written_bytes": 4096, "touched": touched}

@@ -11,7 +11,7 @@ from raftchaos.clock import SystemClock
 from raftchaos.core.measures.meter import Meter
 from raftchaos.errors import NotFound, RevertFailed, UsageError
 from raftchaos.faults import build_fault, needs, undo_plan
-from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.base import Host
 from raftchaos.faults.executor import FaultExecutor
 from raftchaos.faults.needs import NEEDS, Need
 from raftchaos.faults.undo_journal import UndoJournal
@@ -71,7 +71,7 @@ def test_every_fault_says_the_same_as_its_entry(tmp_path: Path) -> None:
 
 def test_parameters_of_another_release_are_refused_in_words(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="found 0 in workers of the fault cpu_load, expected a number of at least 1"):
-        build_fault(host(tmp_path), "cpu_load").resolve({"workers": 0}, NodeContext("a", ()))
+        build_fault(host(tmp_path), "cpu_load").decode({"workers": 0})
 
 
 # ---- undo steps

@@ -86,17 +86,19 @@ def test_processes_and_cpu_time_have_limits_too(tmp_path: Path, monkeypatch: pyt
     assert host_room.cpus() == (0.4, True)
     assert host_room.own_cpus() == 0.5
     fault = cpu_load.make(Host(InMemoryProxy(SystemClock()), tmp_path))
-    assert fault.resolve({}, NodeContext("here", ())) == ("cpu",)
+    assert fault.resolve(fault.decode({}), NodeContext("here", ())) == ("cpu",)
     (tmp_path / "pids.current").write_text("35")
     with pytest.raises(Refused, match="65 more processes"):
-        fault.resolve({}, NodeContext("here", ()))
+        fault.resolve(fault.decode({}), NodeContext("here", ()))
 
 
 def test_the_disk_of_the_peer_is_not_filled_unless_that_is_meant(tmp_path: Path) -> None:
     fault = disk_fill.make(Host(InMemoryProxy(SystemClock()), tmp_path))
     with pytest.raises(Refused, match=r"which holds .*this peer's data"):
-        fault.resolve({"path": str(tmp_path)}, NodeContext("here", ()))
-    assert fault.resolve({"path": str(tmp_path)}, NodeContext("here", (), (SELF_HARM,))) == (f"path:{tmp_path}",)
+        fault.resolve(fault.decode({"path": str(tmp_path)}), NodeContext("here", ()))
+    assert fault.resolve(fault.decode({"path": str(tmp_path)}), NodeContext("here", (), (SELF_HARM,))) == (
+        f"path:{tmp_path}",
+    )
 
 
 def test_a_path_that_may_not_be_looked_at_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -109,4 +111,4 @@ def test_a_path_that_may_not_be_looked_at_is_refused(tmp_path: Path, monkeypatch
     (tmp_path / "link").symlink_to("/")
     fault = disk_fill.make(Host(InMemoryProxy(SystemClock()), tmp_path))
     with pytest.raises(Refused, match="cannot be looked at: Permission denied"):
-        fault.resolve({"path": str(tmp_path / "link")}, NodeContext("here", ()))
+        fault.resolve(fault.decode({"path": str(tmp_path / "link")}), NodeContext("here", ()))

@@ -6,7 +6,7 @@ import os
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn, get_args
@@ -22,10 +22,15 @@ from raftchaos.faults.kubernetes import consent
 from raftchaos.faults.processes import pods
 from raftchaos.kubernetes import CONSENT, REVIEWS, Json, Kubernetes
 from raftchaos.model.faults import FAULTS
+from raftchaos.model.faults.cpu_load import CpuLoadParameters
+from raftchaos.model.faults.dns_failure import DnsFailureParameters
 from raftchaos.model.hiding import SECRET_URL
 from raftchaos.model.ledger import Ledger
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.mandate import Mandate
+from raftchaos.model.parameters import Parameters
+from raftchaos.model.parameters.network import NetworkParameters
+from raftchaos.model.parameters.selection import ProcessSelection
 from raftchaos.model.part import Part, fields_of
 from raftchaos.model.probes import PROBES, declared
 from raftchaos.model.probes.base import TO_URL
@@ -57,6 +62,9 @@ class Watched:
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._fault, name)
+
+    def decode(self, *_: object) -> Parameters:
+        return Parameters()
 
     def resolve(self, *_: object) -> tuple[str, ...]:
         return ("process:1",)
@@ -127,14 +135,14 @@ async def test_what_a_fault_finds_after_the_check_is_asked_about(
 async def test_a_name_that_leads_elsewhere_after_the_check_is_asked_about(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def check(_: str, parameters: Mapping[str, Any]) -> None:
-        raise Refused(f"{parameters['hosts']} is not yours")
+    async def check(_: str, parameters: NetworkParameters) -> None:
+        raise Refused(f"{parameters.hosts} is not yours")
 
     answers = iter(["192.0.2.1", "10.9.9.9"])
     found = lambda *_, **__: [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (next(answers), 0))]  # noqa: E731
     monkeypatch.setattr(socket, "getaddrinfo", found)
     fault = build_fault(Host(InMemoryProxy(SteppedClock()), tmp_path), "partition")
-    wanted = {"hosts": "db.test", "ports": 53}
+    wanted = fault.decode({"hosts": "db.test", "ports": 53})
     (target,) = fault.resolve(wanted, NODE)
     fault.undo_steps("key", target)
     CHECK.set(check)
@@ -166,8 +174,8 @@ def in_bank(family: tuple[int, int], monkeypatch: pytest.MonkeyPatch) -> int:
     return family[0]
 
 
-def found(target: str, node: NodeContext = NODE, **parameters: Any) -> touched.Touched:
-    return touched.touched(target, parameters, node)
+def found(target: str, node: NodeContext = NODE, parameters: Parameters | None = None) -> touched.Touched:
+    return touched.touched(target, parameters or Parameters(), node)
 
 
 def test_who_ends_a_process_touches_those_below_it(family: tuple[int, int], in_bank: int, tmp_path: Path) -> None:
@@ -176,8 +184,8 @@ def test_who_ends_a_process_touches_those_below_it(family: tuple[int, int], in_b
     assert found(f"process:{in_bank}") == both
     file = tmp_path / "pid"
     file.write_text(str(in_bank))
-    assert found("processes:all", pidFile=str(file)) == both
-    assert found("command:a", pidFile=str(file)) == both._replace(whole=True)
+    assert found("processes:all", parameters=ProcessSelection(pid_file=str(file))) == both
+    assert found("command:a", parameters=ProcessSelection(pid_file=str(file))) == both._replace(whole=True)
 
 
 def test_what_nobody_knows_more_about_is_the_whole_node() -> None:
@@ -189,8 +197,14 @@ def test_what_nobody_knows_more_about_is_the_whole_node() -> None:
 
 
 def test_the_network_of_the_node_leads_to_pods() -> None:
-    there = found("network:node", hosts=["10.1.0.0/16"])
+    there = found("network:node", parameters=NetworkParameters(hosts=["10.1.0.0/16"]))
     assert (there.whole, [str(one) for one in there.addresses]) == (True, ["10.1.0.0/16"])
+
+
+def test_the_name_servers_of_a_dns_fault_may_be_pods() -> None:
+    parameters = DnsFailureParameters(servers=["dns.test"]).with_remote_hosts(["10.1.0.53/32"])
+    addresses = found("network:node", parameters=parameters).addresses
+    assert [str(address) for address in addresses] == ["10.1.0.53/32"]
 
 
 # ---- whether it may be
@@ -337,7 +351,7 @@ def test_what_is_meant_for_a_pod_that_ends_meanwhile_is_not_done_to_the_node(
     monkeypatch.setattr(pods, "processes_of", lambda _: frozenset({2**30}))  # no process has this number
     node = NodeContext("a", (), pods=(Pod("shop", "web", SHOP, "app", "a"),))
     with pytest.raises(NotFound, match="has ended"):
-        build_fault(Host(InMemoryProxy(SteppedClock()), tmp_path), "cpu_load").resolve({}, node)
+        build_fault(Host(InMemoryProxy(SteppedClock()), tmp_path), "cpu_load").resolve(CpuLoadParameters(), node)
 
 
 def test_where_there_is_no_kubernetes_operators_may_touch_the_machine() -> None:

@@ -24,6 +24,7 @@ from raftchaos.faults.resources import marks
 from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.faults.uses import Use, undo_plan_of
 from raftchaos.model.faults import FAULTS
+from raftchaos.model.faults.custom import CustomParameters
 from tests.in_memory.proxy import InMemoryProxy
 from tests.unit.faults.executor_bench import undo_open
 
@@ -41,7 +42,7 @@ class Stage:
         for path in (self.folder, *self.folder.rglob("*")):
             path.chmod(0o755)
         self.flag = folder / "flag"
-        self.parameters = {"plugin": "maintenance-page", "arguments": {"file": str(self.flag)}}
+        self.parameters = CustomParameters(plugin="maintenance-page", arguments={"file": str(self.flag)})
         self.host = Host(proxy=InMemoryProxy(SystemClock()), data_dir=folder, plugins=self.folder)
         self.fault: Fault = build_fault(self.host, "custom")
 
@@ -172,7 +173,7 @@ def test_a_folder_that_others_could_exchange_is_not_used(stage: Stage) -> None:
 @pytest.mark.parametrize("name", ["other", "..", "maintenance-page/inject", ""])
 def test_only_what_is_there_by_its_name(stage: Stage, name: str) -> None:
     with pytest.raises(RaftchaosError) as error:
-        stage.fault.resolve({"plugin": name}, NODE)
+        stage.fault.resolve(stage.fault.decode({"plugin": name}), NODE)
     if name == "other":
         assert isinstance(error.value, NotFound)
         assert "it has: maintenance-page" in str(error.value)
@@ -232,7 +233,7 @@ async def test_a_package_brings_its_fault(loaded: dict[str, str], tmp_path: Path
     host = Host(proxy=InMemoryProxy(SystemClock()), data_dir=tmp_path)
     fault = build_fault(host, "flag_file")
     path = tmp_path / "flag"
-    parameters = {"path": str(path)}
+    parameters = fault.decode({"path": str(path)})
     (target,) = fault.resolve(parameters, NODE)
     await fault.inject(KEY, target, parameters, 1, 1e12)
     assert path.exists()

@@ -125,8 +125,8 @@ def test_the_kubelets_probes_are_spared_unless_the_experiment_means_them(data_di
         ((SPARED,), (known, sealed), (), ""),
     ):
         pods = tuple(replace(pod, probes=probes) for pod in pods_of(2))
-        (target,) = fault.resolve({}, NodeContext("node-1", (), disarmed, pods=pods))
-        assert (fault._pods.spared(target), fault.foretell({}, target)) == (spared, told)
+        (target,) = fault.resolve(fault.decode({}), NodeContext("node-1", (), disarmed, pods=pods))
+        assert (fault._pods.spared(target), fault.foretell(fault.decode({}), target)) == (spared, told)
 
 
 async def test_nor_from_its_answers_to_lookups(
@@ -144,9 +144,9 @@ async def test_nor_from_its_answers_to_lookups(
         SystemClock().boot(),
     )
     for number in (1, 2):
-        (target,) = fault.resolve(said, NodeContext("node-1", (), pods=pods_of(number)))
+        (target,) = fault.resolve(fault.decode(said), NodeContext("node-1", (), pods=pods_of(number)))
         fault.undo_steps("run#0", target)
-        await fault.inject("run#0", target, said, 1, now + 10)
+        await fault.inject("run#0", target, fault.decode(said), 1, now + 10)
     with pytest.raises(InjectionFailed, match="no answer in time"):
         await fault.renew(now + 20)
     assert reached == [2]

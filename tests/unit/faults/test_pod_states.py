@@ -14,6 +14,7 @@ from raftchaos.faults.pod_kill import make as pod_kill
 from raftchaos.faults.pod_states import PodStates, state_of
 from raftchaos.faults.uses import Use
 from raftchaos.kubernetes import GONE, Json, Kubernetes
+from raftchaos.model.parameters import Parameters
 from raftchaos.model.resolved import Pod
 from tests.in_memory.clock import SteppedClock
 from tests.in_memory.proxy import InMemoryProxy
@@ -75,5 +76,5 @@ async def test_nobody_looks_at_pods_that_the_fault_ends(tmp_path: Path) -> None:
     clock = SteppedClock()
     fault = pod_kill(Host(proxy=InMemoryProxy(clock), data_dir=tmp_path))
     states = PodStates(clock)
-    states.begin("run", [Use(0, fault, "pod:shop/web", {}, "key", 1)], [WEB])
+    states.begin("run", [Use(0, fault, "pod:shop/web", Parameters(), "key", 1)], [WEB])
     assert not states._runs

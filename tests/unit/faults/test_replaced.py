@@ -17,6 +17,7 @@ from raftchaos.faults.base import Host
 from raftchaos.faults.executor import FaultExecutor
 from raftchaos.faults.replaced import Followed, followed
 from raftchaos.faults.uses import Use
+from raftchaos.model.parameters import Parameters
 from raftchaos.model.resolved import Pod, ResolvedFault, ResolvedStep
 from tests.in_memory.clock import SteppedClock
 from tests.in_memory.proxy import InMemoryProxy
@@ -50,7 +51,7 @@ def test_a_process_that_ends_before_its_fault_is_on_has_ended(
         pause(tmp_path, "one", sleepers[0]),
         build_fault(Host(InMemoryProxy(SteppedClock()), tmp_path), "process_pause"),
     )
-    use = Use(0, fault, f"process:{sleepers[0].pid}", {}, f"{FIRST}#0", 7)
+    use = Use(0, fault, f"process:{sleepers[0].pid}", Parameters(), f"{FIRST}#0", 7)
     before = followed(FIRST, step, [use], ())
     assert before is not None
     assert not before.ended()

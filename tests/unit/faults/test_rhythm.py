@@ -17,9 +17,13 @@ from raftchaos.core import reasons
 from raftchaos.errors import InjectionFailed, Refused
 from raftchaos.faults.base import Host, Lost, NodeContext
 from raftchaos.faults.executor import FaultExecutor
-from raftchaos.faults.rhythm import beats, without_rhythm
+from raftchaos.faults.rhythm import beats
 from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.faults.undo_records import Step
+from raftchaos.faults.uses import undo_parameters
+from raftchaos.model.faults.custom import CustomParameters
+from raftchaos.model.fitting import read
+from raftchaos.model.parameters import Every, FaultParameters, OneShotParameters, Parameters, Pulse
 from raftchaos.model.resolved import ResolvedFault, ResolvedStep
 from raftchaos.model.runs import AWAY
 from tests.in_memory.proxy import InMemoryProxy
@@ -54,17 +58,20 @@ class Recording:
     def why_not(self) -> str:
         return ""
 
-    def resolve(self, parameters: Mapping[str, Any], node: NodeContext) -> tuple[str, ...]:
+    def decode(self, parameters: Mapping[str, Any]) -> Parameters:
+        return read(OneShotParameters if self.kind == "oneShot" else FaultParameters, parameters)
+
+    def resolve(self, parameters: Parameters, node: NodeContext) -> tuple[str, ...]:
         return ("thing:one",)
 
-    def foretell(self, parameters: Mapping[str, Any], target: str) -> str:
+    def foretell(self, parameters: Parameters, target: str) -> str:
         return ""
 
     def undo_steps(self, key: str, target: str) -> list[Step]:
         return []
 
-    async def inject(self, key: str, target: str, parameters: Mapping[str, Any], seed: int, lease_end: float) -> None:
-        assert not {"pulse", "every"} & parameters.keys()
+    async def inject(self, key: str, target: str, parameters: Parameters, seed: int, lease_end: float) -> None:
+        assert isinstance(parameters, Parameters)
         assert self.journal is not None
         self.locked.append(not self.journal.try_lock())
         self._call("inject")
@@ -163,14 +170,19 @@ def pulse(active: float, dormant: float, delay: float = 0.0) -> dict[str, float]
 
 
 def test_the_beats_of_the_same_seed_are_the_same() -> None:
-    every = {"every": {"meanSeconds": 10.0}}
+    every = Every(mean_seconds=10.0)
     first, again, other = (list(itertools.islice(beats(every, seed) or (), 500)) for seed in (3, 3, 4))
     assert first == again != other
     assert first[0] == (0.0, 0.0)
     assert 8 < sum(beat.wait for beat in first) / 499 < 12
-    assert list(itertools.islice(beats({"pulse": pulse(1, 2, 3)}, 1) or (), 3)) == [(3, 1), (2, 1), (2, 1)]
-    assert beats({"latencyMs": 1.0}, 1) is None
-    assert without_rhythm({"a": 1, "pulse": {}, "every": {}}) == {"a": 1}
+    delayed = Pulse(active_seconds=1, dormant_seconds=2, initial_delay_seconds=3)
+    assert list(itertools.islice(beats(delayed, 1) or (), 3)) == [(3, 1), (2, 1), (2, 1)]
+    assert beats(None, 1) is None
+
+
+def test_an_undo_step_gets_plain_parameters_without_the_pulse() -> None:
+    parameters = CustomParameters(plugin="page", pulse=Pulse(active_seconds=1, dormant_seconds=2))
+    assert undo_parameters(parameters) == {"plugin": "page", "arguments": {}}
 
 
 async def test_a_pulse_comes_and_goes_under_one_record(bench: Bench) -> None:

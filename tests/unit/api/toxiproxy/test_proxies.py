@@ -8,6 +8,7 @@ from typing import Any
 from urllib.parse import quote
 
 import pytest
+from msgspec import convert
 
 from raftchaos.agent.proxies import NodeProxies
 from raftchaos.api.toxiproxy.collection import Collection
@@ -16,6 +17,7 @@ from raftchaos.api.toxiproxy.toxics import DISABLED
 from raftchaos.core.service_records import ProxyRecord
 from raftchaos.errors import Conflict, ProxyUnavailable
 from raftchaos.http_client import http_session
+from raftchaos.model.faults import FAULTS
 from raftchaos.model.names import is_proxy_name
 from raftchaos.peer.caller_proxies import PeerCallerProxies
 from tests.unit.api.toxiproxy.conftest import UP, Api
@@ -56,7 +58,10 @@ async def test_a_proxy_that_is_disabled_refuses_and_is_a_fault_that_ends(api: Ap
     await api.create()
     made = (await api.call("PATCH", "/proxies/web", {"enabled": False}))[1]
     assert made["enabled"] is False
-    assert api.proxy.on() == [(wanted.type, wanted.parameters) for wanted in DISABLED]
+    for (fault_type, parameters), expected in zip(api.proxy.on(), DISABLED, strict=True):
+        parameter_class = FAULTS[expected.type].parameters
+        assert fault_type == expected.type
+        assert convert(parameters, parameter_class) == convert(expected.parameters, parameter_class)
     assert (await api.call("PATCH", "/proxies/web", {"listen": made["listen"]}))[1] == made
     assert (await api.call("POST", "/proxies/web", {"enabled": True}))[1]["enabled"] is True
     assert api.proxy.faults == {}
