@@ -7,12 +7,11 @@ https://www.postgresql.org/docs/current/protocol-flow.html
 from __future__ import annotations
 
 import asyncio
-import base64
 import contextlib
 import hashlib
-import hmac
-import secrets
 from typing import Final
+
+from scramp import ScramClient, ScramException
 
 from raftchaos import limits
 from raftchaos.model.load import LoadParameters
@@ -22,7 +21,9 @@ from raftchaos.probes.ledgers.store import KEPT, Line, Refusal, Spoken, number_i
 _PORT: Final = 5432
 _TLS: Final = b"\0\0\0\x08\x04\xd2\x16\x2f"
 _OK, _CLEAR, _MD5, _SASL, _SASL_MORE, _SASL_END = 0, 3, 5, 10, 11, 12  # what a server asks of a login
-_ROUNDS: Final = 100_000  # of SCRAM, which nothing interrupts; servers ask for 4 096
+_SCRAM_MECHANISM: Final = "SCRAM-SHA-256"
+_SCRAM_USER: Final = "raftchaos"  # PostgreSQL ignores it in favor of the user in the startup message.
+_MAX_SCRAM_ITERATIONS: Final = 100_000  # Key derivation blocks the event loop. Servers ask for 4,096 by default.
 _PREPARE: Final = f"""DO $$ BEGIN
 IF to_regclass('raftchaos_ledger') IS NULL THEN
     PERFORM pg_advisory_xact_lock(hashtext('raftchaos_ledger'));
@@ -77,31 +78,46 @@ class PostgreSql(Spoken):
         elif asked == _MD5:
             stored = hashlib.md5(password + self.user.encode(), usedforsecurity=False).hexdigest().encode()
             _send(line, b"p", b"md5%s\0" % hashlib.md5(stored + data, usedforsecurity=False).hexdigest().encode())
-        elif asked == _SASL and b"SCRAM-SHA-256\0" in data:
-            await _scram(line, password)
+        elif asked == _SASL and _SCRAM_MECHANISM.encode() in data.split(b"\0"):
+            await _authenticate_with_scram(line, self.password)
         elif asked != _OK:
             raise Refusal("it asks for another login than a password")
 
 
-async def _scram(line: Line, password: bytes) -> None:
-    """RFC 5802 and 7677, without channel binding."""
-    nonce = secrets.token_hex(16).encode()
-    first = b"n=,r=" + nonce
-    _send(line, b"p", b"SCRAM-SHA-256\0" + (3 + len(first)).to_bytes(4) + b"n,," + first)
-    asked, challenge = await _asked(line)
-    said = {part[:1]: part[2:] for part in challenge.split(b",")}
-    rounds = int(said.get(b"i", 0))
-    if asked != _SASL_MORE or not said.get(b"r", b"").startswith(nonce) or not 0 < rounds <= _ROUNDS:
-        raise Refusal("its SCRAM challenge is not valid")
-    salted = hashlib.pbkdf2_hmac("sha256", password, base64.b64decode(said.get(b"s", b"")), rounds)
-    key, last = hmac.digest(salted, b"Client Key", "sha256"), b"c=biws,r=" + said[b"r"]
-    whole = b",".join((first, challenge, last))
-    signature = hmac.digest(hashlib.sha256(key).digest(), whole, "sha256")
-    proof = bytes(one ^ other for one, other in zip(key, signature, strict=True))
-    _send(line, b"p", last + b",p=" + base64.b64encode(proof))
-    expected = base64.b64encode(hmac.digest(hmac.digest(salted, b"Server Key", "sha256"), whole, "sha256"))
-    if await _asked(line) != (_SASL_END, b"v=" + expected):
-        raise Refusal("it does not know the password")
+async def _authenticate_with_scram(line: Line, password: str) -> None:
+    """Log in with SCRAM-SHA-256 (RFC 5802 and RFC 7677), without channel binding.
+
+    Raises:
+        Refusal: The server rejects the password, sends an invalid challenge, or cannot prove that it knows the
+            password.
+    """
+    try:
+        client = ScramClient([_SCRAM_MECHANISM], _SCRAM_USER, password)
+    except ScramException as error:
+        raise Refusal("the password contains a character that SCRAM does not allow") from error
+    client_first = client.get_client_first().encode()
+    _send(line, b"p", _SCRAM_MECHANISM.encode() + b"\0" + len(client_first).to_bytes(4) + client_first)
+
+    try:
+        client.set_server_first(await _read_scram_message(line, _SASL_MORE))
+    except ScramException as error:
+        raise Refusal(f"its SCRAM challenge is not valid: {error}") from error
+    if int(client.iterations) > _MAX_SCRAM_ITERATIONS:
+        raise Refusal(f"its SCRAM challenge is not valid: it asks for more than {_MAX_SCRAM_ITERATIONS} iterations")
+    _send(line, b"p", client.get_client_final().encode())
+
+    try:
+        client.set_server_final(await _read_scram_message(line, _SASL_END))
+    except ScramException as error:
+        raise Refusal("it does not know the password") from error
+
+
+async def _read_scram_message(line: Line, expected_code: int) -> str:
+    """Return the server's next SCRAM message. Raise ScramException if the server skips this step of the exchange."""
+    code, payload = await _asked(line)
+    if code != expected_code:
+        raise ScramException(f"expected the authentication code {expected_code}, got {code}")
+    return payload.decode(errors="replace")
 
 
 def _send(line: Line, kind: bytes, body: bytes) -> None:
