@@ -12,7 +12,6 @@ from raftchaos import limits
 from raftchaos.api.compared import faults_on, other_faults, side_of
 from raftchaos.api.context import Context, answer, look
 from raftchaos.api.requests import number_parameter
-from raftchaos.api.responses import JsonResponse
 from raftchaos.api.tasks_view import find_task
 from raftchaos.core.service_records import Need
 from raftchaos.errors import UsageError
@@ -127,7 +126,7 @@ async def comparison(context: Context, request: web.Request) -> web.StreamRespon
 
 
 async def _asked(context: Context, what: str, **fields: Any) -> web.StreamResponse:
-    return JsonResponse(await context.services.analyst.ask(what, **fields))
+    return web.json_response(body=await context.services.analyst.ask(what, **fields))
 
 
 def _step(request: web.Request, start: float, end: float) -> int | None:

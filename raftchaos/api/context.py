@@ -12,7 +12,6 @@ import msgspec
 from aiohttp import web
 
 from raftchaos.api.requests import number_parameter, wants_strong
-from raftchaos.api.responses import JsonResponse
 from raftchaos.api.views import envelope, staleness
 from raftchaos.clock import Clock
 from raftchaos.core.resilience import ResilienceHistory
@@ -105,4 +104,4 @@ def answer(data: Any, *, status: int = 200, headers: dict[str, str] | None = Non
     except UnicodeEncodeError:  # a file name on this machine may not be valid text
         plain = json.dumps(msgspec.to_builtins(data), ensure_ascii=False, separators=(",", ":"))
         body = plain.encode("utf-8", "replace")
-    return JsonResponse(body, status=status, headers=headers)
+    return web.json_response(body=body, status=status, headers=headers)

@@ -9,7 +9,6 @@ from aiohttp import web
 
 from raftchaos.api.context import Context
 from raftchaos.api.reads import no_node
-from raftchaos.api.responses import JsonResponse
 from raftchaos.api.route import RouteHandler
 from raftchaos.errors import Unreachable
 from raftchaos.http_server.bodies import data_of
@@ -35,6 +34,6 @@ def of_node(handler: RouteHandler) -> RouteHandler:
             raise no_node(node)
         if _PASSED in request.query:
             raise Unreachable(f"the address of {node} leads to {services.name}", hint="start its peer with --advertise")
-        return JsonResponse(await services.peers.pass_on(node, request.method, target, body))
+        return web.json_response(body=await services.peers.pass_on(node, request.method, target, body))
 
     return there

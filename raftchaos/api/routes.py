@@ -26,7 +26,6 @@ from raftchaos.api import (
 )
 from raftchaos.api.context import Context
 from raftchaos.api.other_node import of_node
-from raftchaos.api.responses import JsonResponse
 from raftchaos.api.route import Route, RouteHandler
 from raftchaos.model.api import access as tokens
 from raftchaos.model.api import analytics as findings
@@ -87,7 +86,7 @@ def _api(method: str, path: str, role: Role, handler: RouteHandler, answer: Any 
 
 async def _openapi(context: Context, request: web.Request) -> web.StreamResponse:
     """Return this table as an OpenAPI document."""
-    return JsonResponse(_description())
+    return web.json_response(body=_description())
 
 
 @cache

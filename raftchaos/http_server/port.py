@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import os
 import resource
@@ -28,7 +27,6 @@ log = logging.getLogger(__name__)
 SHUTDOWN: Final = 2.0  # seconds for requests in progress when the port closes
 BACKLOG: Final = 512
 HANDSHAKES: Final = 256  # TLS handshakes at the same time
-PATHS: Final = 256  # whose route is cached
 _PART: Final = 8  # of the file descriptors: a full port leaves enough for other ports, Raft and files
 _NEWCOMERS: Final = 16  # one in this many places is for connections that have not had time to say who calls
 
@@ -39,26 +37,16 @@ NO_TLS: Final = (
 )
 
 
-class _Request(web.Request):
-    """A request with the parameters of its path."""
-
-    ATTRS = web.Request.ATTRS | {"match_info"}
-    match_info: web.UrlMappingMatchInfo = None  # type: ignore[assignment]  # aiohttp's is set by its Application only
-
-
 class HttpPort:
-    """Serves the routes of `router`. `listen` or `listen_local` once, and `close` once.
+    """An aiohttp application behind a listener that limits its connections.
 
-    An `aiohttp.web.Application` would do the same, but slower: it looks up the route for every request, and wraps its
-    handler for nested applications.
+    Add the routes to `router`, then call `listen` or `listen_local` once, and `close` once.
     """
 
     def __init__(self, middleware: Middleware) -> None:
-        self.router = web.UrlDispatcher()
-        """Takes the routes before they are served."""
-        self._middleware = middleware
-        self._found: dict[tuple[str, str], web.UrlMappingMatchInfo] = {}  # by method and path
-        self._runner: web.ServerRunner | None = None
+        self._application = web.Application(middlewares=[middleware])
+        self.router = self._application.router
+        self._runner: web.AppRunner | None = None
         self._server: web.Server | None = None
         self._listener: TlsListener | None = None
         self._callers: dict[web.RequestHandler, str] = {}  # whose connection it is, the most recently used last
@@ -96,18 +84,17 @@ class HttpPort:
             await self._runner.cleanup()
 
     async def _open(self, tls: ssl.SSLContext | None) -> TlsListener:
-        self.router.freeze()
-        self._server = web.Server(
-            self._answer,  # type: ignore[arg-type]  # its requests are those of `request_factory`
-            request_factory=partial(_Request, loop=asyncio.get_running_loop()),
+        self._runner = web.AppRunner(
+            self._application,
             access_log=None,
             logger=http_log(),
             keepalive_timeout=_HTTP_IDLE,
             lingering_time=_REST,
-            auto_decompress=False,  # before anybody has looked at who calls
+            auto_decompress=False,  # aiohttp would decompress a body before its sender is authenticated.
+            shutdown_timeout=SHUTDOWN,
         )
-        self._runner = web.ServerRunner(self._server, shutdown_timeout=SHUTDOWN)
         await self._runner.setup()
+        self._server = self._runner.server
         self._listener = TlsListener(
             tls,
             self._connected,
@@ -117,20 +104,6 @@ class HttpPort:
             plain=NO_TLS if tls is not None else b"",
         )
         return self._listener
-
-    async def _answer(self, request: _Request) -> web.StreamResponse:
-        place = request.method, request.rel_url.raw_path
-        match = self._found.get(place)
-        if match is None:
-            match = await self.router.resolve(request)
-            if match.http_exception is None:
-                if len(self._found) >= PATHS:
-                    self._found.clear()
-                self._found[place] = match
-        request.match_info = match
-        if "Expect" in request.headers:
-            await match.expect_handler(request)
-        return await self._middleware(request, match.handler)
 
     def _connected(self) -> web.RequestHandler:
         """The protocol for a new connection."""
