@@ -25,8 +25,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.load import cpu
 from benchmarks.report import machine, show, table
+from raftchaos.blocking_http import BlockingConnection, HttpEndpoint
 from raftchaos.identity.local import socket_of
-from raftchaos.subprocesses.launch import LocalConnection
 from tests.system.harness import ApiError, Cluster, PeerProcess
 
 COMMITS = 50
@@ -52,7 +52,7 @@ def commits(peer: PeerProcess) -> list[float]:
     path = socket_of(address)
     assert path is not None
     found = []
-    with contextlib.closing(LocalConnection(path, address, timeout=10)) as connection:
+    with contextlib.closing(BlockingConnection(HttpEndpoint(address, unix_socket=path), timeout=10)) as connection:
         for _ in range(COMMITS):
             began = time.perf_counter()
             connection.request("POST", WRITE, "{}", {"Content-Type": "application/json"})

@@ -1,4 +1,4 @@
-"""How all but `client`, which uses h11, ask over HTTP: a request is sent once.
+"""The asynchronous HTTP client, built on aiohttp, which sends each request once. See also `blocking_http`.
 
 aiohttp sends GET, PUT, DELETE and others a second time when a connection ends without an answer. Code that counts
 attempts, or wants to know whether his own did something, must not be deceived so; who wants a repeat makes it himself.

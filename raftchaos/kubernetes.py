@@ -6,17 +6,16 @@ since the reaper reverts faults with it; whoever has a loop calls it in a thread
 
 from __future__ import annotations
 
-import http.client
 import json
 import os
 import ssl
 from collections.abc import Mapping
-from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlencode, urlsplit
 
+from raftchaos.blocking_http import HttpEndpoint, fetch
 from raftchaos.errors import ApiServerFailed, UsageError
 
 if TYPE_CHECKING:
@@ -145,17 +144,21 @@ class Kubernetes:
     def ask(self, method: str, path: str, body: object = None, kind: str = "application/json") -> Json:
         """Send one request, with a body of plain data; returns the answer. Raises ApiServerFailed."""
         try:
-            headers = {**self.credentials(), "Content-Type": kind}
-            with closing(self._connection()) as connection:
-                target = urlsplit(self.url).path + path
-                connection.request(method, target, None if body is None else json.dumps(body), headers)
-                answer = connection.getresponse()
-                status, data = answer.status, answer.read(self.largest)
-        except (OSError, ValueError, http.client.HTTPException) as error:
+            url = urlsplit(self.url)
+            response = fetch(
+                HttpEndpoint(url.netloc, self.tls()),
+                method,
+                url.path + path,
+                headers={**self.credentials(), "Content-Type": kind},
+                body=None if body is None else json.dumps(body).encode(),
+                timeout=self.patience,
+                max_bytes=self.largest,
+            )
+        except (OSError, ValueError) as error:
             raise self.failed(str(error) or type(error).__name__) from error
-        if status >= 300:
-            raise refusal(status, data)
-        return parsed(data)
+        if response.status >= 300:
+            raise refusal(response.status, response.body)
+        return parsed(response.body)
 
     def credentials(self) -> dict[str, str]:
         """The headers that say who asks; read each time, as the token is renewed every hour. Raises OSError."""
@@ -170,9 +173,3 @@ class Kubernetes:
     def failed(self, why: str) -> ApiServerFailed:
         """The error for a request without an answer."""
         return ApiServerFailed(f"the API server at {self.url}: {why}")
-
-    def _connection(self) -> http.client.HTTPConnection:
-        where, context = urlsplit(self.url), self.tls()
-        if context is None:
-            return http.client.HTTPConnection(where.hostname or "", where.port, timeout=self.patience)
-        return http.client.HTTPSConnection(where.hostname or "", where.port, timeout=self.patience, context=context)

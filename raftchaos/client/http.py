@@ -1,6 +1,7 @@
-"""HTTP/1.1 for the client: kept connections, on which a request is never sent twice.
+"""Pooled connections for the typed client: an asyncio interface to the blocking HTTP client.
 
-h11 speaks the protocol. A library that also opens connections takes longer to import than a whole request.
+Importing aiohttp would double the start-up time of a command such as `raftchaos status`. The typed client therefore
+runs `raftchaos.blocking_http` in threads. A request is never sent twice.
 """
 
 from __future__ import annotations
@@ -8,21 +9,20 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping
+import threading
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
-from pathlib import Path
-from typing import Final
-
-import h11
-from msgspec import Struct
+from typing import Any, Final, TypeVar
 
 from raftchaos.address import parse_address
+from raftchaos.blocking_http import BlockingConnection, HttpEndpoint, ResponseTooLargeError
 from raftchaos.errors import TooLarge
+from raftchaos.subprocesses.apart import Apart
+
+T = TypeVar("T")
 
 NO_PEER: Final = "is this the API address of a raftchaos peer?"
-_PIECE: Final = 64 * 1024  # bytes of one read
 _NEXT_ADDRESS: Final = 0.25  # seconds until the next address of a name is tried beside a silent one (RFC 8305)
-_GOODBYE: Final = 0.1  # seconds for a TLS peer to confirm the end
 _IDLE: Final = 15.0  # seconds: a peer may be about to close a connection that was idle for longer
 
 
@@ -34,138 +34,139 @@ class NoAnswer(Exception):
     """The connection ended before the whole answer came; whether the request took effect is unknown."""
 
 
-class Place(Struct, frozen=True):
-    """Where to connect: HOST:PORT, over TLS if there is a context for it, or through a Unix socket instead."""
-
-    address: str
-    tls: ssl.SSLContext | None = None
-    unix: Path | None = None
-
-
 class Connection:
-    """A connection to a peer, for one request at a time."""
+    """A connection to a peer, for one request at a time.
 
-    def __init__(self, place: Place, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self.place = place
-        self._reader, self._writer = reader, writer
-        self._http = h11.Connection(h11.CLIENT)
+    Every blocking step runs in a thread of its own, so a frozen peer cannot delay requests to other peers. The caller
+    bounds each step with `asyncio.timeout` and then calls `close`, which also ends a step that is still blocked.
+    """
+
+    def __init__(self, endpoint: HttpEndpoint) -> None:
+        self._http = BlockingConnection(endpoint, timeout=None)
+        self._http.auto_open = False  # A thread that starts after `close` must not reconnect.
+        self._thread = Apart("the request")
+        self._http_lock = threading.Lock()
+        # A duplicate of the socket, through which `close` interrupts the thread. http.client may close the original
+        # at any moment, after which its file descriptor could belong to another connection.
+        self._interrupt_socket: socket.socket | None = None
         self.headers: dict[str, str] = {}
-        """Of the last answer; their names are in lower case."""
+        """The headers of the last response, with names in lower case."""
 
     @classmethod
-    async def open(cls, place: Place, timeout: float) -> Connection:
-        """Connects within `timeout` seconds. Raises ConnectError."""
+    async def open(cls, endpoint: HttpEndpoint, timeout: float) -> Connection:
+        """Connect within `timeout` seconds, including the TLS handshake. Raise ConnectError on failure."""
+        connection = cls(endpoint)
         try:
             async with asyncio.timeout(timeout):
-                if place.unix is not None:
-                    return cls(place, *await asyncio.open_unix_connection(place.unix))
-                from aiohappyeyeballs import start_connection  # most commands use the Unix socket
+                await connection._connect(endpoint)
+        except BaseException as error:
+            connection.close()
+            if isinstance(error, OSError):
+                raise ConnectError(str(error)) from error
+            raise
+        return connection
 
-                host, port = parse_address(place.address)
-                found = await asyncio.get_running_loop().getaddrinfo(host.encode(), port, type=socket.SOCK_STREAM)
-                sock = await start_connection(found, happy_eyeballs_delay=_NEXT_ADDRESS)
-                name = host if place.tls is not None else None
-                return cls(place, *await asyncio.open_connection(sock=sock, ssl=place.tls, server_hostname=name))
-        except (OSError, TimeoutError) as error:
-            raise ConnectError(str(error)) from error
+    async def _connect(self, endpoint: HttpEndpoint) -> None:
+        loop = asyncio.get_running_loop()
+        if endpoint.unix_socket is not None:
+            sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+            self._http.sock = sock  # From here on, `close` releases it.
+            await loop.sock_connect(sock, str(endpoint.unix_socket))
+        else:
+            from aiohappyeyeballs import start_connection  # Imported late: most commands use the Unix socket.
+
+            host, port = parse_address(endpoint.address)
+            addresses = await loop.getaddrinfo(host.encode(), port, type=socket.SOCK_STREAM)
+            sock = await start_connection(addresses, happy_eyeballs_delay=_NEXT_ADDRESS)
+            self._http.sock = sock
+        self._interrupt_socket = sock.dup()
+        self._http.use_socket(sock)
+        if endpoint.tls is not None:
+            await self._run_in_thread(self._http.handshake)
 
     async def ask(self, method: str, target: str, headers: Mapping[str, str], body: bytes = b"") -> int:
-        """Sends a request and returns the status of its answer, whose body follows. Raises NoAnswer."""
-        every = {"Host": self.place.address, "User-Agent": "raftchaos", **headers}
-        if body or method in ("POST", "PUT"):
-            every["Content-Length"] = str(len(body))
-        request = h11.Request(method=method, target=target, headers=list(every.items()))
-        sent = [self._http.send(event) for event in (request, h11.Data(data=body), h11.EndOfMessage())]
+        """Send a request and return the status of the response, whose body is still unread. Raise NoAnswer."""
         try:
-            self._writer.write(b"".join(part for part in sent if part))
-            await self._writer.drain()
+            response = await self._run_in_thread(self._http.send_request, method, target, headers, body or None)
         except OSError as error:
             raise NoAnswer(str(error)) from error
-        while not isinstance(event := await self._event(), h11.Response):
-            pass  # an informational one comes before it
-        self.headers = {name.decode(): value.decode("latin-1") for name, value in event.headers}
-        return event.status_code
+        self.headers = {name.lower(): value for name, value in response.getheaders()}
+        return response.status
 
     async def body(self) -> AsyncGenerator[bytes, None]:
-        """The body of the answer as it comes. Raises NoAnswer if it ends too early."""
-        while not isinstance(event := await self._event(), h11.EndOfMessage):
-            if isinstance(event, h11.Data):
-                yield bytes(event.data)
+        """Yield the response body as it arrives. Raise NoAnswer if it ends early."""
+        try:
+            while chunk := await self._run_in_thread(self._http.read_chunk):
+                yield chunk
+        except OSError as error:
+            raise NoAnswer(str(error)) from error
 
-    async def read(self, most: int) -> bytes:
-        """The whole body. Raises NoAnswer, and TooLarge for more than `most` bytes."""
-        data = bytearray()
-        async for piece in self.body():
-            data += piece
-            if len(data) > most:
-                raise TooLarge(f"found an answer of more than {most} bytes", hint=NO_PEER)
-        return bytes(data)
+    async def read(self, max_bytes: int) -> bytes:
+        """Return the whole response body. Raise NoAnswer if it ends early, and TooLarge if it exceeds `max_bytes`."""
+        try:
+            return await self._run_in_thread(self._http.read_body, max_bytes)
+        except ResponseTooLargeError as error:
+            raise TooLarge(str(error), hint=NO_PEER) from error
+        except OSError as error:
+            raise NoAnswer(str(error)) from error
 
     @property
     def certificate(self) -> bytes:
-        """Of the TLS server, as DER."""
-        shown: bytes = self._writer.get_extra_info("ssl_object").getpeercert(True)
-        return shown
+        """The certificate of the TLS server, in DER format."""
+        assert isinstance(self._http.sock, ssl.SSLSocket), "the connection does not use TLS"
+        certificate = self._http.sock.getpeercert(binary_form=True)
+        assert certificate is not None, "a TLS server always presents a certificate"
+        return certificate
 
-    async def _event(self) -> h11.Event:
-        try:
-            while not isinstance(event := self._http.next_event(), h11.Event):
-                self._http.receive_data(await self._reader.read(_PIECE))
-        except OSError as error:
-            raise NoAnswer(str(error)) from error
-        except h11.RemoteProtocolError as error:  # its text is about the inside of h11
-            raise NoAnswer("its answer was cut off, or is not HTTP") from error
-        if isinstance(event, h11.ConnectionClosed):
-            raise NoAnswer("the connection was closed without an answer")
-        return event
+    def is_reusable(self) -> bool:
+        """Return whether the connection can carry another request."""
+        return not self._thread.busy and self._http.is_reusable()
 
-    def reusable(self) -> bool:
-        """Whether it can take another request: the last one has its whole answer, and the peer has not closed."""
-        whole = self._http.our_state is h11.DONE and self._http.their_state is h11.DONE
-        if whole and not self._http.trailing_data[0]:  # otherwise the rest would be taken for the next answer
-            self._http.start_next_cycle()
-        return self._http.our_state is h11.IDLE and not self._reader.at_eof() and not self._writer.is_closing()
+    def close(self) -> None:
+        """Close the connection at once, interrupting any request in progress."""
+        if self._interrupt_socket is not None:
+            with self._interrupt_socket, suppress(OSError):  # The peer may have reset the connection already.
+                self._interrupt_socket.shutdown(socket.SHUT_RDWR)
+        with self._http_lock:  # The shutdown has woken the thread, which releases the lock without blocking again.
+            self._http.close()
 
-    async def close(self) -> None:
-        """Closes it, whatever is under way."""
-        self._writer.close()
-        try:
-            with suppress(OSError, TimeoutError):
-                async with asyncio.timeout(_GOODBYE):
-                    await self._writer.wait_closed()
-        finally:
-            # Otherwise the socket stays open while a TLS peer does not confirm the end, and may outlive the loop.
-            self._writer.transport.abort()
+    async def _run_in_thread(self, function: Callable[..., T], *arguments: Any) -> T:
+        def call_with_lock() -> T:
+            with self._http_lock:
+                return function(*arguments)
+
+        return await self._thread.run(call_with_lock)
 
 
 class Pool:
-    """Connections that are kept between requests. `close` when done; it may be used again."""
+    """Connections that are kept open between requests. A pool may be used again after `close`."""
 
     def __init__(self) -> None:
-        self._idle: dict[Place, list[tuple[float, Connection]]] = {}
+        self._idle: dict[HttpEndpoint, list[tuple[float, Connection]]] = {}
 
     @asynccontextmanager
-    async def connection(self, place: Place, timeout: float) -> AsyncIterator[Connection]:
-        """A connection for one request; a new one is made within `timeout` seconds. Raises ConnectError."""
-        connection = await self._kept(place) or await Connection.open(place, timeout)
+    async def connection(self, endpoint: HttpEndpoint, timeout: float) -> AsyncIterator[Connection]:
+        """Lend a connection for one request, opening one within `timeout` seconds if needed. Raise ConnectError."""
+        connection = self._take_idle(endpoint) or await Connection.open(endpoint, timeout)
         try:
             yield connection
         finally:
-            if connection.reusable():
-                self._idle.setdefault(place, []).append((asyncio.get_running_loop().time(), connection))
+            if connection.is_reusable():
+                self._idle.setdefault(endpoint, []).append((asyncio.get_running_loop().time(), connection))
             else:
-                await connection.close()
+                connection.close()
 
-    async def _kept(self, place: Place) -> Connection | None:
-        while idle := self._idle.get(place):
-            since, connection = idle.pop()
-            if connection.reusable() and asyncio.get_running_loop().time() - since < _IDLE:
+    def _take_idle(self, endpoint: HttpEndpoint) -> Connection | None:
+        while idle_connections := self._idle.get(endpoint):
+            idle_since, connection = idle_connections.pop()
+            if connection.is_reusable() and asyncio.get_running_loop().time() - idle_since < _IDLE:
                 return connection
-            await connection.close()
+            connection.close()
         return None
 
-    async def close(self) -> None:
-        """Closes all that are idle."""
-        while self._idle:
-            for _, connection in self._idle.popitem()[1]:
-                await connection.close()
+    def close(self) -> None:
+        """Close all idle connections."""
+        for idle_connections in self._idle.values():
+            for _, connection in idle_connections:
+                connection.close()
+        self._idle.clear()

@@ -15,6 +15,7 @@ from msgspec import Struct, field
 
 from raftchaos import limits
 from raftchaos.address import DEFAULT_API, INSECURE, parse_peers
+from raftchaos.blocking_http import EmptyResponseError
 from raftchaos.client.http import NO_PEER, ConnectError, NoAnswer, Pool
 from raftchaos.client.ways import Credentials, NotSent, Ways
 from raftchaos.errors import (
@@ -92,7 +93,7 @@ class Transport:
 
     async def close(self) -> None:
         """Closes the connections; the next call opens new ones."""
-        await self._pool.close()
+        self._pool.close()
 
     @property
     def first(self) -> str:
@@ -233,7 +234,7 @@ def _words(error: BaseException) -> str:
 
     if isinstance(error, TimeoutError):
         return "no answer in time"
-    if isinstance(error, NoAnswer):
+    if isinstance(error, EmptyResponseError):
         return (
             "it closed the connection without an answer: this may be its Raft port (the API is at 7480 by default), "
             "or it wants TLS: log in with `raftchaos login`"

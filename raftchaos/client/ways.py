@@ -12,7 +12,7 @@ from typing import Final
 from msgspec import Struct
 
 from raftchaos.address import is_loopback, parse_address
-from raftchaos.client.http import Place
+from raftchaos.blocking_http import HttpEndpoint
 from raftchaos.errors import RaftchaosError, Refused, Unreachable, UsageError
 from raftchaos.identity.local import peers_here, socket_of, was_killed
 
@@ -69,13 +69,13 @@ class Ways:
         self._credentials = credentials
         self._tls: ssl.SSLContext | None = None
 
-    async def to(self, address: str) -> tuple[Place, dict[str, str]]:
+    async def to(self, address: str) -> tuple[HttpEndpoint, dict[str, str]]:
         """Where to reach the peer at `HOST:PORT`, and the headers that identify the caller. Raises NotSent, and Refused
         if it is of another cluster."""
         caller = self._credentials
         if caller is not None and not caller.insecure and caller.socket is None:
             headers = {"Authorization": f"Bearer {caller.token}"} if caller.token else {}
-            return Place(address, tls=await self._context(address, caller)), headers
+            return HttpEndpoint(address, tls=await self._context(address, caller)), headers
         socket = socket_of(address) if caller is None or caller.insecure else caller.socket
         if socket is None and caller is None:
             if was_killed(address):
@@ -92,7 +92,7 @@ class Ways:
                 hint=meant or f"write http://{address} if it runs with --insecure, or use `raftchaos login {address}`",
                 details=details,
             )
-        return Place(address, unix=socket), {}
+        return HttpEndpoint(address, unix_socket=socket), {}
 
     async def _context(self, address: str, credentials: Credentials) -> ssl.SSLContext:
         if credentials.context is not None:

@@ -13,7 +13,8 @@ import msgspec
 
 from raftchaos import limits
 from raftchaos.address import format_address, is_loopback, parse_address
-from raftchaos.client.http import ConnectError, Connection, NoAnswer, Place
+from raftchaos.blocking_http import HttpEndpoint
+from raftchaos.client.http import ConnectError, Connection, NoAnswer
 from raftchaos.errors import NotFound, Refused, Unreachable, UsageError, error_of_problem
 from raftchaos.identity.certificates import fingerprint_of, pem_of, split
 from raftchaos.identity.joining import HANDSHAKE, authority_of
@@ -91,7 +92,7 @@ def _of_token(trusted: bytes, token: JoinToken) -> bytes:
 
 async def _ask(where: str, context: ssl.SSLContext, token: JoinToken, body: JoinBody, now: float) -> JoinAnswer:
     try:
-        connection = await Connection.open(Place(where, context), HANDSHAKE)
+        connection = await Connection.open(HttpEndpoint(where, context), HANDSHAKE)
     except ConnectError as error:
         why = explain(error.__cause__, now) or getattr(error.__cause__, "strerror", None) or "no answer in time"
         raise Unreachable(f"{where}: {why}", hint="--join takes the API address of a live peer") from error
@@ -104,7 +105,7 @@ async def _ask(where: str, context: ssl.SSLContext, token: JoinToken, body: Join
     except (NoAnswer, TimeoutError) as error:
         raise Unreachable(f"{where} did not answer the join: {explain(error.__cause__, now) or error}") from error
     finally:
-        await connection.close()
+        connection.close()
     try:
         if status < 400:
             return msgspec.json.decode(answer, type=JoinAnswer)

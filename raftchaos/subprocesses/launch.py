@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import http.client
 import secrets
 import signal
 import socket
@@ -19,7 +18,7 @@ from pathlib import Path
 
 import psutil
 
-from raftchaos.address import parse_address
+from raftchaos.blocking_http import HttpEndpoint, fetch
 from raftchaos.errors import MachineUnusable
 from raftchaos.identity.local import forget_socket, socket_of
 from raftchaos.subprocesses import starting
@@ -35,6 +34,7 @@ _YOUNG = 5.0  # seconds within which a process may still be in its start
 _EXECVE = 1.0  # as long as its start is waited for
 _KTHREADD = 2  # the parent of all kernel threads, which have no environment
 _LOG_SHOWN = 2_000
+_MAX_HEALTH_RESPONSE_BYTES = 1024 * 1024
 
 
 _PORTS = range(12_000, 32_000)  # below those that the kernel gives to outgoing connections
@@ -250,31 +250,10 @@ class PeerProcess(Child):
         return ended
 
 
-class LocalConnection(http.client.HTTPConnection):
-    """HTTP over the Unix socket of this user's peer; `address` is its name in the request."""
-
-    def __init__(self, path: Path, address: str, *, timeout: float) -> None:
-        super().__init__(*parse_address(address), timeout=timeout)
-        self._path = path
-
-    def connect(self) -> None:
-        """Connect to the socket."""
-        self.sock = socket.socket(socket.AF_UNIX)
-        self.sock.settimeout(self.timeout)
-        self.sock.connect(str(self._path))
-
-
 def answers(address: str, path: str, *, timeout: float = 2.0) -> bool:
     """Whether a GET of `path` at HOST:PORT, or at the socket of the peer there, is answered with 200. Blocks."""
-    local = socket_of(address)
-    if local is None:
-        connection = http.client.HTTPConnection(*parse_address(address), timeout=timeout)
-    else:
-        connection = LocalConnection(local, address, timeout=timeout)
+    endpoint = HttpEndpoint(address, unix_socket=socket_of(address))
     try:
-        connection.request("GET", path)
-        return connection.getresponse().status == 200
-    except (OSError, http.client.HTTPException):
+        return fetch(endpoint, "GET", path, timeout=timeout, max_bytes=_MAX_HEALTH_RESPONSE_BYTES).status == 200
+    except OSError:
         return False
-    finally:
-        connection.close()

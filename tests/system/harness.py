@@ -16,8 +16,9 @@ from typing import Any
 
 import psutil
 
+from raftchaos.blocking_http import BlockingConnection, HttpEndpoint
 from raftchaos.identity.local import forget_socket, socket_of
-from raftchaos.subprocesses.launch import LocalConnection, free_port
+from raftchaos.subprocesses.launch import free_port
 from tests.system.traffic import Sampler, Upstream, probe
 
 
@@ -56,12 +57,7 @@ class ApiError(Exception):
 def call(port: int, method: str, path: str, body: Any = None, timeout: float = 5.0) -> Any:
     """One request to a peer's API; the JSON answer. Raises ApiError and OSError."""
     address = f"127.0.0.1:{port}"
-    local = socket_of(address)
-    connection = (
-        http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
-        if local is None
-        else LocalConnection(local, address, timeout=timeout)
-    )
+    connection = BlockingConnection(HttpEndpoint(address, unix_socket=socket_of(address)), timeout)
     try:
         payload = None if body is None else json.dumps(body)
         connection.request(method, path, payload, {"Content-Type": "application/json"} if payload else {})

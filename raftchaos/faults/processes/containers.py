@@ -3,14 +3,13 @@ the id."""
 
 from __future__ import annotations
 
-import http.client
 import json
 import re
-import socket
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from raftchaos.blocking_http import HttpEndpoint, fetch
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.processes.proc import Process
 
@@ -71,7 +70,7 @@ def _running() -> dict[str, str]:
             asked += 1
             try:
                 found |= engine_list(place)
-            except (OSError, ValueError, http.client.HTTPException) as error:
+            except (OSError, ValueError) as error:
                 troubles.append(f"{place}: {error}")
     if asked == len(troubles):
         what = "; ".join(troubles) or "it has no Docker or Podman"
@@ -82,19 +81,13 @@ def _running() -> dict[str, str]:
     return found
 
 
-def engine_list(place: str) -> dict[str, str]:
-    """The ids of the running containers of a Docker or Podman engine, by name. Raises OSError, ValueError and
-    HTTPException."""
-    connection = _UnixConnection(place)
-    try:
-        connection.request("GET", "/containers/json", headers={"Host": "localhost"})
-        answer = connection.getresponse()
-        body = answer.read(_RUNTIME_LIST + 1)
-    finally:
-        connection.close()
-    if answer.status != 200 or len(body) > _RUNTIME_LIST:
-        raise ValueError(f"it answered {answer.status} with {len(body)} bytes")
-    return of_engine(json.loads(body))
+def engine_list(socket_path: str) -> dict[str, str]:
+    """Return the ids of a Docker or Podman engine's running containers, by name. Raise OSError or ValueError."""
+    endpoint = HttpEndpoint("localhost", unix_socket=Path(socket_path))
+    response = fetch(endpoint, "GET", "/containers/json", timeout=_RUNTIME_ANSWER, max_bytes=_RUNTIME_LIST)
+    if response.status != 200:
+        raise ValueError(f"it answered {response.status} with {len(response.body)} bytes")
+    return of_engine(json.loads(response.body))
 
 
 def of_engine(listed: Sequence[Any]) -> dict[str, str]:
@@ -103,16 +96,3 @@ def of_engine(listed: Sequence[Any]) -> dict[str, str]:
         return {str(name).lstrip("/"): str(each["Id"]) for each in listed for name in each["Names"]}
     except (KeyError, TypeError, AttributeError) as error:
         raise ValueError(f"it answered something that is no list of containers: {error!r}") from None
-
-
-class _UnixConnection(http.client.HTTPConnection):
-    """HTTP over a Unix socket."""
-
-    def __init__(self, place: str) -> None:
-        super().__init__("localhost", timeout=_RUNTIME_ANSWER)
-        self._place = place
-
-    def connect(self) -> None:
-        self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        self.sock.settimeout(self.timeout)
-        self.sock.connect(self._place)

@@ -14,10 +14,11 @@ from pathlib import Path
 import pytest
 
 from raftchaos.api.routes import ROUTES
+from raftchaos.blocking_http import BlockingConnection, HttpEndpoint
 from raftchaos.files import write_atomically
 from raftchaos.identity.certificates import self_signed
 from raftchaos.identity.local import socket_of
-from raftchaos.subprocesses.launch import LocalConnection, free_port
+from raftchaos.subprocesses.launch import free_port
 from tests.system.harness import Cluster, orchestration, wait_until
 from tests.unit.proxy.certificates import write_certificate
 
@@ -142,7 +143,9 @@ def test_nothing_keeps_or_shows_what_calls_carry(cluster: Cluster, client: http.
     shown = {}
     paths = {route.path.replace("{id}", task) for route in ROUTES if route.method == "GET" for task in tasks}
     for path in sorted(path for path in paths if "{" not in path and not path.endswith("/events")):
-        with contextlib.closing(LocalConnection(socket_of(address), address, timeout=30)) as connection:
+        with contextlib.closing(
+            BlockingConnection(HttpEndpoint(address, unix_socket=socket_of(address)), timeout=30)
+        ) as connection:
             shown[path] = ask(connection, path)[1]
     assert b"raftchaos_requests_total" in shown["/metrics"]
     assert tasks[0].encode() in shown[f"/api/v1/tasks/{tasks[0]}/report"]

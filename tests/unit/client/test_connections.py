@@ -10,10 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from raftchaos.blocking_http import HttpEndpoint
 from raftchaos.client import Client
-from raftchaos.client.http import Connection, NoAnswer, Place, Pool
+from raftchaos.client.http import ConnectError, Connection, NoAnswer, Pool
+from raftchaos.errors import TooLarge
 from tests.unit.proxy.certificates import write_certificate
-from tests.waiting import until
 
 
 def answer(text: str) -> bytes:
@@ -24,11 +25,13 @@ class Listener:
     """Answers each path with other bytes, and counts."""
 
     def __init__(self) -> None:
-        self.place = Place("")
+        self.place = HttpEndpoint("")
         self.connections = 0
         self.asked: list[str] = []
         self.cut = asyncio.Event()
         """Half an answer has left."""
+        self.closed = asyncio.Event()
+        """Set when the listener has ended a connection after a complete response."""
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.connections += 1
@@ -37,6 +40,14 @@ class Listener:
                 path = (await reader.readuntil(b"\r\n\r\n")).split()[1].decode()
                 self.asked.append(path)
                 if path == "/silent":
+                    break
+                if path == "/truncated":
+                    writer.write(answer(path)[:-2])
+                    break
+                if path == "/last":
+                    writer.write(answer(path))
+                    writer.write_eof()
+                    self.closed.set()
                     break
                 if path == "/half":
                     writer.write(answer(path)[:-2])
@@ -53,7 +64,7 @@ class Listener:
 async def listener() -> AsyncIterator[Listener]:
     made = Listener()
     async with await asyncio.start_server(made.serve, "127.0.0.1", 0) as server:
-        made.place = Place(f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
+        made.place = HttpEndpoint(f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
         yield made
 
 
@@ -61,7 +72,7 @@ async def listener() -> AsyncIterator[Listener]:
 async def pool() -> AsyncIterator[Pool]:
     made = Pool()
     yield made
-    await made.close()
+    made.close()
 
 
 async def ask(pool: Pool, listener: Listener, path: str) -> str:
@@ -113,9 +124,36 @@ async def test_closing_frees_the_socket_although_the_tls_peer_never_confirms(tmp
         def accept() -> ssl.SSLSocket:
             return server_context.wrap_socket(listening.accept()[0], server_side=True)
 
-        place = Place(f"localhost:{listening.getsockname()[1]}", ssl.create_default_context(cafile=certificate))
+        place = HttpEndpoint(f"localhost:{listening.getsockname()[1]}", ssl.create_default_context(cafile=certificate))
         silent_peer, connection = await asyncio.gather(asyncio.to_thread(accept), Connection.open(place, 30))
     with silent_peer:
-        own_socket = connection._writer.get_extra_info("socket")
-        await connection.close()
-        await until(lambda: own_socket.fileno() == -1, 10)  # asyncio by itself gives up only after 30 s
+        own_sockets = [connection._http.sock, connection._interrupt_socket]
+        connection.close()
+        assert [own_socket.fileno() for own_socket in own_sockets] == [-1, -1]
+
+
+async def test_a_body_that_ends_early_is_no_response(pool: Pool, listener: Listener) -> None:
+    with pytest.raises(NoAnswer):
+        await ask(pool, listener, "/truncated")
+
+
+async def test_a_connection_that_the_peer_has_closed_is_not_reused(pool: Pool, listener: Listener) -> None:
+    assert await ask(pool, listener, "/last") == "/last"
+    await asyncio.wait_for(listener.closed.wait(), 5)
+    assert await ask(pool, listener, "/next") == "/next"
+    assert listener.connections == 2
+
+
+async def test_a_body_beyond_the_limit_is_refused(pool: Pool, listener: Listener) -> None:
+    async with pool.connection(listener.place, 5) as connection, asyncio.timeout(5):
+        await connection.ask("GET", "/large", {})
+        with pytest.raises(TooLarge):
+            await connection.read(len("/large") - 1)
+
+
+async def test_a_silent_peer_cannot_hold_up_a_tls_handshake() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent_server:
+        endpoint = HttpEndpoint(f"127.0.0.1:{silent_server.getsockname()[1]}", ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+        with pytest.raises(ConnectError) as failure:
+            await Connection.open(endpoint, 0.2)
+    assert isinstance(failure.value.__cause__, TimeoutError)

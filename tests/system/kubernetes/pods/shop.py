@@ -12,9 +12,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from raftchaos.blocking_http import BlockingConnection, HttpEndpoint
 from raftchaos.faults.network import places
 from raftchaos.faults.processes.proc import first_of
-from raftchaos.subprocesses.launch import LocalConnection
 from tests.system.harness import ApiError, wait_until
 from tests.system.kubernetes.pods.cluster import MOUNTED, SHOP, Json, PodCluster
 
@@ -135,7 +135,7 @@ class PodShop:
 
     def peer(self, method: str, path: str, body: Any = None) -> Any:
         """One request to the peer's API; the answer. Raises ApiError and OSError."""
-        connection = LocalConnection(self._socket, _PEER, timeout=10)
+        connection = BlockingConnection(HttpEndpoint(_PEER, unix_socket=self._socket), timeout=10)
         with contextlib.closing(connection):
             payload = None if body is None else json.dumps(body)
             connection.request(method, path, payload, {"Content-Type": "application/json"} if payload else {})
