@@ -11,7 +11,7 @@ from typing import TextIO
 import click
 
 from raftchaos.cli.analytics_decompose import decompose
-from raftchaos.cli.analytics_peer import anomalies, correlations, health, impact, insights, resilience
+from raftchaos.cli.analytics_peer import anomalies, health, impact, insights
 from raftchaos.cli.analytics_series import forecast, trend
 from raftchaos.cli.csv_readings import HEADER, Reading, readings
 from raftchaos.cli.files import read_file
@@ -31,7 +31,7 @@ def command() -> None:
     """
 
 
-for _command in (anomalies, insights, health, resilience, correlations, impact, forecast, trend, decompose):
+for _command in (anomalies, insights, health, impact, forecast, trend, decompose):
     command.add_command(_command)
 
 

@@ -1,4 +1,4 @@
-"""What the recording of a peer shows: anomalies, insights, health, correlations, impact of a task."""
+"""What the recording of a peer shows: anomalies, insights, health, impact of a task."""
 
 from __future__ import annotations
 
@@ -105,43 +105,6 @@ def health_words(score: HealthScore) -> str:
         return f"{score.score:.2f} of 100, no answers for {measured['waiting']:.0f} s"
     # a service that has just recovered still has a low score; one that only fails is judged since it began to
     return f"{score.score:.2f} of 100{' in the last minute' if measured.get('errors') != 1 else ''}"
-
-
-@click.command("resilience")
-@client_options
-def resilience(peers: str, output: str) -> None:
-    """Show how resilient each service is, from its finished experiments; a pass counts less as it ages.
-
-    \b
-    Example:
-      raftchaos analytics resilience
-    """
-    found = ask(peers, lambda client: client.resilience())
-    rows = table("service", "score", "passed", "failed", "unproven", "credit by experiment")
-    for one in found.resilience:
-        earned = ", ".join(f"{name} {amount:.2f}" for name, amount in one.credits)
-        counts = map(str, (one.passed, one.failed, one.unproven))
-        rows.add_row(plain(one.service), f"{one.score:.0f} of 100", *counts, plain(earned))
-    nothing = "cluster: no experiment has been run on any service yet"
-    show(output, found, rows if found.resilience else nothing)
-
-
-@click.command("correlations")
-@HOURS
-@client_options
-def correlations(hours: float, peers: str, output: str) -> None:
-    """Show which metrics of a peer moved together, and which one moved first.
-
-    \b
-    Example:
-      raftchaos analytics correlations --hours 6
-    """
-    found = ask(peers, lambda client: client.correlations(time.time() - hours * 3600))
-    rows = table("first", "then", "lag", "correlation", "p", "meaning")
-    for one in found.correlations:
-        cells = f"{one.lag_seconds:g} s", f"{one.coefficient:+.2f}", f"{one.p_value:.2g}"
-        rows.add_row(plain(one.first), plain(one.second), *cells, plain(one.interpretation))
-    _show_or_say(output, found, rows, "no significant correlations")
 
 
 @click.command("impact")

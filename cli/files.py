@@ -37,12 +37,11 @@ SETTINGS = click.option("--set", "settings", multiple=True, metavar="NAME=VALUE"
 def read_documents(
     files: Sequence[Path],
     settings: Sequence[str] = (),
-    more: Sequence[tuple[str, bytes]] = (),
     *,
     environment: bool = True,
 ) -> list[Document]:
     """The documents of all files, checked together; `-` is standard input, a folder all of its files. `settings` are
-    `NAME=VALUE` of variables, `more` are names and contents of other files. `environment`: variables may read it,
+    `NAME=VALUE` of variables. `environment`: variables may read it,
     except for what proves who calls a peer.
 
     Raises `UsageError` that names every file that cannot be read, or a setting that none of them has, and
@@ -53,7 +52,7 @@ def read_documents(
 
     names = [name for name in os.environ if environment and not name.startswith("RAFTCHAOS_")]
     given = Given(_settings(settings), {name: os.environ[name] for name in names})
-    texts = [*read_texts(files), *more]
+    texts = read_texts(files)
     try:
         documents = load_files(texts, given)
     except InvalidDocument:

@@ -92,10 +92,6 @@ async def _schedules(client: Client) -> list[str]:
     return [schedule.name for schedule in await client.schedules()]
 
 
-async def _scenarios(client: Client) -> list[str]:
-    return [scenario.name for scenario in await client.scenarios()]
-
-
 async def _tokens(client: Client) -> list[str]:
     found = await client.tokens()
     return [*(token.name for token in found.tokens), *(token.id for token in found.join_tokens)]
@@ -105,5 +101,4 @@ TASKS: Final[Any] = completed(_tasks)
 NODES: Final[Any] = completed(_nodes)
 PROXIES: Final[Any] = completed(_proxies)
 SCHEDULES: Final[Any] = completed(_schedules)
-SCENARIOS: Final[Any] = completed(_scenarios)
 TOKENS: Final[Any] = completed(_tokens)

@@ -14,7 +14,7 @@ from raftchaos.cli.files import FILES, SETTINGS, experiments_of, read_documents,
 from raftchaos.cli.in_turn import Waiting, check_reports, run_in_turn, submit, verdicts_table
 from raftchaos.cli.options import client_options, span
 from raftchaos.cli.output import plain, say, show, typed
-from raftchaos.errors import InvalidDocument, RaftchaosError, UsageError
+from raftchaos.errors import RaftchaosError, UsageError
 
 if TYPE_CHECKING:
     from raftchaos.client import Client
@@ -72,7 +72,7 @@ def command(
       raftchaos run experiment.yaml --report report.html --report junit.xml
       raftchaos run chaos --report junit.xml
     """
-    documents = _read(files, settings, peers)
+    documents = read_documents(files, settings)
     chosen = experiments_of(documents)
     if not chosen:
         raise UsageError("found no ChaosOrchestration in the files, so there is nothing to run")
@@ -143,32 +143,6 @@ def _say_prices(documents: Sequence[Document]) -> None:
 
     for told in filter(None, map(price, resolve(documents))):
         say(f"note: {told}")
-
-
-def _read(files: Sequence[Path], settings: Sequence[str], peers: str) -> list[Document]:
-    """The documents of the files; if a step names a scenario that is not among them, with those of the cluster."""
-    try:
-        return read_documents(files, settings)
-    except InvalidDocument as error:
-        wrong = error
-        if Path("-") in files or not any(one["path"].endswith(".scenario") for one in error.details["problems"]):
-            raise
-        try:
-            kept = ask(peers, lambda client: _kept(client, wrong))
-        except RaftchaosError:
-            raise error from None  # a wrong file is wrong without a cluster, too
-        return read_documents(files, settings, kept)
-
-
-async def _kept(client: Client, wrong: InvalidDocument) -> list[tuple[str, bytes]]:
-    """The ChaosScenarios of the cluster that a wrong file misses, as files; the files may have others of theirs."""
-    import msgspec
-
-    from raftchaos.model.checking_faults import missing_scenarios
-
-    kept = [one.name for one in await client.scenarios() if one.kind == "ChaosScenario"]
-    names = missing_scenarios(wrong, kept)
-    return [(f"scenario {name}", msgspec.json.encode((await client.scenario(name)).documents[0])) for name in names]
 
 
 async def _schedule(client: Client, chosen: Sequence[Document], documents: Sequence[Document]) -> list[ScheduleView]:

@@ -93,12 +93,6 @@ class Refused(RaftchaosError):
     )
 
 
-class NoVerdict(RaftchaosError):
-    """What was asked cannot be told from what was measured; nothing is wrong with the question."""
-
-    spec = ErrorSpec("no-verdict", 409, 4, True, "measure longer, or ask sooner: seconds are kept for an hour")
-
-
 class Unauthenticated(RaftchaosError):
     """No credentials, or unknown, expired or revoked ones."""
 

@@ -1,4 +1,4 @@
-"""How often correlation, impact and comparison are wrong, on series whose truth is known.
+"""How often the intervals of an impact are wrong, on series whose truth is known.
 
 `n` values a series, errors that are AR(1) with coefficient ρ.
 """
@@ -10,7 +10,6 @@ import json
 
 import numpy as np
 
-from raftchaos.analytics.relations.correlation import correlations
 from raftchaos.analytics.relations.impact import impact_by_time
 from raftchaos.analytics.relations.measured import Requests, quantile_change
 from raftchaos.analytics.series import Series
@@ -23,7 +22,7 @@ def main(arguments: list[str]) -> None:
     parser = argparse.ArgumentParser(prog="analytics.py relations", description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--series", type=int, default=500, help="of each kind")
     count: int = parser.parse_args(arguments).series
-    print(json.dumps({"correlation": correlation(count), "impact": impact(count), "change": change(count)}, indent=2))
+    print(json.dumps({"impact": impact(count), "change": change(count)}, indent=2))
 
 
 def autoregression(generator: np.random.Generator, length: int, rho: float) -> np.ndarray:
@@ -33,23 +32,6 @@ def autoregression(generator: np.random.Generator, length: int, rho: float) -> n
     for place in range(1, len(values)):
         values[place] = rho * values[place - 1] + noise[place]
     return values[300:]
-
-
-def correlation(count: int) -> list[dict[str, float]]:
-    """Pairs that have nothing to do with each other (5 % may be told), and pairs of which one follows the other."""
-    rows = []
-    for rho in (0.0, 0.6, 0.95):
-        for length in (120, 600):
-            alarms = found = 0
-            for number in range(count):
-                generator = np.random.default_rng([number, length, round(100 * rho)])
-                one, two = (autoregression(generator, length, rho) for _ in range(2))
-                follower = 0.5 * np.concatenate([np.zeros(4), one[:-4]]) + np.sqrt(0.75) * two
-                alarms += bool(correlations({"a": _series(one), "b": _series(two)}, 12))
-                told = correlations({"a": _series(one), "b": _series(follower)}, 12)
-                found += bool(told) and (told[0].first, told[0].lag_seconds) == ("a", 240.0)
-            rows.append({"n": length, "rho": rho, "false": alarms / count, "found_with_its_lag": found / count})
-    return rows
 
 
 def impact(count: int) -> list[dict[str, float]]:

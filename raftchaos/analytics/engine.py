@@ -20,7 +20,6 @@ from raftchaos.analytics.recording.events import LATEST
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.recording.metrics import bounds
 from raftchaos.analytics.relations.calm import Span, calm_since, troubled, without
-from raftchaos.analytics.relations.correlation import correlations
 from raftchaos.analytics.relations.groups import ControlGroups
 from raftchaos.analytics.relations.impact import impact_by_control, impact_by_time
 from raftchaos.analytics.series import Series
@@ -31,7 +30,6 @@ from raftchaos.core.measures.health import score
 from raftchaos.errors import UsageError
 from raftchaos.model.api.analytics import (
     Anomaly,
-    Correlation,
     Decomposition,
     Forecast,
     HealthScore,
@@ -57,8 +55,6 @@ COMPONENT_STEP: Final = 300
 KEPT: Final = 32
 """Models that are kept, of as many metrics and horizons."""
 LATENCIES: Final = ("latency_p50", "latency_p95", "latency_p99")
-RELATED: Final = ("total_events", "requests", "errors", "error_ratio", *LATENCIES, *FULL, "open_files")
-"""The metrics that are correlated if nobody names others."""
 IMPACTS: Final = ("latency_p95", "error_ratio")
 """The metrics on which the impact of a task is told if nobody names others."""
 
@@ -194,18 +190,6 @@ class AdvancedAnalyticsEngine:
         return sorted([*self._open, *self._settled], key=lambda one: (-one.made_at, one.metric))
 
     # ---- relations
-
-    def correlations(
-        self, start: float, end: float, metrics: Sequence[str] = (), max_lag: int = 10
-    ) -> list[Correlation]:
-        """Which metrics moved together from `start` to `end`, at lags of up to `max_lag` minutes (or steps
-        of the finest resolution that is still kept)."""
-        chosen, step = metrics or RELATED, max(MINUTE, self.step(start))
-        known = self.analytics.metrics()
-        rows = {
-            metric: self.analytics.series(metric, start, end, step, whole=True) for metric in chosen if metric in known
-        }
-        return list(correlations({name: row for name, row in rows.items() if len(row)}, max_lag)) if rows else []
 
     def impact(
         self, start: float, end: float, metrics: Sequence[str] = IMPACTS, faults: Iterable[Span] = ()

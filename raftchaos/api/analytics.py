@@ -5,17 +5,15 @@ from __future__ import annotations
 import math
 from typing import Any, Final
 
-import msgspec
 from aiohttp import web
 
 from raftchaos import limits
-from raftchaos.api.compared import faults_on, other_faults, side_of
+from raftchaos.api.compared import faults_on, other_faults
 from raftchaos.api.context import Context, answer, look
 from raftchaos.api.requests import number_parameter
 from raftchaos.api.tasks_view import find_task
-from raftchaos.core.service_records import Need
 from raftchaos.errors import UsageError
-from raftchaos.model.api.analytics import HealthAnswer, Resilience
+from raftchaos.model.api.analytics import HealthAnswer
 
 _SERIES_ANSWER: Final = 11_000  # readings in one answer, as in Prometheus
 
@@ -72,20 +70,6 @@ async def health(context: Context, request: web.Request) -> web.StreamResponse:
     return answer(HealthAnswer(node=context.services.name, now_ms=context.now_ms(), health=own))
 
 
-async def resilience(context: Context, request: web.Request) -> web.StreamResponse:
-    """Return the resilience score of every service, lowest first."""
-    seen = await look(context, request)
-    scores = context.resilience.scores(seen.state.finished, context.clock.wall())
-    return answer(Resilience(tuple(scores), **seen.envelope))
-
-
-async def correlations(context: Context, request: web.Request) -> web.StreamResponse:
-    """List metrics that move together, and which moves first."""
-    start, end = _range(context, request)
-    lag = number_parameter(request, "maxLagMinutes", 10, least=0, most=limits.LAG_MINUTES)
-    return await _asked(context, "correlations", start=start, end=end, max_lag=lag)
-
-
 async def impact(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the impact of a task on latency and errors."""
     seen = await look(context, request)
@@ -93,36 +77,6 @@ async def impact(context: Context, request: web.Request) -> web.StreamResponse:
     start, end = faults_on(find_task(seen.state, task, now_ms), now_ms)
     faults = other_faults(seen.state, task, start - 6 * max(HOUR, end - start), now_ms)
     return await _asked(context, "impact", start=start, end=end, faults=faults)
-
-
-async def sums(context: Context, request: web.Request) -> web.StreamResponse:
-    """Return counts and histograms, for another peer that adds them up."""
-    told = {key: request.query.get(key, "") for key in ("keys", "start", "end", "step")}
-    data = await context.services.analyst.ask("sums", **told)
-    return web.Response(body=data, content_type="application/octet-stream")
-
-
-async def comparison(context: Context, request: web.Request) -> web.StreamResponse:
-    """Compare two finished tasks, or two spans of time."""
-    seen, now_ms = await look(context, request), context.now_ms()
-    names = [request.query.get(key, "") for key in ("first", "second")]
-    if not all(names):
-        raise UsageError("found no two tasks to compare", hint="say ?first=TASK&second=TASK, or START..END in seconds")
-    sides = [side_of(seen.state, name, now_ms) for name in names]
-    if names[0] == names[1]:
-        raise UsageError(f"found {names[0]!r:.100} twice, expected two tasks that differ")
-    services = context.services
-    needs = msgspec.json.decode(await services.analyst.ask("comparison_needs", sides=sides), type=list[Need])
-    gathered = [await services.peers.ask(*need, side.nodes) for need, side in zip(needs, sides, strict=True)]
-    return await _asked(
-        context,
-        "comparison",
-        sides=sides,
-        queries=[need.query for need in needs],
-        answers=[replies.answers for replies in gathered],
-        unanswered={name: reason for replies in gathered for name, reason in replies.unanswered.items()},
-        here=[side.nodes is None or services.name in side.nodes for side in sides],
-    )
 
 
 async def _asked(context: Context, what: str, **fields: Any) -> web.StreamResponse:

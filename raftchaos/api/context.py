@@ -14,7 +14,6 @@ from aiohttp import web
 from raftchaos.api.requests import number_parameter, wants_strong
 from raftchaos.api.views import envelope, staleness
 from raftchaos.clock import Clock
-from raftchaos.core.resilience import ResilienceHistory
 from raftchaos.core.services import PeerServices, no_quorum_message
 from raftchaos.core.state import ClusterState
 from raftchaos.errors import NoQuorum
@@ -39,8 +38,6 @@ class Context:
     """Open event streams."""
     backups: int = 0
     """Backups that are being sent."""
-    resilience: ResilienceHistory = field(default_factory=ResilienceHistory)
-    """The verdicts of the finished tasks, read once."""
     reader: Reader = field(default_factory=Reader)
     """Reads what callers have written."""
     closing: asyncio.Event = field(default_factory=asyncio.Event)

@@ -46,6 +46,6 @@ async def _kept(context: Context, task: str) -> ResolvedOrchestration:
     if fingerprint(found) != expected:
         raise Refused(
             f"the experiment of the task {task} had secrets, which nobody keeps after its end",
-            hint="run its file again; `raftchaos scenario push` keeps it",
+            hint="run its file again",
         )
     return found

@@ -65,9 +65,6 @@ _DECOMPOSITION: Final = {
     "periodSeconds": "the lengths of the seasons, separated by commas; detected without it",
 }
 _HORIZON: Final = {"horizon": f"minutes, 1 to {limits.FORECAST_MINUTES}; 30 without it", **_NODE}
-_LAG: Final = {**_RANGE, "maxLagMinutes": f"0 to {limits.LAG_MINUTES}; 10 without it"}
-_TWO: Final = {"first": "id of a task, or START..END in seconds since 1970-01-01 UTC", "second": "another one"}
-_SUMS: Final = {"keys": "a JSON list of metrics", "start": "seconds", "end": "seconds", "step": "seconds of a bucket"}
 _REPORT: Final = {"soFar": "true: also of a running task, the last quarter of an hour until now", **_FRESH}
 _ASKED: Final = {
     "asked": "true: also what the log said of it",
@@ -75,7 +72,6 @@ _ASKED: Final = {
     **_FRESH,
 }
 
-_VERSION: Final = {"version": "the number of a version; the newest without it", **_FRESH}
 
 BYTES: Final = "application/octet-stream"
 
@@ -121,10 +117,6 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("POST", "/schedules/{name}/resume", Role.OPERATOR, schedules.resume, timed.ScheduleView),
     _api("POST", "/schedules/{name}/trigger", Role.OPERATOR, schedules.trigger, tasks.TaskView, body=timed.TriggerBody),
     _api("DELETE", "/schedules/{name}", Role.OPERATOR, schedules.drop, cluster.Removed),
-    _api("GET", "/scenarios", Role.VIEWER, scenarios.scenarios, library.Scenarios, query=_FRESH),
-    _api("POST", "/scenarios", Role.OPERATOR, scenarios.save, library.ScenarioView, body=tasks.PreviewBody),
-    _api("GET", "/scenarios/{name}", Role.OPERATOR, scenarios.scenario, library.ScenarioDocuments, query=_VERSION),
-    _api("DELETE", "/scenarios/{name}", Role.OPERATOR, scenarios.drop, cluster.Removed),
     _api("GET", "/templates", Role.VIEWER, scenarios.templates, library.Templates),
     _api("GET", "/freezes", Role.VIEWER, schedules.freezes, timed.Freezes, query=_FRESH),
     _api("POST", "/freezes", Role.OPERATOR, schedules.freeze, timed.Freezes, body=timed.FreezeBody),
@@ -171,18 +163,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     ),
     _api("GET", "/analytics/insights", Role.VIEWER, of_node(analytics.insights), findings.Insights, query=_NODE),
     _api("GET", "/analytics/health", Role.VIEWER, of_node(analytics.health), findings.HealthAnswer, query=_NODE),
-    _api("GET", "/analytics/resilience", Role.VIEWER, analytics.resilience, findings.Resilience),
-    _api(
-        "GET",
-        "/analytics/correlations",
-        Role.VIEWER,
-        of_node(analytics.correlations),
-        findings.Correlations,
-        query=_LAG,
-    ),
     _api("GET", "/analytics/impact/{id}", Role.VIEWER, of_node(analytics.impact), findings.ImpactAnswer, query=_NODE),
-    _api("GET", "/analytics/comparison", Role.VIEWER, analytics.comparison, findings.ComparisonAnswer, query=_TWO),
-    _api("GET", "/analytics/sums", Role.VIEWER, analytics.sums, query=_SUMS, media=BYTES),
     _api("GET", "/analytics/report/{id}", Role.VIEWER, reports.seen, query=_ASKED, media=BYTES),
     _api("POST", "/join", Role.OPEN, writes.join, cluster.JoinAnswer, body=cluster.JoinBody),
     _api("GET", "/session", Role.OPEN, access.session, tokens.SessionView),

@@ -22,7 +22,6 @@ from raftchaos import limits
 from raftchaos.client.access import AccessCalls
 from raftchaos.client.analytics import AnalyticsCalls
 from raftchaos.client.calls import Json, part
-from raftchaos.client.scenarios import ScenarioCalls
 from raftchaos.client.schedules import ScheduleCalls
 from raftchaos.client.tasks import TaskCalls, new_task_id
 from raftchaos.client.transport import ATTEMPT, PREFIX, Reply, Request, Transport
@@ -58,7 +57,7 @@ MEMBERSHIP = limits.MEMBERSHIP_TIMEOUT + ATTEMPT
 __all__ = ["Client", "Credentials", "Json", "new_task_id"]
 
 
-class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScenarioCalls, ScheduleCalls):
+class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
     """A client of one cluster.
 
     `peers` are API addresses (`HOST:PORT`), tried in turn, or a single one; `timeout` is how long a call keeps trying,

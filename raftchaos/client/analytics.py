@@ -10,8 +10,6 @@ from raftchaos.client.calls import Calls, part
 from raftchaos.client.transport import PREFIX, Request
 from raftchaos.model.api.analytics import (
     Anomalies,
-    ComparisonAnswer,
-    Correlations,
     DecompositionAnswer,
     ForecastAnswer,
     HealthAnswer,
@@ -19,7 +17,6 @@ from raftchaos.model.api.analytics import (
     Insights,
     Metrics,
     Recorded,
-    Resilience,
     SeriesAnswer,
     TrendAnswer,
 )
@@ -27,7 +24,6 @@ from raftchaos.model.api.analytics import (
 R = TypeVar("R", bound=Recorded)
 
 _ANSWER_SECONDS = limits.ANALYST_ANSWER + 1.0
-_COMPARISON_SECONDS = 2 * (limits.ANALYST_ANSWER + limits.PEERS_PATIENCE) + 1.0  # it asks analyst and peers twice each
 
 
 class AnalyticsCalls(Calls):
@@ -100,27 +96,9 @@ class AnalyticsCalls(Calls):
         """The health score of the last minute with its factors."""
         return await self._found("/analytics/health", HealthAnswer, {}, peer)
 
-    async def resilience(self, *, peer: str | None = None) -> Resilience:
-        """The score of every service by the latest verdicts of its experiments, lowest first."""
-        return await self._get("/analytics/resilience", Resilience, peer=peer)
-
-    async def correlations(
-        self, start: float | None = None, end: float | None = None, *, peer: str | None = None
-    ) -> Correlations:
-        """Metrics that move together."""
-        return await self._found("/analytics/correlations", Correlations, {"start": start, "end": end}, peer)
-
     async def impact(self, task: str, *, peer: str | None = None) -> ImpactAnswer:
         """What a task did to latency and errors. Raises NotFound, and Refused if no fault was active."""
         return await self._found(f"/analytics/impact/{part(task)}", ImpactAnswer, {}, peer)
-
-    async def comparison(self, first: str, second: str, *, peer: str | None = None) -> ComparisonAnswer:
-        """Two finished tasks, or times `START..END`, beside each other.
-
-        Raises NotFound, Refused for a task that has not ended, NoVerdict if nothing was measured of both.
-        """
-        query = {"first": first, "second": second}
-        return await self._found("/analytics/comparison", ComparisonAnswer, query, peer, patience=_COMPARISON_SECONDS)
 
     async def unread(self, path: str, query: Mapping[str, str], *, peer: str, most: int, timeout: float) -> bytes:
         """What `peer` answers to a question below /analytics, as raw bytes, for callers that combine several answers.
@@ -131,12 +109,10 @@ class AnalyticsCalls(Calls):
         data: bytes = await self._transport.once(request, peer, timeout)
         return data
 
-    async def _found(
-        self, path: str, kind: type[R], query: dict[str, Any], peer: str | None, patience: float = _ANSWER_SECONDS
-    ) -> R:
+    async def _found(self, path: str, kind: type[R], query: dict[str, Any], peer: str | None) -> R:
         """One question; a fit may take a while, and another peer may be frozen."""
         asked = {key: str(value) for key, value in query.items() if value is not None}
         request = Request("GET", PREFIX + path, asked, answer=kind)
-        timeout = max(self._transport.timeout, patience)
-        found: R = await self._transport.call(request, peer=peer, attempt=patience, timeout=timeout)
+        timeout = max(self._transport.timeout, _ANSWER_SECONDS)
+        found: R = await self._transport.call(request, peer=peer, attempt=_ANSWER_SECONDS, timeout=timeout)
         return found

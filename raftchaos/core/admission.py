@@ -17,7 +17,6 @@ from raftchaos.core.exploring import nodes as searching
 from raftchaos.core.progress import ASSIGNED, slots, takers, width
 from raftchaos.core.state import ClusterState
 from raftchaos.model.judged import SENTENCE
-from raftchaos.model.library import Scenario
 from raftchaos.model.nodes import Node
 from raftchaos.model.resolved import Claim, HookAt, OnNoTargets, ResolvedOrchestration
 from raftchaos.model.runs import Run
@@ -33,7 +32,6 @@ _FIXED = 512
 """Bytes of a task or a node beside what is counted: keys, numbers, statuses."""
 _HOOK_CALLED = limits.REASON + 16  # what came of a hook
 _PROBE_SEEN = 96  # what a probe has seen, without its name
-_VERSION = 64  # of a scenario, without its text
 _SEARCHED = limits.EXPLORE_FINDINGS + limits.RUN_REASON + (limits.EXPLORE_PROXIES + 1) * (limits.PROXY_NAME + 2)
 _SERVICES = limits.TASK_SERVICES * (limits.PROXY_NAME + 2)
 
@@ -181,20 +179,14 @@ def schedule_size(schedule: Schedule) -> int:
     return _FIXED + len(schedule.orchestration.packed) + firings + len(schedule.saved_by.encode())
 
 
-def scenario_size(scenario: Scenario) -> int:
-    """The most bytes that a scenario takes in a snapshot."""
-    return _FIXED + sum(_VERSION + len(f"{version.documents}{version.by}".encode()) for version in scenario.versions)
-
-
 def used(state: ClusterState) -> int:
     """Bytes of `limits.SNAPSHOT_WORKING` that are used or reserved."""
     nodes = sum(node_size(node) for node in state.nodes.values())
     tasks = sum(task.reserved for task in state.tasks.values())
     unreverted = sum(_RUN_ENCODED + sum(len(target) + 2 for target in run.targets) for run in state.unreverted.values())
     schedules = sum(schedule_size(schedule) for schedule in state.schedules.values())
-    scenarios = sum(scenario_size(scenario) for scenario in state.scenarios.values())
     freezes = sum(len(pack(freeze)) for freeze in state.freezes.values())
-    return nodes + tasks + unreverted + schedules + scenarios + freezes
+    return nodes + tasks + unreverted + schedules + freezes
 
 
 def free(state: ClusterState) -> int:

@@ -26,7 +26,6 @@ _LEFT_OUT: Final[dict[type[Command], frozenset[str]]] = {
     commands.RegisterNode: frozenset({"capabilities"}),
     commands.CreateToken: frozenset({"digest"}),
     commands.CreateJoinToken: frozenset({"key"}),
-    commands.SaveScenario: frozenset({"documents"}),
     commands.TrustAuthority: frozenset({"certificate"}),
 }
 """What is a secret's trace, or long and of no use to a reader."""

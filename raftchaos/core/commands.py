@@ -18,7 +18,6 @@ from msgspec import Raw, Struct, field
 from raftchaos.core.callers import Caller
 from raftchaos.errors import RaftchaosError, UsageError
 from raftchaos.model.judged import BrokeIn, Judged, Under
-from raftchaos.model.library import Documents
 from raftchaos.model.resolved import HookAt, Pod, ResolvedOrchestration
 from raftchaos.model.roles import GIVEN
 from raftchaos.model.runs import Survival
@@ -332,19 +331,6 @@ class FireSchedule(LeaderCommand, frozen=True):
     orchestration: ResolvedOrchestration | None = None
     """With its pods, which were looked up just now."""
     reason: str = ""
-
-
-class SaveScenario(Command, frozen=True):
-    """Adds a scenario, or a version of the one of the same name."""
-
-    name: str
-    documents: Documents
-
-
-class DropScenario(Command, frozen=True):
-    """Forgets a scenario with all its versions."""
-
-    name: str
 
 
 class AddFreeze(Command, frozen=True):

@@ -36,7 +36,6 @@ def _keys(state: ClusterState) -> Iterator[str]:
         ("unreverted run", {key: run.id for key, run in state.unreverted.items()}),
         ("halt", {key: record.id for key, record in state.halts.items()}),
         ("schedule", {key: schedule.name for key, schedule in state.schedules.items()}),
-        ("scenario", {key: scenario.name for key, scenario in state.scenarios.items()}),
         ("freeze", {key: freeze.id for key, freeze in state.freezes.items()}),
     )
     for kind, table in tables:

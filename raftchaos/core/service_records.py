@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import NamedTuple
 
 from raftchaos.address import HTTPS
 from raftchaos.errors import UsageError
 from raftchaos.model.api.faults import SeenFault
-from raftchaos.records.record import Record
 
 LAST_NUMBER = 2**31 - 1
 """Greater than the number of any event: `EventId(index, LAST_NUMBER)` comes after all events of that index."""
@@ -90,26 +88,6 @@ class ProxyRecord:
     def confidential(self) -> bool:
         """Whether it sees in the clear what TLS protects on one of its sides."""
         return bool(self.certificate) or self.upstream.startswith(HTTPS)
-
-
-class Side(Record, frozen=True):
-    """One of two things to compare: a finished task, or a span of time. Times are seconds since the epoch."""
-
-    name: str
-    start: float
-    end: float
-    reverts: tuple[float, ...] = ()
-    """Seconds that each of its runs took to revert its faults, once its time was over."""
-    nodes: frozenset[str] | None = None
-    """Whose recordings count; None: those of all peers."""
-
-
-class Need(NamedTuple):
-    """What the other peers are to be asked."""
-
-    path: str
-    """Below /analytics."""
-    query: dict[str, str]
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,6 @@ from raftchaos.core.notices import Notice
 from raftchaos.core.request_window import Pair, RequestWindow
 from raftchaos.core.state import ClusterState, HaltRecord
 from raftchaos.errors import UnsupportedFormat
-from raftchaos.model.library import Scenario
 from raftchaos.model.nodes import Node
 from raftchaos.model.runs import Run
 from raftchaos.model.schedules import Freeze, Schedule
@@ -93,7 +92,6 @@ class _Written(Record, frozen=True, array_like=True):
     wall_ms: Count = 0
     schedules: tuple[Schedule, ...] = ()
     freezes: tuple[Freeze, ...] = ()
-    scenarios: tuple[Scenario, ...] = ()
 
 
 def pack(snapshot: Snapshot) -> bytes:
@@ -133,7 +131,6 @@ def pack(snapshot: Snapshot) -> bytes:
             wall_ms=snapshot.wall_ms,
             schedules=_sorted(state.schedules),
             freezes=_sorted(state.freezes),
-            scenarios=_sorted(state.scenarios),
         )
     )
 
@@ -196,7 +193,6 @@ def _believe(found: _Written) -> Snapshot:
         notices_dropped=found.notices_dropped,
         schedules=_by("name", found.schedules),
         freezes=_by("id", found.freezes),
-        scenarios=_by("name", found.scenarios),
     )
     requests = RequestWindow(found.older, found.younger)
     return Snapshot(found.applied, state, requests, found.audited, found.wall_ms)

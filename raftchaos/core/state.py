@@ -10,7 +10,6 @@ from msgspec import Struct, field
 
 from raftchaos.core.access import Access
 from raftchaos.core.notices import Notice
-from raftchaos.model.library import Scenario
 from raftchaos.model.nodes import Node
 from raftchaos.model.runs import Run, RunId
 from raftchaos.model.schedules import Freeze, Schedule
@@ -52,7 +51,6 @@ class ClusterState(Struct, frozen=True):
     """When that leader announced itself."""
     schedules: dict[str, Schedule] = field(default_factory=dict)
     freezes: dict[str, Freeze] = field(default_factory=dict)
-    scenarios: dict[str, Scenario] = field(default_factory=dict)
     completed: dict[str, int] = field(default_factory=dict)
     """How many tasks ended, by "<verdict or status>/<mode>"; for the metrics."""
     access: Access = field(default_factory=Access)

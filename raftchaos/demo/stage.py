@@ -66,8 +66,7 @@ class Stage:
             self.proxies[name] = added.listen
         await registered(client, PEERS, PROXY)
         await self.open_shop()
-        customers = self._child("customers", "-m", "raftchaos.cli.main", "load", self.shop, "--rate", str(rate),
-                                "--duration", "1h")  # fmt: skip
+        customers = self._child("customers", "-m", "raftchaos.demo.customers", self.shop, "--rate", str(rate))
         await customers.start()
 
     async def open_shop(self, *words: str) -> None:

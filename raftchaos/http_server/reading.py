@@ -22,7 +22,6 @@ from raftchaos import limits
 from raftchaos.errors import Busy, InvalidDocument, RaftchaosError, TooLarge, error_of_problem
 from raftchaos.model.api.tasks import CheckAnswer, PreviewBody, ProblemView
 from raftchaos.model.checking import documents_used, experiments
-from raftchaos.model.checking_faults import missing_scenarios
 from raftchaos.model.loading import check_scenario, check_size, load_files, parse_schedule, parse_submission
 from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.schedules import Schedule
@@ -63,9 +62,9 @@ class Reader:
         """Check a ChaosScenario that came as data. Raises as `submission` does."""
         await self.read(who, type(None), check_scenario, document, source)
 
-    async def text(self, who: str, text: str, kept: Mapping[str, str]) -> CheckAnswer:
-        """What is wrong with a text, or what it asks for; `kept` are the scenarios of the cluster by name."""
-        return await self.read(who, CheckAnswer, checked, text, kept)
+    async def text(self, who: str, text: str) -> CheckAnswer:
+        """What is wrong with a text, or what it asks for."""
+        return await self.read(who, CheckAnswer, checked, text)
 
     async def read(self, who: str, kind: type[T], function: Callable[..., T], *data: object) -> T:
         """What a function of a module returns for plain data, in a process of its own. Raises its error, Busy if the
@@ -174,16 +173,10 @@ def submission(source: str, document: object, others: Sequence[object]) -> Submi
     return Submission(found, None if said is None else said.of(replace(found, steps=found.steps[:1])))
 
 
-def checked(text: str, kept: Mapping[str, str]) -> CheckAnswer:
+def checked(text: str) -> CheckAnswer:
     """See `Reader.text`."""
     try:
-        try:
-            documents = load_files([(_TEXT, text)])
-        except InvalidDocument as error:
-            more = [(name, _first_of(kept[name])) for name in missing_scenarios(error, kept)]
-            if not more:
-                raise
-            documents = load_files([(_TEXT, text), *more])
+        documents = load_files([(_TEXT, text)])
     except InvalidDocument as error:
         return CheckAnswer(tuple(_problem(one) for one in error.details["problems"]), ())
     found = [
@@ -191,11 +184,6 @@ def checked(text: str, kept: Mapping[str, str]) -> CheckAnswer:
         for one in experiments(documents)
     ]
     return CheckAnswer((), tuple(found))
-
-
-def _first_of(documents: str) -> bytes:
-    """The document that the others belong to."""
-    return bytes(msgspec.json.decode(documents, type=list[msgspec.Raw])[0])
 
 
 def _problem(told: Mapping[str, Any]) -> ProblemView:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from types import MappingProxyType
 from typing import Any, Final
@@ -10,7 +10,6 @@ from typing import Any, Final
 from msgspec import Struct
 
 from raftchaos import limits
-from raftchaos.errors import InvalidDocument
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.fitting import Tell, fitted
 from raftchaos.model.former_names import in_new_words
@@ -146,12 +145,6 @@ def _look_up(use: Use, name: str, scenarios: Scenarios) -> tuple[ResolvedFault, 
 def shown_name(name: str) -> str:
     """A name as messages show it, shortened."""
     return shown(name).removeprefix("the text ")
-
-
-def missing_scenarios(error: InvalidDocument, kept: Iterable[str]) -> list[str]:
-    """Those of the `kept` scenarios that the problems of an error miss."""
-    missed = [one["found"] for one in error.details["problems"] if one["path"].endswith(".scenario")]
-    return [name for name in kept if any(found.endswith(f" {shown_name(name)}") for found in missed)]
 
 
 def _unknown_parameters(

@@ -55,9 +55,7 @@ def advice(report: TaskReport) -> list[Advice]:
 
 def _of_steps(report: TaskReport) -> list[Advice]:
     task = report.task
-    again = Advice(
-        "Then run the same experiment again and compare.", f"raftchaos compare {task.id} NEW-TASK --fail-on worse"
-    )
+    again = Advice("Then run the same experiment again and compare.", f"raftchaos task rerun {task.id}")
     if task.status is TaskStatus.REVERT_FAILED:
         return [Advice("A fault may still be active. See which, and where.", "raftchaos fault list")]
     if task.verdict is Verdict.PASSED:

@@ -14,7 +14,6 @@ import msgspec
 
 from raftchaos import limits
 from raftchaos.analytics.analyst.protocol import Answer, ClusterEvent, Faults, FromMain, Question, Refusal, Traffic
-from raftchaos.analytics.cluster_comparison import ClusterComparison, read_query
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.readings import Machine
@@ -22,12 +21,10 @@ from raftchaos.clock import Clock
 from raftchaos.core.foretold import AnalystReport, LatestComponents
 from raftchaos.core.measures.cells import Cell
 from raftchaos.core.measures.histogram import LogHistogram
-from raftchaos.core.service_records import Need
 from raftchaos.errors import NotFound, RaftchaosError
 from raftchaos.model.api.analytics import (
     Anomalies,
     Anomaly,
-    Correlations,
     DecompositionAnswer,
     ForecastAnswer,
     ImpactAnswer,
@@ -56,7 +53,6 @@ class Desk:
         self._folder, self._clock = folder, clock
         self._analytics = storage.load(folder, clock)
         self._engine = AdvancedAnalyticsEngine(self._analytics, node)
-        self._comparison = ClusterComparison(self._analytics, node, clock)
         self._node = node
         self._began = self._wall = clock.wall()
         self._saved = self._foretold = clock.boot()
@@ -67,7 +63,7 @@ class Desk:
         self._report = AnalystReport()
         self._detections = LogHistogram()  # milliseconds from the start of a fault to the anomaly that it explains
         engine, analytics, who = self._engine, self._analytics, self._envelope
-        self._answers: dict[str, Callable[..., Recorded | list[Need] | bytes]] = {
+        self._answers: dict[str, Callable[..., Recorded]] = {
             "anomalies": lambda since: Anomalies(
                 anomalies=tuple(engine.get_anomalies(since)), recorded_since=analytics.began, **who()
             ),
@@ -77,11 +73,7 @@ class Desk:
             "decomposition": lambda **of: DecompositionAnswer(decomposition=engine.decompose(**of), **who()),
             "forecast": lambda **of: ForecastAnswer(forecast=engine.forecast(**of), **who()),
             "insights": lambda: Insights(insights=tuple(engine.insights()), **who()),
-            "correlations": lambda **of: Correlations(correlations=tuple(engine.correlations(**of)), **who()),
             "impact": lambda **of: ImpactAnswer(impact=tuple(engine.impact(**of)), **who()),
-            "sums": lambda **of: analytics.sums(*read_query(of)).encode(),
-            "comparison_needs": self._comparison.needs,
-            "comparison": self._comparison.compare,
         }
 
     def take(self, message: FromMain) -> Answer | Refusal | None:
@@ -147,7 +139,7 @@ class Desk:
             if what not in self._answers:
                 raise NotFound(f"found the question {what!r:.40}, expected one of {', '.join(self._answers)}")
             found = self._answers[what](**asked.fields)
-            return Answer(number, found if isinstance(found, bytes) else msgspec.json.encode(found))
+            return Answer(number, msgspec.json.encode(found))
         except RaftchaosError as error:
             return Refusal(number, error.spec.code, error.message, error.hint)
         except Exception as error:  # a defect in one sum must not end the recording of everything else

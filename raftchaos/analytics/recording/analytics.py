@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any, Final
 
 import numpy as np
@@ -19,7 +19,6 @@ from raftchaos.analytics.recording.counting import Addition, addition_of_cell, a
 from raftchaos.analytics.recording.events import Batch, ChaosEvent, Names
 from raftchaos.analytics.recording.faults import KnownFault, KnownFaults
 from raftchaos.analytics.recording.spans import LATE, Spans
-from raftchaos.analytics.recording.sums import Sums
 from raftchaos.analytics.series import Series
 from raftchaos.clock import Clock, SystemClock
 from raftchaos.core.measures.cells import Cell
@@ -171,24 +170,6 @@ class ChaosAnalytics:
         owners = dict(zip(self._endpoints.serials, self._endpoints.names, strict=True)) | {0: ""}
         places = ring.kept(numbers, present)
         return [ring.cell(int(place), names, owners) for place in places[places >= 0]]
-
-    def sums(self, keys: Sequence[str], start: float, end: float, step: int = 60) -> Sums:
-        """What tells the metrics of these keys (`metrics.source`), in the buckets that `series` would answer with: for
-        adding to what others have recorded. Raises UsageError.
-        """
-        ring, numbers, present = self._asked(start, end, step)
-        found = Sums(
-            int(numbers[0]) * ring.step if len(numbers) else int(start), step, len(numbers) * ring.step // step
-        )
-        shape = (found.count, step // ring.step)
-        kept = ring.kept(numbers, present)
-        covered = self._spans.covers(numbers * ring.step, ring.step, present) & ring.keeps(numbers, present)
-        found.known |= (covered | (kept >= 0)).reshape(shape).any(axis=1)
-        for key in keys:
-            place = metrics.place_of(key, self._columns)
-            if place is not None:
-                found.add_ring(key, ring, place, kept.reshape(shape))
-        return found
 
     def gap(self) -> None:
         """Nothing was recorded since the last event: buckets of that time are unknown, not empty."""

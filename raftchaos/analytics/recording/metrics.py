@@ -28,7 +28,7 @@ from raftchaos.analytics.recording.columns import ERRORS, EVENTS, Columns
 from raftchaos.analytics.recording.histogram import Ints, quantile
 from raftchaos.analytics.series import Floats
 from raftchaos.core.measures.cells import ALL, DIMENSIONS, REQUEST
-from raftchaos.errors import NotFound, UsageError
+from raftchaos.errors import NotFound
 from raftchaos.model.events import EventType
 from raftchaos.model.runs import RunStatus
 
@@ -36,7 +36,7 @@ _NAME = re.compile(r'(events\..+|[a-z0-9_]+)(?:\{(\w+)="(.*)"\})?', re.ASCII | r
 _QUANTILES: Final = {"latency_p50": 0.50, "latency_p95": 0.95, "latency_p99": 0.99}
 _COUNTS: Final = ("total_events", "requests", "errors", "error_ratio")
 _SUMMED: Final = (*_COUNTS, *_QUANTILES)
-"""Those that several recordings have together; the rest is of one machine."""
+"""The metrics that are computed from events. The others are readings of the machine."""
 
 OWN: Final = frozenset(f"events.{name}" for name in (*EventType, *(f"run_{status}" for status in RunStatus)))
 """What the cluster does itself (tasks, runs, leaders, nodes): every peer records all of it."""
@@ -50,24 +50,13 @@ def bounds(name: str) -> tuple[float, float]:
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """What a metric is told by: the sums of `key` (a metric of this recording or of another's) and how."""
+    """What a metric is told by: the sums of `key` and how."""
 
     key: str
     quantile: float | None = None
     """Of the histograms of `key`; None if its counts tell the metric."""
     part: str = "events"
     """Which of the counts: `events`, `errors`, or the `share` of errors."""
-
-
-def source(name: str) -> Source:
-    """By what a metric is told. Raises UsageError for what is of one machine alone, or no metric."""
-    told = _source(name)
-    if told is None:
-        raise UsageError(
-            f"found the metric {name!r:.100}, expected one of {', '.join(_SUMMED)}, events.<type>",
-            hint="machine readings exist per peer: ask one with --peer",
-        )
-    return told
 
 
 def _source(name: str) -> Source | None:

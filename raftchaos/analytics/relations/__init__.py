@@ -1,1 +1,1 @@
-"""Relations: correlations, the impact of an experiment, the comparison of two."""
+"""The impact of an experiment on latency and errors, with confidence intervals."""

@@ -1,5 +1,5 @@
 import { useEffect, useRef, useState } from "preact/hooks";
-import { ask, newId, path, tell } from "./api.js";
+import { newId, path, tell } from "./api.js";
 import { EMPTY, draft, keep } from "./draft.js";
 import { PEER, useAnswer } from "./live.js";
 import { Action, Card, State, Title, Trouble } from "./parts.jsx";
@@ -88,19 +88,10 @@ async function check(text) {
 
 const ONCE = { seconds: Infinity, events: false };
 
-/** For somebody who has not written anything yet: faults, and whole experiments of the cluster and of raftchaos. */
+/** For somebody who has not written anything yet: faults, and the experiments that come with raftchaos. */
 function Begin({ onText }) {
-  const { data: kept } = useAnswer("/scenarios", ONCE);
   const { data: shipped } = useAnswer("/templates", ONCE);
-  const take = async (name) => {
-    const [{ textOf }, { documents }] = await Promise.all([import("./editor.js"), ask(path`/scenarios/${name}`)]);
-    onText(textOf(documents));
-  };
-  const own = kept?.scenarios.filter((one) => one.kind === "ChaosOrchestration") ?? [];
-  const wholes = [
-    ...own.map((one) => [one.name, one.description, () => take(one.name)]),
-    ...(shipped?.templates ?? []).map((one) => [one.name, one.question, async () => onText(one.text)]),
-  ];
+  const templates = shipped?.templates ?? [];
   return (
     <>
       <Card title="What should break?" aside={<a href="#/faults">All faults</a>}>
@@ -118,12 +109,12 @@ function Begin({ onText }) {
           ))}
         </ul>
       </Card>
-      {wholes.length > 0 && (
+      {templates.length > 0 && (
         <Card title="Or start from a question">
           <ul class="faults one">
-            {wholes.map(([name, question, does]) => (
+            {templates.map(({ name, question, text }) => (
               <li key={name}>
-                <Action class="plain" needs={PEER} does={does}>
+                <Action class="plain" needs={PEER} does={async () => onText(text)}>
                   {name}
                 </Action>
                 <span class="soft">{question}</span>

@@ -103,6 +103,3 @@ export function withStep(text, step) {
   else document.setIn(["spec", "steps"], document.createNode([read(step)]));
   return document.toString({ lineWidth: 110 });
 }
-
-/** Documents as the text of one file. */
-export const textOf = (documents) => documents.map((one) => stringify(one)).join("---\n");

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from raftchaos.core import answers, commands
 from raftchaos.core.answers import Answer
-from raftchaos.core.applying import access, halts, nodes, outbox, runs, scenarios, schedules, searches, tasks
+from raftchaos.core.applying import access, halts, nodes, outbox, runs, schedules, searches, tasks
 from raftchaos.core.applying.draft import Context, Draft
 from raftchaos.core.commands import Command
 from raftchaos.core.state import ClusterState
@@ -55,8 +55,6 @@ HANDLERS: dict[type[Command], Handler] = {
     commands.SuspendSchedule: schedules.suspend,
     commands.DropSchedule: schedules.drop,
     commands.FireSchedule: schedules.fire,
-    commands.SaveScenario: scenarios.save,
-    commands.DropScenario: scenarios.drop,
     commands.AddFreeze: schedules.add_freeze,
     commands.DropFreeze: schedules.drop_freeze,
     commands.Halt: halts.halt,

@@ -15,7 +15,6 @@ from raftchaos.core.callers import Caller
 from raftchaos.core.notices import Notice
 from raftchaos.core.state import ClusterState, HaltRecord
 from raftchaos.model.events import Event, EventType
-from raftchaos.model.library import Scenario
 from raftchaos.model.nodes import Node
 from raftchaos.model.runs import Run, RunId, RunStatus
 from raftchaos.model.schedules import Freeze, Schedule
@@ -92,7 +91,6 @@ class Draft:
     notices: Table[str, Notice]
     schedules: Table[str, Schedule]
     freezes: Table[str, Freeze]
-    scenarios: Table[str, Scenario]
 
     def __init__(self, base: ClusterState, context: Context) -> None:
         self.base = base

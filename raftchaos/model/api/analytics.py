@@ -7,7 +7,7 @@ from typing import Literal
 
 from msgspec import field
 
-from raftchaos.model.api.parts import Answer, MissingNode, Part
+from raftchaos.model.api.parts import Answer, Part
 
 
 class Recorded(Answer, frozen=True, kw_only=True):
@@ -239,7 +239,7 @@ class Insights(Recorded, frozen=True, kw_only=True):
     insights: tuple[Insight, ...]
 
 
-# ---- health and resilience
+# ---- health
 
 
 class Factor(Part, frozen=True):
@@ -275,47 +275,7 @@ class HealthAnswer(Recorded, frozen=True, kw_only=True):
     """Null if nothing is known."""
 
 
-class ResilienceScore(Part, frozen=True):
-    """How much of what was planned for a service was shown to hold, 0 to 100."""
-
-    service: str
-    score: float
-    passed: int
-    failed: int
-    unproven: int
-    """Experiments that were inconclusive, asked nothing of the service, or were never run."""
-    credits: tuple[tuple[str, float], ...]
-    """What each experiment earns, 0 to 1, by name."""
-
-
-class Resilience(Answer, frozen=True):
-    """The score of every service, the least first."""
-
-    resilience: tuple[ResilienceScore, ...]
-
-
 # ---- relations
-
-
-class Correlation(Part, frozen=True):
-    """`second` follows `first` by `lag_seconds` (0: at once; the earlier of the two is always named first)."""
-
-    first: str
-    second: str
-    lag_seconds: float
-    coefficient: float
-    """Of what neither series' own past explains, at this lag, -1 to 1."""
-    p_value: float
-    """Corrected for the lags that were tried and the number of pairs."""
-    points: int
-    """Pairs of values that it rests on."""
-    interpretation: str
-
-
-class Correlations(Recorded, frozen=True, kw_only=True):
-    """Metrics that move together, the surest first."""
-
-    correlations: tuple[Correlation, ...]
 
 
 class Estimate(Part, frozen=True):
@@ -343,36 +303,3 @@ class ImpactAnswer(Recorded, frozen=True, kw_only=True):
     """What a task did to latency and errors."""
 
     impact: tuple[Impact, ...]
-
-
-class Difference(Part, frozen=True):
-    """One measure of two finished tasks: `second` minus `first`."""
-
-    measure: str
-    unit: str
-    first: float
-    second: float
-    change: Estimate
-    verdict: Literal["worse", "better", "same", "unclear"]
-    """same: the interval lies within the tolerance. unclear: it does not, and does not leave it either."""
-
-
-class Comparison(Part, frozen=True):
-    """Two finished tasks, or the same task on two releases, beside each other."""
-
-    first: str
-    second: str
-    differences: tuple[Difference, ...]
-    worse: bool
-    """Whether any measure is."""
-    certain: bool
-    """Whether any measure says something, and all peers that were asked have answered."""
-
-
-class ComparisonAnswer(Recorded, frozen=True, kw_only=True):
-    """Two finished tasks, or two times, beside each other."""
-
-    comparison: Comparison
-    nodes: tuple[str, ...]
-    """The peers whose recordings were compared."""
-    unanswered: tuple[MissingNode, ...]

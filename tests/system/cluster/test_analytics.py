@@ -54,7 +54,6 @@ def test_a_peer_records_explains_and_remembers(cluster: Cluster, shop: Shop) -> 
     assert asked(peer, "anomalies")["anomalies"] == []
     assert asked(peer, "trends/total_events")["trend"]["metric"] == "total_events"
     assert asked(peer, "insights")["insights"] == []
-    assert asked(peer, "correlations")["correlations"] == []
     wait_until(lambda: not math.isnan(sample(peer, 'raftchaos_health_score{component="total"}')), 10, "it is exported")
     assert sample(peer, 'raftchaos_process_resident_memory_bytes{component="analyst"}') > 0
     (analyst,) = analysts(peer)
@@ -110,7 +109,6 @@ def test_the_command_line_shows_what_a_peer_found(cluster: Cluster, shop: Shop) 
         (("health",), "of 100"),
         (("anomalies",), "no anomalies"),
         (("insights",), "no predictions yet"),
-        (("correlations",), "no significant correlations"),
     ):
         done = peer.cli("analytics", *words)
         assert done.returncode == 0, done.stderr

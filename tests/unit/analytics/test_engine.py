@@ -119,14 +119,11 @@ def test_insights_come_due_and_say_how_right_they_were() -> None:
     assert engine.forecast("total_events", 5).expected[0].at >= START + 60 * 66
 
 
-def test_correlations_and_impact() -> None:
+def test_impact() -> None:
     analytics = recorded(40)
     fail(analytics, 40, 10)
     recorded(10, analytics=analytics, begin=51)
     engine = AdvancedAnalyticsEngine(analytics)
-    found = engine.correlations(START, START + 60 * 60)
-    assert any({one.first, one.second} == {"requests", "total_events"} for one in found)
-    assert engine.correlations(START, START + 60 * 15) == [], "too short to tell, which is no mistake of who asks"
     (effect,) = engine.impact(START + 2400, START + 3000, ["error_ratio"])
     assert effect.effect.low is not None
     assert effect.effect.low > 0.8
@@ -229,17 +226,6 @@ def test_what_is_usual_is_told_from_the_time_without_faults() -> None:
     assert engine.usual_latency() == pytest.approx(50, rel=0.02)
 
 
-def test_a_minute_that_is_not_over_correlates_nothing() -> None:
-    """It has too few of everything, which looks like one cause."""
-    analytics, generator = ChaosAnalytics(), np.random.default_rng(1)
-    for begin, seconds in [*((60 * minute, 60) for minute in range(60)), (3600, 15)]:
-        for kind, rate, error in (("request", 10, False), ("other", 2, True)):
-            at = np.sort(generator.uniform(begin, begin + seconds, generator.poisson(rate * seconds)))
-            analytics.record_events(START + at, kind, error=error)
-    engine = AdvancedAnalyticsEngine(analytics)
-    assert engine.correlations(START, START + 3700, ["requests", "errors"]) == []
-
-
 def test_what_is_more_than_an_hour_ago_is_seen_in_minutes() -> None:
     analytics = recorded(40)
     fail(analytics, 40, 10)
@@ -283,7 +269,6 @@ def test_an_empty_recording_has_no_health_and_nothing_to_say() -> None:
     assert engine.get_anomalies(0.0) == []
     assert engine.generate_insights() == []
     assert engine.insights() == []
-    assert engine.correlations(0.0, 3600.0) == []
 
 
 def test_a_clock_that_leaps_forgets_no_fault() -> None:

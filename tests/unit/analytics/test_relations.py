@@ -1,4 +1,4 @@
-"""Correlation, impact, comparison: on data whose truth is known."""
+"""The impact of a task, on data whose truth is known."""
 
 from __future__ import annotations
 
@@ -7,14 +7,12 @@ import pytest
 
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.recording.analytics import ChaosAnalytics
-from raftchaos.analytics.relations.comparison import Measured, compare, verdict
-from raftchaos.analytics.relations.correlation import correlations, whitened
 from raftchaos.analytics.relations.impact import impact_by_control, impact_by_time, sentence
 from raftchaos.analytics.relations.measured import Requests, quantile_change
 from raftchaos.analytics.series import Series
 from raftchaos.core.measures.cells import CONTROL, SAMPLED, Cell, Group
 from raftchaos.core.measures.histogram import LogHistogram
-from raftchaos.errors import NoVerdict, UsageError
+from raftchaos.errors import UsageError
 from raftchaos.model.api.analytics import Estimate
 
 EDGES = np.geomspace(1.0, 10_000.0, 400)
@@ -38,50 +36,13 @@ def requests(
 
 
 def excludes_zero(change: Estimate | None) -> bool:
-    return change is not None and verdict(change, 0.0) in ("worse", "better")
+    if change is None or change.low is None or change.high is None:
+        return False
+    return change.low > 0 or change.high < 0
 
 
 def series(values: np.ndarray) -> Series:
     return Series.regular(1_700_000_000.0, 10.0, values)
-
-
-def test_a_metric_that_follows_another_is_found_with_its_lag_and_named_second() -> None:
-    generator = np.random.default_rng(1)
-    cause = autoregression(generator, 400, 0.7)
-    effect = np.concatenate([np.zeros(3), cause[:-3]]) * -2 + generator.normal(size=400) * 0.5
-    other = autoregression(generator, 400, 0.7)
-    found = correlations({"z_cause": series(cause), "a_effect": series(effect), "other": series(other)}, max_lag=10)
-    assert [(one.first, one.second, one.lag_seconds) for one in found] == [("z_cause", "a_effect", 30.0)]
-    assert found[0].coefficient < -0.6
-    assert found[0].p_value < 1e-6
-    assert "falls 30 s later" in found[0].interpretation
-
-
-def test_series_that_wander_apart_are_seldom_said_to_move_together() -> None:
-    generator = np.random.default_rng(2)
-    alarms = 0
-    for _ in range(40):
-        rows = {str(number): series(autoregression(generator, 200, 0.95)) for number in range(4)}
-        alarms += bool(correlations(rows, max_lag=5))
-    assert alarms <= 6  # 2 of 40 expected at 5 %; more than 6 has a chance of 0.3 %
-
-
-def test_gaps_and_series_that_never_change_do_no_harm() -> None:
-    generator = np.random.default_rng(3)
-    one = autoregression(generator, 300, 0.5)
-    two = one + generator.normal(size=300) * 0.3
-    one[50:60] = np.nan
-    found = correlations({"one": series(one), "two": series(two), "flat": series(np.full(300, 7.0))}, max_lag=2)
-    assert [(f.first, f.second, f.lag_seconds) for f in found] in ([("one", "two", 0.0)], [("two", "one", 0.0)])
-    assert np.isnan(whitened(np.full(100, 3.0))).all()
-    assert correlations({}, max_lag=0) == ()
-    assert correlations({"one": series(one)}, max_lag=0) == ()
-
-
-def test_what_cannot_be_correlated_is_refused() -> None:
-    rows = {"one": series(np.arange(100.0)), "two": Series.regular(0.0, 5.0, np.arange(100.0))}
-    with pytest.raises(UsageError, match="expected at most 64 of one step"):
-        correlations(rows, max_lag=1)
 
 
 def test_the_interval_of_a_change_holds_the_truth_about_as_often_as_it_says() -> None:
@@ -154,34 +115,6 @@ def test_the_sentence_of_a_report() -> None:
     assert sentence("p95", "ms", Estimate(value=212.4, low=180.2, high=239.8)) == "+212 ms p95 (95 % 180 to 240)"
     words = sentence("error_ratio", "", Estimate(value=0.179, low=None, high=None))
     assert words.startswith("+0.179 share of errors (")
-
-
-def test_a_slower_release_is_worse_and_the_same_one_is_not() -> None:
-    generator = np.random.default_rng(7)
-    first = Measured("one", requests(generator, blocks=200), [1.0, 1.1, 0.9, 1.0, 1.05])
-    slower = Measured("two", requests(generator, blocks=200, median=80), [3.0, 3.1, 2.9, 3.0, 3.2])
-    found = {one.measure: one.verdict for one in compare(first, slower).differences}
-    assert found["latency_p50"] == found["latency_p95"] == found["revert_seconds"] == "worse"
-    assert compare(first, slower).worse
-    assert compare(slower, first).differences[0].verdict == "better"
-    assert not compare(first, Measured("again", requests(generator, blocks=200), [1.0, 1.02, 0.98, 1.0])).worse
-
-
-def test_what_was_not_measured_is_left_out() -> None:
-    nothing = Requests(EDGES, np.zeros((0, len(EDGES))), np.zeros(0), np.zeros(0))
-    generator = np.random.default_rng(8)
-    found = compare(Measured("a", nothing, [1.0]), Measured("b", requests(generator), [5.0]))
-    assert [(one.measure, one.verdict) for one in found.differences] == [("revert_seconds", "unclear")]
-    with pytest.raises(NoVerdict, match="nothing measured for both a and b"):
-        compare(Measured("a", nothing, []), Measured("b", requests(generator), [5.0]))
-
-
-def test_the_verdict_of_an_interval() -> None:
-    assert verdict(Estimate(value=3, low=2, high=4), 1) == "worse"
-    assert verdict(Estimate(value=-3, low=-4, high=-2), 1) == "better"
-    assert verdict(Estimate(value=0, low=-1, high=1), 1) == "same"
-    assert verdict(Estimate(value=1, low=-1, high=3), 1) == "unclear"
-    assert verdict(Estimate(value=1), 1) == "unclear"
 
 
 def test_the_impact_of_a_sample_is_that_against_what_it_left_out() -> None:

@@ -11,15 +11,8 @@ import yaml
 from raftchaos import limits
 from raftchaos.http_server.reading import checked
 from tests.unit.api.plain_http import problem
-from tests.unit.api.secured import Secured, bearer
 
 API = "/api/v1"
-KEPT = """
-apiVersion: raftchaos.io/v1
-kind: ChaosScenario
-metadata: {name: bad-evening}
-spec: {faults: [{type: latency, parameters: {latencyMs: 300}}]}
-"""
 
 
 async def test_what_is_valid_can_be_previewed_and_run(http: aiohttp.ClientSession, document: dict[str, Any]) -> None:
@@ -51,22 +44,7 @@ async def test_every_problem_has_its_line(http: aiohttp.ClientSession, document:
 
 @pytest.mark.parametrize("text", ["", "a: [", "- 1", "\x00", "\ud800", "&a [*a]"])
 def test_what_is_no_experiment_is_a_problem_and_no_error(text: str) -> None:
-    assert checked(text, {}).problems
-
-
-async def test_scenarios_of_the_cluster_are_known_to_those_who_may_read_them(
-    secured: Secured, document: dict[str, Any]
-) -> None:
-    document["spec"]["steps"][0]["scenario"] = "bad-evening"
-    operator, viewer = bearer(secured.token("operator")), bearer(secured.token("viewer"))
-    kept = yaml.safe_load(KEPT)
-    status, _ = await secured.ask("POST", f"{API}/scenarios", json={"document": kept}, headers=operator)
-    assert status == 201
-    body = {"text": yaml.safe_dump(document)}
-    _, told = await secured.ask("POST", f"{API}/documents/check", json=body, headers=operator)
-    assert told["documents"][0]["scenarios"] == [kept]
-    _, told = await secured.ask("POST", f"{API}/documents/check", json=body, headers=viewer)
-    assert "bad-evening" in told["problems"][0]["found"]
+    assert checked(text).problems
 
 
 async def test_a_long_text_is_refused(http: aiohttp.ClientSession) -> None:

@@ -27,8 +27,7 @@ PROXY = {"name": "orders", "listen": "127.0.0.1:9000", "upstream": "127.0.0.1:90
 def requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[str, Any]]:
     """For each route that answers JSON what its parameter is and its body, in an order in which all succeed."""
     request = {"name": "ci", "role": "viewer"}
-    now, name = int(time.time()), document["metadata"]["name"]
-    spans = f"?first={now - 3000}..{now - 1500}&second={now - 1500}..{now}"
+    name = document["metadata"]["name"]
     return {
         ("POST", "/proxies"): ("", PROXY),
         ("GET", "/proxies"): ("", None),
@@ -61,11 +60,7 @@ def requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[str, Any]]
         ("GET", "/schedules"): ("", None),
         ("GET", "/schedules/{name}"): (name, None),
         ("DELETE", "/schedules/{name}"): (name, None),
-        ("POST", "/scenarios"): ("", {"document": document}),
-        ("GET", "/scenarios"): ("", None),
         ("GET", "/templates"): ("", None),
-        ("GET", "/scenarios/{name}"): (name, None),
-        ("DELETE", "/scenarios/{name}"): (name, None),
         ("POST", "/freezes"): ("", {"fromMs": 0, "toMs": 4_000_000_000_000, "id": "sale"}),
         ("GET", "/freezes"): ("", None),
         ("DELETE", "/freezes/{id}"): ("sale", None),
@@ -80,7 +75,6 @@ def requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[str, Any]]
         ("POST", "/nodes/{name}/undrain"): ("node-2", None),
         ("POST", "/nodes/{name}/promote"): ("node-2", None),
         ("DELETE", "/nodes/{name}"): ("node-2", None),
-        ("GET", "/analytics/resilience"): ("", None),
         ("GET", "/analytics/anomalies"): ("", None),
         ("GET", "/analytics/metrics"): ("", None),
         ("GET", "/analytics/series/{metric}"): ("requests", None),
@@ -89,9 +83,7 @@ def requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[str, Any]]
         ("GET", "/analytics/decompositions/{metric}"): ("requests", None),
         ("GET", "/analytics/insights"): ("", None),
         ("GET", "/analytics/health"): ("", None),
-        ("GET", "/analytics/correlations"): ("", None),
         ("GET", "/analytics/impact/{id}"): ("ended", None),
-        ("GET", "/analytics/comparison"): (spans, None),
         ("GET", "/openapi.json"): ("", None),
         ("GET", "/healthz"): ("", None),
         ("GET", "/readyz"): ("", None),

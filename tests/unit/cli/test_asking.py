@@ -106,27 +106,6 @@ async def test_a_node_that_is_silent_is_not_taken_for_one_without_faults(served:
     assert f"{served.peers[1].name} did not answer" in done.out
 
 
-async def test_resilience(served: Served, ask: Ask, experiment: str) -> None:
-    assert (await ask("analytics", "resilience")).out == "cluster: no experiment has been run on any service yet\n"
-    done = await ask("run", experiment, "-o", "json")
-    assert done.code == 0, done.err
-    task = TaskDriver(served.log, next(iter(served.peers[0].state.tasks)))
-    task.plan("node-1", "node-2")
-    for node in ("node-1", "node-2"):
-        task.start(node)
-        task.end(node)
-    task.finish()
-    shown = await ask("analytics", "resilience")
-    assert shown.code == 0, shown.err
-    assert "slow-payments 0.00" in shown.out
-    (first, second) = json.loads((await ask("analytics", "resilience", "-o", "json")).out)["resilience"]
-    assert (first["service"], second["service"]) == ("payments@node-1", "payments@node-2")
-    assert (first["passed"], first["failed"], first["unproven"]) == (0, 0, 1), (
-        "nobody asked whether the service is healthy"
-    )
-    assert first["score"] == 0
-
-
 @pytest.fixture
 def nightly(tmp_path: Path) -> str:
     file = tmp_path / "nightly.yaml"
@@ -237,7 +216,7 @@ async def test_tab_completes_what_the_peer_knows(
     monkeypatch.setenv("RAFTCHAOS_PEER", "http://" + ",".join(served.addresses))
     for words, expected in {
         ("task", "show", task[:3]): [task],
-        ("compare", task, task[:3]): [task],
+        ("analytics", "impact", task[:3]): [task],
         ("node", "drain", "node-"): ["node-1", "node-2", "node-3"],
         ("fault", "inject", "late"): ["latency"],
     }.items():

@@ -266,7 +266,7 @@ async def test_a_task_is_found_by_the_beginning_of_its_id(served: Served, ask: A
     first, second = [json.loads((await ask("run", experiment, "-o", "json")).out)["tasks"][0]["id"] for _ in range(2)]
     several = await ask("task", "cancel", "slow-")
     assert (several.code, "found 2 tasks that begin with 'slow-'" in several.err) == (2, True)
-    assert "found 2 tasks that begin with 'slow-'" in (await ask("compare", first, "slow-")).err
+    assert "found 2 tasks that begin with 'slow-'" in (await ask("analytics", "impact", "slow-")).err
     assert json.loads((await ask("task", "show", "slow-payments", "-o", "json")).out)["id"] in (first, second)
     done = await ask("task", "cancel", next(filter(lambda part: not second.startswith(part), accumulate(first))))
     assert done.code == 0, done.err

@@ -1,4 +1,4 @@
-"""`raftchaos scenario`, and experiments that name what the cluster keeps."""
+"""`raftchaos scenario`, and experiments that name other documents."""
 
 from __future__ import annotations
 
@@ -11,13 +11,6 @@ import pytest
 from raftchaos import scenarios
 from raftchaos.model.loading import load_documents
 from tests.unit.cli.conftest import EXPERIMENT, Ask, Done
-
-BAD_DAY = """\
-apiVersion: raftchaos.io/v1
-kind: ChaosScenario
-metadata: {name: bad-day}
-spec: {faults: [{type: latency, parameters: {latencyMs: 300}}]}
-"""
 
 
 def _write(file: str | Path, text: str) -> str:
@@ -33,30 +26,21 @@ def test_built_in_scenarios_ask_a_question_and_have_a_steady_state(name: str) ->
     assert document.data["spec"]["steadyState"]
 
 
-async def test_versions_are_kept_and_shown(ask: Ask, experiment: str) -> None:
-    assert "slow-payments: version 1" in (await ask("scenario", "push", experiment)).out
-    assert "slow-payments: version 1" in (await ask("scenario", "push", experiment)).out
-    _write(experiment, EXPERIMENT.replace("10", "20"))
-    assert "slow-payments: version 2" in (await ask("scenario", "push", experiment)).out
-    assert "durationSeconds: 20" in (await ask("scenario", "show", "slow-payments")).out
-    assert "durationSeconds: 10" in (await ask("scenario", "show", "slow-payments", "--version", "1")).out
-    listed = json.loads((await ask("scenario", "list", "-o", "json")).out)
-    assert [len(one["versions"]) for one in listed["scenarios"]] == [2]
-    assert (await ask("scenario", "delete", "slow-payments")).code == 0
-    assert (await ask("scenario", "show", "slow-payments")).code == 2
+def test_list_has_every_built_in_scenario(raftchaos: Callable[..., Done]) -> None:
+    assert json.loads(raftchaos("scenario", "list", "-o", "json").out) == {"builtIn": scenarios.questions()}
+    assert "flapping" in raftchaos("scenario", "list").out
 
 
-async def test_one_that_comes_with_raftchaos_is_shown_until_the_cluster_has_its_own(ask: Ask, tmp_path: Path) -> None:
-    own = _write(tmp_path / "own.yaml", EXPERIMENT.replace("slow-payments", "flapping"))
-    assert "gone for five seconds" in (await ask("scenario", "show", "flapping")).out
-    assert (await ask("scenario", "push", own)).code == 0
-    assert "gone for five seconds" not in (await ask("scenario", "show", "flapping")).out
+def test_show_prints_the_file_or_its_documents(raftchaos: Callable[..., Done]) -> None:
+    assert raftchaos("scenario", "show", "flapping").out == scenarios.text("flapping")
+    [document] = json.loads(raftchaos("scenario", "show", "flapping", "-o", "json").out)
+    assert document["metadata"]["name"] == "flapping"
 
 
-def test_without_a_cluster_one_that_comes_with_raftchaos_is_shown(raftchaos: Callable[..., Done]) -> None:
-    done = raftchaos("scenario", "show", "flapping", "--peer", "127.0.0.1:9")
-    assert "gone for five seconds" in done.out
-    assert "the cluster may have its own" in done.err
+def test_show_rejects_an_unknown_name(raftchaos: Callable[..., Done]) -> None:
+    result = raftchaos("scenario", "show", "missing", "-o", "json")
+    assert result.code == 2
+    assert json.loads(result.out)["code"] == "not-found"
 
 
 def test_without_a_cluster_a_wrong_name_is_still_a_wrong_name(raftchaos: Callable[..., Done], tmp_path: Path) -> None:
@@ -64,27 +48,6 @@ def test_without_a_cluster_a_wrong_name_is_still_a_wrong_name(raftchaos: Callabl
     done = raftchaos("run", file, "--peer", "127.0.0.1:9")
     assert done.code == 2
     assert "bad-day" in done.err
-
-
-async def test_a_step_may_name_a_scenario_of_the_cluster(ask: Ask, experiment: str, tmp_path: Path) -> None:
-    _write(experiment, EXPERIMENT.replace("latency", "bad-day"))
-    assert (await ask("run", experiment, "--dry-run")).code == 2
-    scenario = _write(tmp_path / "bad-day.yaml", BAD_DAY)
-    assert (await ask("scenario", "push", scenario)).code == 0
-    done = await ask("run", experiment, "--dry-run")
-    assert done.code == 0, done.err
-
-
-async def test_a_scenario_of_the_files_is_taken_before_that_of_the_cluster(
-    ask: Ask, experiment: str, tmp_path: Path
-) -> None:
-    for name in ("bad-day", "worse-day"):
-        scenario = _write(tmp_path / f"{name}.yaml", BAD_DAY.replace("bad-day", name))
-        assert (await ask("scenario", "push", scenario)).code == 0
-    steps = "  steps: [{name: a, scenario: bad-day}, {name: b, scenario: worse-day}]\n"
-    _write(experiment, f"{EXPERIMENT.partition('  steps:')[0]}{steps}---\n{BAD_DAY}")
-    done = await ask("run", experiment, "--dry-run")
-    assert done.code == 0, done.err
 
 
 async def test_an_orchestration_that_is_a_step_of_another_is_not_run_by_itself(ask: Ask, tmp_path: Path) -> None:
@@ -95,7 +58,3 @@ async def test_an_orchestration_that_is_a_step_of_another_is_not_run_by_itself(a
     [preview] = json.loads((await ask("run", own, "--dry-run", "-o", "json")).out)["previews"]
     assert preview["name"] == "week"
     assert all(step["name"].startswith("monday: ") for step in preview["steps"])
-    assert "week: version 1" in (await ask("scenario", "push", own)).out
-    assert [one["name"] for one in json.loads((await ask("scenario", "list", "-o", "json")).out)["scenarios"]] == [
-        "week"
-    ]

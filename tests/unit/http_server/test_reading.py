@@ -73,15 +73,15 @@ async def test_all_that_a_document_may_need_is_there_before() -> None:
     steps = [{"name": fault, "scenario": fault, "parameters": {"x": "\n"}, "when": "'a' | upper"} for fault in FAULTS]
     document = {**ORDINARY, "spec": {"schedule": schedule, "steadyState": [probe], "steps": steps}}
     scenario = {"kind": "ChaosScenario", "metadata": {"name": "mine"}, "spec": {"faults": [{"type": "latency"}]}}
-    kept = {"mine": json.dumps([{**ORDINARY, **scenario}])}
+    scenario_text = json.dumps({**ORDINARY, **scenario})
     for some in (
         steps,
         ORDINARY["spec"]["steps"],
         [{"name": "s", "scenario": "mine"}],
         [{"name": "s", "scenario": "latency", "when": "1 +"}],
     ):
-        text = json.dumps({**document, "spec": {**document["spec"], "steps": some}})
-        assert await Reader().text("bob", text, kept) == checked(text, kept)
+        text = json.dumps({**document, "spec": {**document["spec"], "steps": some}}) + f"\n---\n{scenario_text}"
+        assert await Reader().text("bob", text) == checked(text)
 
 
 async def test_who_sends_what_takes_too_long_waits_for_himself(monkeypatch: pytest.MonkeyPatch) -> None:
