@@ -24,6 +24,7 @@ import click
 
 from raftchaos.address import DEFAULT_API, is_loopback, parse_address, parse_ports
 from raftchaos.errors import Conflict, MachineUnusable, Refused, Unreachable
+from raftchaos.hints import RunCommand
 from raftchaos.subprocesses import starting
 
 if TYPE_CHECKING:
@@ -87,7 +88,7 @@ def _check_proxies(settings: PeerSettings, config: Path) -> None:
     if not wanted <= there:
         raise Conflict(
             f"the peer at {settings.listen} runs with other proxies than {config}",
-            hint=f"end it before you run this again: `kill {pid_of(settings.listen) or 'PID'}`",
+            hint=RunCommand("end it before you run this again", f"kill {pid_of(settings.listen) or 'PID'}"),
         )
 
 

@@ -8,13 +8,15 @@ import signal
 import sys
 import threading
 from collections.abc import Callable, Coroutine
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
 from raftchaos.address import DEFAULT_API
-from raftchaos.cli.output import ASKED, leading, typed
-from raftchaos.errors import RaftchaosError, Unreachable
+from raftchaos.cli.output import ASKED, leading, typed_command
+from raftchaos.errors import START_A_PEER, RaftchaosError
+from raftchaos.hints import Hint, InspectWith, RunCommand
 
 if TYPE_CHECKING:
     from raftchaos.client import Client
@@ -56,18 +58,34 @@ def ask(
     try:
         return asyncio.run(asking())
     except RaftchaosError as error:
-        meant = error.details.get("meant")
-        if meant and context:
-            error.hint = f"{error.hint}: {_asking(meant, peers)}"
-        elif error.hint == Unreachable.spec.hint and os.path.isfile(_OF_INIT):  # without it a peer has no proxies
-            error.hint = error.hint.replace("`raftchaos peer`", f"`raftchaos peer --config {_OF_INIT}`")
-        else:
-            error.hint = leading(error.hint)
+        if context is not None:
+            error.hint = _hint_in_context(error, context, peers)
         raise
 
 
-def _asking(meant: str, wrong: str) -> str:
-    """This command in backticks, with `meant` as its peer in place of `wrong`, or of none."""
-    command = click.get_current_context().command_path
-    others = re.sub(f" --peer[ =]'?{re.escape(wrong)}'?(?=[ `])", "", typed())
-    return others.replace(command, f"{command} --peer {meant}", 1)
+def _hint_in_context(error: RaftchaosError, context: click.Context, peers: str) -> Hint:
+    """Return the error's hint, adapted to the peers that the user named and to the project in the current folder."""
+    from raftchaos.cli.main import command_with_peer
+
+    hint = error.hint
+    if local_peer := error.details.get("meant"):
+        return RunCommand(str(hint), _command_for_peer(context, local_peer, peers))
+    if hint == START_A_PEER and os.path.isfile(_OF_INIT):  # Without its configuration a peer has no proxies.
+        return replace(START_A_PEER, command=f"{START_A_PEER.command} --config {_OF_INIT}")
+    if ASKED not in context.meta:
+        return hint
+    match hint:
+        case str():
+            return leading(hint)
+        case RunCommand():
+            return RunCommand(leading(hint.purpose), command_with_peer(hint.command, context.meta[ASKED]))
+        case InspectWith():
+            return replace(hint, command=command_with_peer(hint.command, context.meta[ASKED]))
+        case _:
+            return hint
+
+
+def _command_for_peer(context: click.Context, right_peer: str, wrong_peer: str) -> str:
+    """Return the user's command line with `--peer right_peer` in place of `--peer wrong_peer`, or of no such option."""
+    without_peer = re.sub(f" --peer[ =]'?{re.escape(wrong_peer)}'?(?= |$)", "", typed_command())
+    return without_peer.replace(context.command_path, f"{context.command_path} --peer {right_peer}", 1)

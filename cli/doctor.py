@@ -50,7 +50,7 @@ def command(config: Path | None, peers: str, output: str) -> int:
         disk, used = check_disk(settings.data_dir), os.path.isdir(settings.data_dir)
     except MachineUnusable as error:  # a user without a home, as in many containers
         settings = peer_settings({"data-dir": "."}, said)
-        disk, used = Check("data directory", "failed", error.message, ("peers",), error.hint), False
+        disk, used = Check("data directory", "failed", error.message, ("peers",), str(error.hint)), False
     named = peers != DEFAULT_API
     start = "raftchaos peer" if named or config is None else f"raftchaos peer --config {shlex.quote(str(config))}"
     way = INSECURE if settings.insecure or peers.startswith(INSECURE) else ""
@@ -88,7 +88,7 @@ async def _peer(address: str, named: bool, start: str) -> Check:
         fix = f"start it: {start}; if it runs as another user, log in: raftchaos login {address}"
         return Check(what, "failed" if named else "limited", str(error), _ASKING, fix)
     except RaftchaosError as error:
-        return Check(what, "limited", str(error), _ASKING, error.hint)
+        return Check(what, "limited", str(error), _ASKING, str(error.hint))
     found = f"{status.name} ({status.role}, {status.version})"
     if status.unsafe:
         return Check(what, "limited", found, ("new experiments",), "; ".join(status.unsafe))

@@ -17,6 +17,7 @@ from raftchaos.cli.output import builtins, plain, show, table
 from raftchaos.cli.task_view import task_exit_code, task_parts
 from raftchaos.errors import InvalidDocument, NotFound, RaftchaosError, Refused, RevertFailed, UsageError
 from raftchaos.files import absolute
+from raftchaos.hints import InspectWith
 from raftchaos.model.api.faults import SeenFault
 
 if TYPE_CHECKING:
@@ -50,16 +51,14 @@ def types(name: str | None, output: str) -> None:
     from raftchaos.cli.fault_types import list_types, show_type
     from raftchaos.faults.plugins import packages
     from raftchaos.model.faults import FAULTS
-    from raftchaos.model.problems import nearest
+    from raftchaos.model.problems import spelling_hint
 
     packages.load()
     if name is None:
         list_types(output)
         return
     if name not in FAULTS:
-        near = nearest(name, FAULTS)
-        hint = f"did you mean {near}?" if near else f"there are {', '.join(FAULTS)}"
-        raise NotFound(f"there is no fault {name!r}", hint=hint)
+        raise NotFound(f"there is no fault {name!r}", hint=spelling_hint(name, FAULTS))
     show_type(name, output)
 
 
@@ -218,11 +217,11 @@ async def _typed(answer: Awaitable[T]) -> T:
         told = [
             f"{one['path'].partition('.steps[0].')[2].removeprefix('parameters.') or one['path']}: "
             f"found {one['found']}, expected {one['expected']}"
-            + (f"; did you mean {one['suggestion']}?" if one["suggestion"] else "")
+            + (f" (did you mean {one['suggestion']}?)" if one["suggestion"] else "")
             for one in error.details.get("problems", ())
         ]
         error.message = "\n  ".join(told) or error.message
-        error.hint = "`raftchaos fault types [NAME]` shows the fault types and their parameters"
+        error.hint = InspectWith("raftchaos fault types [NAME]", "the fault types and their parameters")
         raise
 
 
@@ -231,7 +230,7 @@ async def _active(client: Client, wanted: tuple[str, ...]) -> tuple[list[tuple[s
     nodes = {node.name for node in await client.nodes()}
     missing = [name for name in wanted if name not in nodes]
     if missing:
-        raise NotFound(f"there is no node {missing[0]!r}", hint="`raftchaos node list` shows the nodes")
+        raise NotFound(f"there is no node {missing[0]!r}", hint=InspectWith("raftchaos node list", "the nodes"))
     names = list(wanted) or sorted(nodes)
     # through the peer: its caller may have no way to the others, or no token for them, as in a pod
     answers = await asyncio.gather(*(client.active_faults(node=name) for name in names), return_exceptions=True)
@@ -254,7 +253,10 @@ def _parameters(settings: tuple[str, ...]) -> Json:
         path, equals, text = setting.partition("=")
         *outer, name = path.split(".")
         if not equals or not all((*outer, name)):
-            raise UsageError(f"found --set {setting!r}, expected NAME=VALUE", hint="`raftchaos fault types TYPE` shows the names")  # fmt: skip # noqa: E501
+            raise UsageError(
+                f"found --set {setting!r}, expected NAME=VALUE",
+                hint=InspectWith("raftchaos fault types TYPE", "the names"),
+            )
         place = parameters
         for part in outer:
             place = place.setdefault(part, {})

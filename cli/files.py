@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 import click
 
 from raftchaos import limits
-from raftchaos.cli.options import did_you_mean
-from raftchaos.cli.output import harmless, leading, say, typed
+from raftchaos.cli.output import harmless, leading, say, typed_arguments, typed_command
 from raftchaos.errors import InvalidDocument, RaftchaosError, UsageError
 from raftchaos.files import read_bytes
+from raftchaos.hints import DidYouMean, Hint, RunCommand
 from raftchaos.report import form_of, rendered
 
 if TYPE_CHECKING:
@@ -64,7 +64,9 @@ def read_documents(
         documents = load_files(texts, given)
     known = {name for document in documents for name in document.data["spec"].get("variables", ())}
     for name in given.settings.keys() - known:
-        raise UsageError(f"found --set {name}, which is no variable of the files{did_you_mean(name, known)}")
+        from raftchaos.model.problems import spelling_hint
+
+        raise UsageError(f"found --set {name}, which is no variable of the files", hint=spelling_hint(name, known))
     _warn(documents)
     return documents
 
@@ -91,7 +93,11 @@ def _refuse_settings(texts: Iterable[tuple[str, bytes]]) -> None:
             continue
         if settings:
             beside = file.parent / "experiments"
-            hint = f"run its experiments: `raftchaos run {shlex.quote(str(beside))}`" if beside.is_dir() else _FIRST
+            hint = (
+                RunCommand("run its experiments", f"raftchaos run {shlex.quote(str(beside))}")
+                if beside.is_dir()
+                else _FIRST
+            )
             raise UsageError(f"{file} has the settings of a peer, and no experiment", hint=hint)
 
 
@@ -99,7 +105,7 @@ def _settings(words: Sequence[str]) -> dict[str, str]:
     pairs = [word.partition("=") for word in words]
     for word, (name, equals, _) in zip(words, pairs, strict=True):
         if not (name and equals):
-            raise UsageError(f"found --set {word!r}, expected NAME=VALUE", hint="for example --set region=eu-1")
+            raise UsageError(f"found --set {word!r}, expected NAME=VALUE; for example --set region=eu-1")
     return {name: text for name, _, text in pairs}
 
 
@@ -156,16 +162,16 @@ def _read(path: Path) -> tuple[str, bytes]:
     return "(standard input)", data
 
 
-def _meant(missing: Path) -> str:
+def _meant(missing: Path) -> Hint:
     """The hint for a file that does not exist: the folder from which it does, else a similar one beside it, or where
     `init` writes them."""
     import difflib
 
-    here = [Path(word) for word in shlex.split(typed().strip("`")) if word.endswith(ENDINGS) and os.path.exists(word)]
+    here = [Path(word) for word in typed_arguments() if word.endswith(ENDINGS) and os.path.exists(word)]
     with contextlib.suppress(OSError):
         for folder in (*Path.cwd().parents[:-1], *sorted(Path().iterdir())):
             if all(os.path.exists(folder / file) for file in (missing, *here)):
-                return f"it is in another folder: `cd {shlex.quote(str(folder))} && {typed().strip('`')}`"
+                return RunCommand("it is in another folder", f"cd {shlex.quote(str(folder))} && {typed_command()}")
     there: dict[str, Path] = {}
     for folder in (Path("chaos/experiments"), missing.parent):
         with contextlib.suppress(OSError, ValueError):  # ValueError: a null character in the name
@@ -173,9 +179,7 @@ def _meant(missing: Path) -> str:
     near = difflib.get_close_matches(missing.stem, there, n=1)
     if not near:
         return f"correct the path, or {_FIRST}"
-    meant = str(there[near[0]])
-    again = typed(str(missing), meant)
-    return f"you may mean {again}" if meant in again else f"you may mean {meant}"  # typed as ./name, it is not found
+    return DidYouMean(str(missing), (str(there[near[0]]),))
 
 
 @contextlib.contextmanager

@@ -8,6 +8,7 @@ from raftchaos.cli.connection import ask
 from raftchaos.cli.options import client_options
 from raftchaos.cli.output import plain, show
 from raftchaos.errors import Unreachable
+from raftchaos.hints import RunCommand
 
 
 @click.command("halt")
@@ -26,7 +27,8 @@ def command(reason: str, peers: str, output: str) -> None:
     try:
         answer = ask(peers, lambda client: client.halt(reason))
     except Unreachable as error:
-        error.hint += "; to revert the faults of a machine without its peer: `raftchaos fault revert --all`"
+        purpose = f"{error.hint}; to revert the faults of a machine without its peer"
+        error.hint = RunCommand(purpose, "raftchaos fault revert --all")
         raise
     told = ", ".join(answer.told)
     logged = (

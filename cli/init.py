@@ -18,6 +18,7 @@ from raftchaos.cli.output import as_yaml, plain, show
 from raftchaos.config import peer_settings, read_config
 from raftchaos.errors import Conflict, UsageError
 from raftchaos.files import is_locked
+from raftchaos.hints import RunCommand
 from raftchaos.identity.local import pid_of
 
 if TYPE_CHECKING:
@@ -85,7 +86,8 @@ def command(
     if any(missing.values()) and (sys.stdin is None or not sys.stdin.isatty()):
         lacking = ", ".join(name for name, lacks in missing.items() if lacks)
         raise UsageError(
-            f"there is no terminal to ask for {lacking}", hint="for an example with options: `raftchaos init --help`"
+            f"there is no terminal to ask for {lacking}",
+            hint=RunCommand("for an example with options", "raftchaos init --help"),
         )
     config = folder / "peer.yaml"
     _check_room([config], force)  # before anybody answers questions
@@ -155,7 +157,7 @@ def _check_room(files: Iterable[Path], force: bool) -> None:
     if there and not force:
         raise Conflict(
             f"found {', '.join(there)}, which `init` would replace",
-            hint="name another folder, or replace them: `raftchaos init --force`",
+            hint=RunCommand("name another folder, or replace them", "raftchaos init --force"),
         )
 
 

@@ -82,7 +82,7 @@ def _asked(question: str, read: Callable[[str], T], default: str | None = None) 
         try:
             return read(str(text))
         except UsageError as error:
-            raise click.BadParameter(" ".join([error.message, error.hint and f"({error.hint})"]).rstrip()) from None
+            raise click.BadParameter(f"{error.message} ({error.hint})" if error.hint else error.message) from None
 
     answer: T = click.prompt(question, default, value_proc=value, err=True)
     return answer

@@ -32,8 +32,9 @@ from typing import NoReturn
 import click
 
 from raftchaos._version import VERSION
-from raftchaos.cli.sentence import of_usage, sentence
-from raftchaos.errors import InvalidDocument, MachineUnusable, NotFound, RaftchaosError, UsageError
+from raftchaos.cli.error_text import complete_hint, format_error, usage_error
+from raftchaos.errors import InvalidDocument, MachineUnusable, RaftchaosError, UsageError
+from raftchaos.hints import DidYouMean, Hint, RunCommand
 
 OUTPUT_CLOSED = 141  # 128 + SIGPIPE: the reader of our output has gone
 
@@ -77,8 +78,8 @@ COMMANDS = {**FIRST, **MORE}
 
 
 MEANT = {
-    "stop": "to revert every fault at once: `raftchaos halt`",
-    "start": "to start an experiment: `raftchaos run FILE`",
+    "stop": RunCommand("to revert every fault at once", "raftchaos halt"),
+    "start": RunCommand("to start an experiment", "raftchaos run FILE"),
 }
 """What people type who know other programs."""
 
@@ -100,13 +101,11 @@ class LazyGroup(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         if args and args[0] not in COMMANDS and not args[0].startswith("-"):
-            if args[0] in MEANT:
-                raise UsageError(f"there is no command {args[0]!r}", hint=MEANT[args[0]])
-            raise click.UsageError(f"there is no command {args[0]!r}{_nearest(args[0])}", ctx)
+            raise UsageError(f"there is no command {args[0]!r}", hint=_unknown_command_hint(args[0]))
         return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> object:
-        from raftchaos.cli.output import say, typed
+        from raftchaos.cli.output import say, typed, typed_command
 
         try:
             return super().invoke(ctx)
@@ -115,8 +114,8 @@ class LazyGroup(click.Group):
                 say(f"interrupted; to run it again: {typed()}")
             raise
         except InvalidDocument as error:
-            if error.hint == error.spec.hint:
-                error.hint = f"correct the file, then run it again: {typed()}"
+            if not error.has_specific_hint:
+                error.hint = RunCommand("correct the file, then run it again", typed_command())
             raise
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -125,16 +124,19 @@ class LazyGroup(click.Group):
                 formatter.write_dl(list(commands.items()))
 
 
-def _nearest(word: str) -> str:
-    """What was meant: a command of a group whose name was left out, such as `fault inject`, or one spelled so."""
-    from raftchaos.cli.options import did_you_mean
+def _unknown_command_hint(word: str) -> Hint:
+    """Suggest a command for `word`: a synonym, a subcommand typed without its group, or a similar spelling."""
+    from raftchaos.model.problems import spelling_hint
 
-    groups = [(name, cli.get_command(click.Context(cli), name)) for name in COMMANDS]
-    inner = [name for name, group in groups if isinstance(group, click.Group)
-             and group.get_command(click.Context(group), word)]  # fmt: skip
-    if inner:
-        return f", did you mean {' or '.join(f'`{name} {word}`' for name in inner)}?"
-    return did_you_mean(word, COMMANDS)
+    if word in MEANT:
+        return MEANT[word]
+    context = click.Context(cli)
+    subcommands = []
+    for name in COMMANDS:
+        command = cli.get_command(context, name)
+        if isinstance(command, click.Group) and command.get_command(context, word):
+            subcommands.append(f"{name} {word}")
+    return DidYouMean(word, tuple(subcommands)) if subcommands else spelling_hint(word, COMMANDS)
 
 
 @click.group(
@@ -192,8 +194,7 @@ def _code(args: list[str]) -> int:
         except OutputFailed:
             raise
         except RaftchaosError as error:
-            if isinstance(error, UsageError | NotFound):
-                error.message, error.hint = of_usage(error.message, error.hint, args, _command_in(args)[0])
+            error.hint = complete_hint(error, args, _command_in(args)[0])
             return report(error, output=wanted_output(args))
     except (OutputClosed, BrokenPipeError):
         _forget_output()
@@ -247,12 +248,6 @@ def _forget_output() -> None:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
-def usage_error(error: click.ClickException) -> UsageError:
-    """What click found wrong with the words of a command, as an error of ours."""
-    said = error.format_message().rstrip(".")
-    return UsageError(said[:1].lower() + said[1:] if said[1:2].islower() else said)
-
-
 def _command_in(args: Sequence[str]) -> tuple[str, click.Command]:
     """The command that these words name, as a person types it, and itself."""
     named, context = ["raftchaos"], click.Context(cli)
@@ -266,16 +261,21 @@ def _command_in(args: Sequence[str]) -> tuple[str, click.Command]:
     return " ".join(named), command
 
 
+def command_with_peer(command_line: str, peers: str) -> str:
+    """Add `--peer` to a command of raftchaos that asks a peer and does not name one yet."""
+    invocation, arrow, file = command_line.partition(" > ")
+    words = invocation.split()
+    if words[:1] != ["raftchaos"] or any(word.partition("=")[0] in ("--peer", "--all") for word in words):
+        return command_line
+    _, command = _command_in(words[1:])
+    if not any(parameter.name == "peers" for parameter in command.params):
+        return command_line
+    return f"{invocation} --peer {peers}{arrow}{file}"
+
+
 def with_peer(text: str, peers: str) -> str:
     """The text, whose commands (in backticks) name the peers that they are to ask."""
-
-    def named(found: re.Match[str]) -> str:
-        _, command = _command_in(found[0].split()[1:])
-        asks = any(one.name == "peers" for one in command.params) and not re.search("--(peer|all)\\b", found[0])
-        words, arrow, file = found[0].partition(" > ")
-        return f"{words} --peer {peers}{arrow}{file}" if asks else found[0]
-
-    return re.sub(r"(?<=`)(?<!\\`)raftchaos [^`]+", named, text)
+    return re.sub(r"(?<=`)(?<!\\`)raftchaos [^`]+", lambda match: command_with_peer(match[0], peers), text)
 
 
 def report(error: RaftchaosError, *, output: str) -> int:
@@ -283,7 +283,7 @@ def report(error: RaftchaosError, *, output: str) -> int:
     from raftchaos.cli.output import show
 
     with contextlib.suppress(OSError):  # the exit code and stdout still tell, where nobody takes stderr
-        print(f"error: {sentence(error.message, error.hint)}", file=sys.stderr, flush=True)
+        print(f"error: {format_error(error.message, error.hint)}", file=sys.stderr, flush=True)
     if output != "table":
         show(output, {**error.problem(), "exitCode": error.spec.exit_code})
     return error.spec.exit_code

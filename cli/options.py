@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
 import click
 
 from raftchaos.address import DEFAULT_API, INSECURE
 from raftchaos.cli.connection import PEER_VARIABLE
+from raftchaos.errors import UsageError
 
 _UNITS: Final = {"ms": 0.001, "": 1.0, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0, "d": 86_400.0}
 _PART: Final = re.compile(r"(\d{1,9}(?:\.\d{1,9})?) ?([a-z]+|$)")
@@ -34,7 +35,9 @@ class Noun(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """See `click.Group`; says which commands there are."""
         if args and not args[0].startswith("-") and self.get_command(ctx, args[0]) is None:
-            raise click.UsageError(f"there is no command {args[0]!r}{did_you_mean(args[0], self.commands)}", ctx)
+            from raftchaos.model.problems import spelling_hint  # Imported late, so that commands start faster.
+
+            raise UsageError(f"there is no command {args[0]!r}", hint=spelling_hint(args[0], self.commands))
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -43,17 +46,6 @@ class Noun(click.Group):
             formatter.write_dl(
                 [(name, self.commands[name].get_short_help_str(1000)) for name in self.list_commands(ctx)]
             )
-
-
-def did_you_mean(word: str, known: Iterable[str]) -> str:
-    """The end of a sentence about an unknown word: the known one that is spelled so, or all of them."""
-    from raftchaos.model.problems import nearest
-
-    known = list(known)
-    if not known:
-        return " (there are none)"
-    near = nearest(word, known)
-    return f", did you mean {near!r}?" if near else f", expected one of {', '.join(known)}"
 
 
 def span(text: str) -> float:

@@ -158,13 +158,22 @@ def say(text: str) -> None:
         print(leading(text), file=sys.stderr, flush=True)
 
 
-def typed(wrong: str = "", right: str = "") -> str:
-    """This command as it was typed, in backticks, for a hint that ends in it; its word `wrong` is replaced."""
+def typed_arguments() -> tuple[str, ...]:
+    """Return the words that the user typed after `raftchaos`."""
+    context = click.get_current_context(silent=True)
+    return tuple((context and context.obj) or ())
+
+
+def typed_command() -> str:
+    """Return the command line that the user typed, quoted for a shell."""
     import shlex
 
-    context = click.get_current_context(silent=True)
-    words = [right if wrong and one == wrong else one for one in (context and context.obj) or ()]
-    return f"`{harmless(shlex.join(['raftchaos', *words]))}`"
+    return harmless(shlex.join(["raftchaos", *typed_arguments()]))
+
+
+def typed() -> str:
+    """Return `typed_command` in backticks, for use in a sentence."""
+    return f"`{typed_command()}`"
 
 
 def leading(text: str, written: Callable[[str], str] = str) -> str:

@@ -26,6 +26,7 @@ from raftchaos import limits
 from raftchaos.address import DEFAULT_API, is_host, is_loopback, is_wildcard, parse_address, parse_ports, parse_service
 from raftchaos.errors import InvalidDocument, UsageError
 from raftchaos.files import absolute, read_text
+from raftchaos.hints import InspectWith
 
 if TYPE_CHECKING:
     from raftchaos.model.notifiers import NotifierSettings
@@ -258,7 +259,7 @@ def _tell(problems: Problems) -> None:
     try:
         problems.raise_if_any()
     except InvalidDocument as error:
-        hint = "correct the file; `raftchaos peer --help` shows the settings"
+        hint = InspectWith("raftchaos peer --help", "the settings", advice="correct the file")
         raise InvalidDocument(error.message, hint=hint, details=error.details) from None
 
 

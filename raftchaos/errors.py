@@ -10,7 +10,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from typing import Any, ClassVar, NamedTuple
+from typing import Any, ClassVar, Final, NamedTuple
+
+from raftchaos.hints import Hint, RunCommand, decode_hint, encode_hint
+
+START_A_PEER: Final = RunCommand(
+    "name a running peer with --peer HOST:PORT or RAFTCHAOS_PEER, or start one", "raftchaos peer"
+)
 
 
 class ErrorSpec(NamedTuple):
@@ -20,7 +26,8 @@ class ErrorSpec(NamedTuple):
     http_status: int
     exit_code: int
     definite: bool
-    hint: str
+    hint: Hint
+    """The general hint, for errors that are raised without a specific one."""
 
 
 class RaftchaosError(Exception):
@@ -32,14 +39,19 @@ class RaftchaosError(Exception):
 
     spec: ClassVar[ErrorSpec] = ErrorSpec("internal", 500, 1, False, "this is a defect of raftchaos; please report it")
 
-    def __init__(self, message: str, *, hint: str | None = None, details: Mapping[str, Any] | None = None) -> None:
+    def __init__(self, message: str, *, hint: Hint | None = None, details: Mapping[str, Any] | None = None) -> None:
         super().__init__(message)
         self.message = message
-        self.hint = hint if hint is not None else self.spec.hint
+        self.hint: Hint = hint if hint is not None else self.spec.hint
         self.details: dict[str, Any] = dict(details or {})
 
     def __str__(self) -> str:
         return self.message
+
+    @property
+    def has_specific_hint(self) -> bool:
+        """Whether the hint is this error's own, and not the general one of its class."""
+        return self.hint != self.spec.hint
 
     def problem(self) -> dict[str, Any]:
         """The error as problem+json (RFC 9457) says it."""
@@ -49,7 +61,7 @@ class RaftchaosError(Exception):
             "status": self.spec.http_status,
             "detail": self.message,
             "code": self.spec.code,
-            "hint": self.hint,
+            **encode_hint(self.hint),
             "details": self.details,
             "definite": self.spec.definite,
         }
@@ -58,7 +70,9 @@ class RaftchaosError(Exception):
 class InvalidDocument(RaftchaosError):
     """A document that cannot be accepted. `details["problems"]` lists every problem found, as dicts."""
 
-    spec = ErrorSpec("invalid-document", 422, 2, True, "correct the file, then check it: `raftchaos validate FILE`")
+    spec = ErrorSpec(
+        "invalid-document", 422, 2, True, RunCommand("correct the file, then check it", "raftchaos validate FILE")
+    )
 
 
 class UsageError(RaftchaosError):
@@ -109,7 +123,9 @@ class Unauthenticated(RaftchaosError):
 class Forbidden(RaftchaosError):
     """The caller is known and may not do this."""
 
-    spec = ErrorSpec("forbidden", 403, 5, True, "an admin can give a token of another role: `raftchaos token create`")
+    spec = ErrorSpec(
+        "forbidden", 403, 5, True, RunCommand("an admin can give a token of another role", "raftchaos token create")
+    )
 
 
 class TooManyFailures(RaftchaosError):
@@ -121,7 +137,7 @@ class TooManyFailures(RaftchaosError):
 class Halted(Refused):
     """Nothing starts while the cluster is halted."""
 
-    spec = ErrorSpec("halted", 409, 5, True, "`raftchaos status` shows why; to lift it: `raftchaos resume`")
+    spec = ErrorSpec("halted", 409, 5, True, RunCommand("`raftchaos status` shows why; to lift it", "raftchaos resume"))
 
 
 class NoQuorum(RaftchaosError):
@@ -152,7 +168,7 @@ class Unreachable(RaftchaosError):
         503,
         3,
         False,
-        "name a running peer with --peer HOST:PORT or RAFTCHAOS_PEER, or start one: `raftchaos peer`",
+        START_A_PEER,
     )
 
 
@@ -226,7 +242,7 @@ class ApiServerFailed(RaftchaosError):
     spec = ErrorSpec("kubernetes", 502, 3, False, "check that it answers, and what the role of its caller allows")
 
     def __init__(
-        self, message: str, status: int = 0, *, hint: str | None = None, details: Mapping[str, Any] | None = None
+        self, message: str, status: int = 0, *, hint: Hint | None = None, details: Mapping[str, Any] | None = None
     ) -> None:
         """`status` is its HTTP status, 0 without an answer."""
         super().__init__(message, hint=hint, details=details)
@@ -249,13 +265,13 @@ def error_of_problem(data: bytes) -> RaftchaosError:
     try:
         problem = json.loads(data)
         code, detail = str(problem["code"]), str(problem["detail"])
-        return error_of_code(code, detail, hint=problem.get("hint"), details=problem.get("details"))
+        return error_of_code(code, detail, hint=decode_hint(problem), details=problem.get("details"))
     except (KeyError, TypeError) as error:
         raise ValueError(f"it is no problem+json of a peer: {error!r}") from None
 
 
 def error_of_code(
-    code: str, message: str, *, hint: str | None = None, details: Mapping[str, Any] | None = None
+    code: str, message: str, *, hint: Hint | None = None, details: Mapping[str, Any] | None = None
 ) -> RaftchaosError:
     """The error of that code. A code that this release does not know gives a plain `RaftchaosError`."""
     cls = all_errors().get(code)

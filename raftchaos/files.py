@@ -14,6 +14,7 @@ from typing import Final
 
 from raftchaos import limits
 from raftchaos.errors import DataCorrupt, MachineUnusable, UsageError
+from raftchaos.hints import RunCommand
 
 NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT)
 """No bytes, no inodes, or a quota that is used up."""
@@ -28,7 +29,7 @@ def absolute(path: Path | str) -> Path:
     except RuntimeError:
         raise MachineUnusable(
             f"found no home directory for the user {os.geteuid()}, which {path} needs",
-            hint="set the variable HOME, or name a folder: `raftchaos peer --data-dir DIR`",
+            hint=RunCommand("set the variable HOME, or name a folder", "raftchaos peer --data-dir DIR"),
         ) from None
 
 

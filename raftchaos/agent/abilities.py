@@ -29,9 +29,11 @@ class Word(NamedTuple):
     """A node's answer about a step."""
 
     problem: Text = ""
-    """Why it cannot run it, "" if it can. A second line may say what to do about it."""
+    """Why it cannot run it, "" if it can."""
     deeds: Text = ""
     """What it would do beyond the step's own text, if anything."""
+    hint: Text = ""
+    """Advice on the problem, if there is any that is specific to it."""
 
 
 class CanYou(Message, frozen=True):
@@ -78,15 +80,15 @@ class Abilities:
         every = orchestration.mode not in ASSIGNED
         for place, step in enumerate(orchestration.steps):
             said_by = {node: words[node][place] for node in sorted(step.nodes or words) if node in words}
-            lacking = {node: word.problem for node, word in said_by.items() if word.problem}
+            lacking = {node: word for node, word in said_by.items() if word.problem}
             if lacking and (every or len(lacking) == len(nodes)):
-                said = {node: problem.partition("\n") for node, problem in lacking.items()}
-                shown = listing([f"{node}: {problem}" for node, (problem, _, _) in said.items()])
+                shown = listing([f"{node}: {word.problem}" for node, word in lacking.items()])
                 what = "not every target can" if every else "no target can"
                 if len(nodes) == 1:
-                    ((node, (shown, _, _)),) = said.items()
+                    ((node, word),) = lacking.items()
+                    shown = word.problem
                     what = f"{node} cannot"
-                hints = [hint for _, _, hint in said.values() if hint]
+                hints = [word.hint for word in lacking.values() if word.hint]
                 raise Refused(
                     f"{what} run the step {step.name!r}: {shown}",
                     hint=hints[0] if hints else "choose other targets, or add what is missing on those nodes",
@@ -138,8 +140,8 @@ class Abilities:
         try:
             deeds = await self._executor.foretell(step)
         except RaftchaosError as error:
-            hint = f"\n{error.hint}" if error.hint != error.spec.hint else ""
-            return Word(clip(" ".join(str(error).split("\n")) + hint, limits.REASON))
+            hint = str(error.hint) if error.has_specific_hint else ""
+            return Word(clip(" ".join(str(error).split("\n")), limits.REASON), hint=clip(hint, limits.REASON))
         return Word(deeds=clip("; ".join(deeds), limits.REASON))
 
     def _send(self, node: str, message: CanYou | WhatICan) -> bool:

@@ -20,7 +20,7 @@ from raftchaos.agent.this_peer import ThisPeer
 from raftchaos.core.callers import CALLER, known_caller
 from raftchaos.core.commands import AdmitNode, RemoveNode
 from raftchaos.core.interfaces import ReplicaStatus
-from raftchaos.core.services import no_quorum_message
+from raftchaos.core.services import no_quorum_hint, no_quorum_message
 from raftchaos.errors import (
     NoQuorum,
     NotFound,
@@ -131,7 +131,7 @@ class Membership:
         except TimeoutError:
             status = self._peer.log.status()
             if not status.quorum.has_quorum:
-                raise NoQuorum(no_quorum_message(status)) from None
+                raise NoQuorum(no_quorum_message(status), hint=no_quorum_hint(status)) from None
             raise OutcomeUnknown(f"the leader did not answer within {limits.MEMBERSHIP_TIMEOUT:.0f} s") from None
         finally:
             del self._waiting[wish.request]
@@ -182,7 +182,7 @@ class Membership:
                     # Not a leader's verdict: the peer that asked asks the next leader, which continues from here.
                     self._served.pop(wish.request, None)
                     continue
-                answer = Granted(wish.request, error.spec.code, error.message, error.hint)
+                answer = Granted(wish.request, error.spec.code, error.message, str(error.hint))
             self._served[wish.request] = answer
             self._peer.mailbox.send(sender, answer)
 

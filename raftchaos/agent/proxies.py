@@ -22,6 +22,7 @@ from raftchaos.core.interfaces import HasFileno, ProxyControl
 from raftchaos.core.proxied import OWN, Announced, ClusterSpec, ProxySpec, TlsFiles
 from raftchaos.core.service_records import ProxyRecord
 from raftchaos.errors import Conflict, MachineUnusable, NotFound, RaftchaosError, Refused, UsageError
+from raftchaos.hints import InspectWith
 from raftchaos.identity.stand_in import stand_in
 from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
@@ -227,7 +228,9 @@ class NodeProxies:
             if any(self._in_use(f"proxy:{one}") for one in (name, *kept.parts)):
                 raise Refused(
                     f"a fault is, or is about to be, active on the proxy {name}",
-                    hint="cancel its task, or remove the toxic; `raftchaos fault list` shows active faults",
+                    hint=InspectWith(
+                        "raftchaos fault list", "active faults", advice="cancel its task, or remove the toxic"
+                    ),
                 )
             await self._withdraw(kept)
             self._drop(name)

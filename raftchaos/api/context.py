@@ -14,7 +14,7 @@ from aiohttp import web
 from raftchaos.api.requests import number_parameter, wants_strong
 from raftchaos.api.views import envelope, staleness
 from raftchaos.clock import Clock
-from raftchaos.core.services import PeerServices, no_quorum_message
+from raftchaos.core.services import PeerServices, no_quorum_hint, no_quorum_message
 from raftchaos.core.state import ClusterState
 from raftchaos.errors import NoQuorum
 from raftchaos.http_server.reading import Reader
@@ -91,7 +91,7 @@ async def written(context: Context, write: Awaitable[T]) -> T:
     except NoQuorum as error:
         status = context.services.status()
         details = {**error.details, "quorum": msgspec.to_builtins(status.quorum), "leader": status.leader or ""}
-        raise NoQuorum(no_quorum_message(status), details=details) from error
+        raise NoQuorum(no_quorum_message(status), hint=no_quorum_hint(status), details=details) from error
 
 
 def answer(data: Any, *, status: int = 200, headers: dict[str, str] | None = None) -> web.Response:

@@ -11,6 +11,7 @@ import msgspec
 from raftchaos._version import VERSION
 from raftchaos.api.route import Route
 from raftchaos.errors import all_errors
+from raftchaos.hints import HINT_CLASSES
 from raftchaos.model.documents import DOCUMENT_KINDS
 from raftchaos.model.schemas import schema_of
 
@@ -93,6 +94,12 @@ def _problem_schema() -> Json:
             **{name: {"type": "string"} for name in texts},
             "status": {"type": "integer"},
             "code": {"type": "string", "enum": sorted(all_errors())},
+            "hintDetails": {
+                "type": "object",
+                "description": "The code and the facts of the hint; absent if the hint is fixed advice.",
+                "required": ["code"],
+                "properties": {"code": {"type": "string", "enum": sorted(HINT_CLASSES)}},
+            },
             "details": {"type": "object"},
             "definite": {"type": "boolean", "description": "true: it certainly did not happen"},
         },

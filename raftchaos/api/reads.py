@@ -26,6 +26,7 @@ from raftchaos.core.history import load
 from raftchaos.core.measures.operations import busiest
 from raftchaos.core.service_records import Health
 from raftchaos.errors import NotFound
+from raftchaos.hints import InspectWith
 from raftchaos.model.api.access import AuditTrail
 from raftchaos.model.api.cluster import HealthCheck, Nodes
 from raftchaos.model.api.faults import FaultTypes, Proxies, SeenFaults
@@ -131,7 +132,7 @@ def _health(context: Context, health: Health) -> HealthCheck:
 
 def no_node(name: str) -> NotFound:
     """The error for an unknown node."""
-    return NotFound(f"there is no node {name[: limits.NAME]!r}", hint="`raftchaos node list` shows the nodes")
+    return NotFound(f"there is no node {name[: limits.NAME]!r}", hint=InspectWith("raftchaos node list", "the nodes"))
 
 
 def _here(context: Context) -> dict[str, Any]:

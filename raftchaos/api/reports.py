@@ -23,6 +23,7 @@ from raftchaos.core.service_records import Gathered
 from raftchaos.core.task_operations import of_all_nodes
 from raftchaos.core.task_records import SO_FAR, AskedFor, Spans, TaskRecord, clients, probes
 from raftchaos.errors import RaftchaosError, Refused
+from raftchaos.hints import RunCommand
 from raftchaos.http_server.shares import ASIDE
 from raftchaos.model.api.analytics import Anomalies, Anomaly
 from raftchaos.model.api.parts import MissingNode
@@ -63,7 +64,7 @@ async def _made(context: Context, request: web.Request) -> TaskReport:
             return replace(await _so_far(context, view), **found.envelope)
         raise Refused(
             f"the task {task} is {view.status}: its report is made when it has ended",
-            hint=f"to wait for that: `raftchaos task watch {task}`",
+            hint=RunCommand("to wait for that", f"raftchaos task watch {task}"),
         )
     own = await services.records.read(task)
     query = {"atLeast": str(services.applied_index), "asked": str(own is None).lower()}

@@ -13,7 +13,7 @@ from raftchaos.core.callers import CALLER
 from raftchaos.errors import UsageError
 from raftchaos.http_server.bodies import data_of
 from raftchaos.model.api.parts import Body
-from raftchaos.model.problems import nearest, shown
+from raftchaos.model.problems import shown, spelling_hint
 
 B = TypeVar("B", bound=Body)
 
@@ -83,9 +83,7 @@ def _wrong(data: bytes, kind: type[Body], told: msgspec.ValidationError) -> Usag
     fields = {field.encode_name: field for field in msgspec.structs.fields(kind)}
     for key in body:
         if key not in fields:
-            meant = nearest(key, fields)
-            hint = f"did you mean {meant}?" if meant else f"known fields: {', '.join(fields) or 'none'}"
-            return UsageError(f"found the unknown field {key[:60]!r} in the body", hint=hint)
+            return UsageError(f"found the unknown field {key[:60]!r} in the body", hint=spelling_hint(key, fields))
     for key, field in fields.items():
         if key not in body:
             if field.required:

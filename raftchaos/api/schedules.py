@@ -16,6 +16,7 @@ from raftchaos.core.commands import AddFreeze, DropFreeze, DropSchedule, SaveSch
 from raftchaos.core.history import load
 from raftchaos.core.state import ClusterState
 from raftchaos.errors import NotFound, UsageError
+from raftchaos.hints import InspectWith
 from raftchaos.model.api.cluster import Removed
 from raftchaos.model.api.parts import Nothing
 from raftchaos.model.api.schedules import (
@@ -119,7 +120,7 @@ async def _rest(context: Context, request: web.Request, suspended: bool) -> web.
 def _known(known: dict[str, Schedule], request: web.Request) -> Schedule:
     name = request.match_info["name"]
     if name not in known:
-        raise NotFound(f"there is no schedule {name[:100]!r}", hint="`raftchaos schedule list` shows all")
+        raise NotFound(f"there is no schedule {name[:100]!r}", hint=InspectWith("raftchaos schedule list", "all"))
     return known[name]
 
 

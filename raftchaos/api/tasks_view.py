@@ -15,6 +15,7 @@ from raftchaos.core.progress import Progress
 from raftchaos.core.state import ClusterState
 from raftchaos.core.task_records import AskedFor
 from raftchaos.errors import NotFound, UsageError
+from raftchaos.hints import DidYouMean, InspectWith
 from raftchaos.model.api.tasks import (
     BrokeIn,
     NodeOutcome,
@@ -45,7 +46,7 @@ def find_task(state: ClusterState, task: str, now_ms: int) -> TaskView:
     if task in state.finished:
         return _ended_view(load(state.finished[task]), now_ms)
     meant = nearest(task, [*state.tasks, *reversed(state.finished)])
-    hint = f"did you mean {meant}?" if meant else "`raftchaos task list` shows the tasks"
+    hint = DidYouMean(task, (meant,)) if meant else InspectWith("raftchaos task list", "the tasks")
     raise NotFound(f"there is no task {task[:100]!r}", hint=hint)
 
 

@@ -14,7 +14,7 @@ from raftchaos.core.counting import counted, nodes_of
 from raftchaos.core.interfaces import ReplicaStatus
 from raftchaos.core.measures.health import SICK
 from raftchaos.core.service_records import ProxyRecord
-from raftchaos.core.services import PeerServices, no_quorum_message
+from raftchaos.core.services import PeerServices, no_quorum_hint, no_quorum_message
 from raftchaos.core.state import ClusterState
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.cluster import HaltView, NodeCounts, NodeView, Notices, Status
@@ -29,7 +29,8 @@ Json = dict[str, Any]
 def staleness(status: ReplicaStatus) -> str:
     """Why answers of this peer may be out of date; empty if there is no sign of it."""
     if not status.quorum.has_quorum or status.leader is None:
-        return no_quorum_message(status)
+        message = no_quorum_message(status)
+        return f"{message}; {no_quorum_hint(status)}" if status.quorum.recovering else message
     if not status.ready:
         return "this peer has not caught up with the cluster yet"
     return ""

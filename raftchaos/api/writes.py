@@ -18,6 +18,7 @@ from raftchaos.core.callers import CALLER, Caller, caller_key
 from raftchaos.core.commands import ApproveTask, CancelTask, DrainNode, PauseTask, ResumeTask
 from raftchaos.core.planning.preview import foretell, told
 from raftchaos.errors import Conflict, Forbidden, Refused, Unauthenticated, UsageError
+from raftchaos.hints import RunCommand
 from raftchaos.identity.tokens import proves
 from raftchaos.model.api.cluster import HaltBody, JoinBody, Removed, ResumeAnswer, ResumeBody
 from raftchaos.model.api.faults import ProxyBody
@@ -82,7 +83,7 @@ async def preview(context: Context, request: web.Request) -> web.StreamResponse:
 
 
 def _refusal(error: Refused) -> Refusal:
-    return Refusal(error.spec.code, str(error), error.hint)
+    return Refusal(error.spec.code, str(error), str(error.hint))
 
 
 async def cancel(context: Context, request: web.Request) -> web.StreamResponse:
@@ -223,7 +224,7 @@ async def _halfway(
         status = find_task(context.services.state, task, context.now_ms()).status
         raise Conflict(
             f"the task {task} has ended ({status}), so it cannot be {what}",
-            hint=f"to run its experiment again: `raftchaos task rerun {task}`",
+            hint=RunCommand("to run its experiment again", f"raftchaos task rerun {task}"),
         )
     await written(context, context.services.decide(command(task)))
     return _task(context, task)

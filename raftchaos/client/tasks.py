@@ -13,6 +13,7 @@ from raftchaos.client.calls import Calls, Json, new_id, part
 from raftchaos.client.transport import ATTEMPT, PAUSE, PREFIX, Broken, Request
 from raftchaos.client.ways import NotSent
 from raftchaos.errors import Busy, OutcomeUnknown, RaftchaosError, Unreachable
+from raftchaos.hints import InspectWith
 from raftchaos.model.api.report import TaskReport
 from raftchaos.model.api.tasks import CancelBody, PreviewAnswer, PreviewBody, RerunBody, TaskBody, Tasks, TaskView
 from raftchaos.model.event_stream import Message
@@ -44,7 +45,7 @@ class TaskCalls(Calls):
         try:
             return await self._send("/tasks", TaskView, TaskBody(document, list(scenarios), mandate, task))
         except OutcomeUnknown as error:
-            hint = f"`raftchaos task show {task}` shows whether it was accepted"
+            hint = InspectWith(f"raftchaos task show {task}", "whether it was accepted")
             raise OutcomeUnknown(error.message, hint=hint, details={"task": task}) from error
 
     async def rerun(self, task: str, *, new_seed: bool = False, task_id: str | None = None) -> TaskView:

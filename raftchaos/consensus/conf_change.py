@@ -13,6 +13,7 @@ from raftchaos.consensus.entries import OBSERVER_CHANGE, VOTER_CHANGE, MemberCha
 from raftchaos.consensus.notify import Waiters
 from raftchaos.consensus.raft.node import RaftNode
 from raftchaos.errors import Conflict, NoQuorum, NotFound, OutcomeUnknown, Refused
+from raftchaos.hints import RunCommand
 
 _REMOVAL_REQUEST_INTERVAL: Final = 0.1
 """Seconds between the requests of a peer that wants to leave. They are not answered, so it repeats them."""
@@ -63,7 +64,7 @@ class MembershipChanges:
         if name not in voters and len(voters) >= limits.VOTERS:
             raise Refused(
                 f"{name} cannot vote: there are {len(voters)} voters, at most {limits.VOTERS} are allowed",
-                hint="leave it an observer, or remove a voter first: `raftchaos node remove NAME`",
+                hint=RunCommand("leave it an observer, or remove a voter first", "raftchaos node remove NAME"),
             )
         await self._add(MemberChange(VOTER_CHANGE, "add", name, address), voters.get(name), timeout)
 

@@ -17,7 +17,7 @@ from typing import Any, Final
 from raftchaos import limits
 from raftchaos.consensus.raft.node import RaftNode
 from raftchaos.core.interfaces import Outcome, ReplicaStatus
-from raftchaos.core.services import no_quorum_message
+from raftchaos.core.services import no_quorum_hint, no_quorum_message
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown, RaftchaosError, Refused
 
 RETRY_DELAY: Final = 0.02
@@ -117,7 +117,11 @@ class Proposals:
                 f"the write was sent but not confirmed within {timeout:g} s: {no_quorum_message(status)}",
                 details={**quorum_details(status), "request_id": proposal.request_id},
             )
-        return NoQuorum(f"the write was not made: {no_quorum_message(status)}", details=quorum_details(status))
+        return NoQuorum(
+            f"the write was not made: {no_quorum_message(status)}",
+            hint=no_quorum_hint(status),
+            details=quorum_details(status),
+        )
 
     # Submitting
 

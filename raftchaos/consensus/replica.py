@@ -24,7 +24,7 @@ from raftchaos.consensus.storage.wal import DurableJournal
 from raftchaos.consensus.transport.tcp import TcpNetwork
 from raftchaos.core.interfaces import Entry, LogFigures, Outcome, ReplicaStatus, StateMachine
 from raftchaos.core.measures.meter import Meter
-from raftchaos.core.services import no_quorum_message
+from raftchaos.core.services import no_quorum_hint, no_quorum_message
 from raftchaos.errors import MachineUnusable, NoQuorum
 from raftchaos.files import corrupt
 
@@ -252,7 +252,11 @@ class Replica:
 
     def _no_quorum(self, consequence: str) -> NoQuorum:
         current = self.status()
-        return NoQuorum(f"{consequence}: {no_quorum_message(current)}", details=quorum_details(current))
+        return NoQuorum(
+            f"{consequence}: {no_quorum_message(current)}",
+            hint=no_quorum_hint(current),
+            details=quorum_details(current),
+        )
 
     # Writes and reads
 

@@ -16,6 +16,7 @@ from raftchaos.core.answers import Answer
 from raftchaos.core.exploring import nodes as searching
 from raftchaos.core.progress import ASSIGNED, slots, takers, width
 from raftchaos.core.state import ClusterState
+from raftchaos.hints import Hint, InspectWith
 from raftchaos.model.judged import SENTENCE
 from raftchaos.model.nodes import Node
 from raftchaos.model.resolved import Claim, HookAt, OnNoTargets, ResolvedOrchestration
@@ -82,7 +83,9 @@ def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestratio
             answers.refuse(
                 answers.REFUSED,
                 f"no node matches: {_rule_text(state.nodes, orchestration)}",
-                hint="correct targetNodes; `raftchaos node list` shows the nodes, their status and their labels",
+                hint=InspectWith(
+                    "raftchaos node list", "the nodes, their status and their labels", advice="correct targetNodes"
+                ),
             )
         )
     if orchestration.explore is not None and targets.names:
@@ -118,7 +121,7 @@ def frozen(state: ClusterState, wall_ms: int) -> Answer | None:
         freeze = state.freezes[key]
         if freeze.from_ms <= wall_ms < freeze.to_ms:
             why = f"no experiment may start now: {freeze.reason or freeze.id}"
-            return answers.refuse(answers.REFUSED, why, hint="`raftchaos freeze list` says until when")
+            return answers.refuse(answers.REFUSED, why, hint=InspectWith("raftchaos freeze list", "until when"))
     return None
 
 
@@ -244,7 +247,7 @@ def _unavailable(targets: targeting.Targets) -> list[Answer]:
     if targets.unknown:
         names = answers.listing(list(targets.unknown))
         problems.append(
-            answers.refuse(answers.REFUSED, f"no such node: {names}", hint="`raftchaos node list` shows all")
+            answers.refuse(answers.REFUSED, f"no such node: {names}", hint=InspectWith("raftchaos node list", "all"))
         )
     if targets.unavailable:
         shown = answers.listing([f"{name} is {reason}" for name, reason in targets.unavailable])
@@ -327,5 +330,5 @@ def _none(value: int | None) -> str:
     return "not set" if value is None else str(value)
 
 
-def _refused(code: str, error: str, *, hint: str = "") -> Admission:
+def _refused(code: str, error: str, *, hint: Hint = "") -> Admission:
     return Admission(refusals=(answers.refuse(code, error, hint=hint),))

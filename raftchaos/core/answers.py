@@ -19,6 +19,7 @@ from raftchaos.errors import (
     Unauthenticated,
     UsageError,
 )
+from raftchaos.hints import Hint, InspectWith, encode_hint
 
 Answer = dict[str, Any]
 
@@ -39,18 +40,18 @@ def ok(**data: Any) -> Answer:
     return {"ok": True, **data}
 
 
-def refuse(code: str, error: str, *, hint: str = "", **data: Any) -> Answer:
+def refuse(code: str, error: str, *, hint: Hint = "", **data: Any) -> Answer:
     """The command changed nothing; `error` says what was found and what was expected."""
     answer: Answer = {"ok": False, "code": code, "error": clip(error, limits.ANSWER_TEXT), **data}
     if hint:
-        answer["hint"] = clip(hint, limits.ANSWER_TEXT)
+        answer |= encode_hint(clip(hint, limits.ANSWER_TEXT) if isinstance(hint, str) else hint)
     return answer
 
 
 def no_task(task: str) -> Answer:
     """The answer to a command about a task that does not exist, or has ended."""
     return refuse(
-        NOT_FOUND, f"there is no unfinished task {quoted(task)}", hint="`raftchaos task list` shows the tasks"
+        NOT_FOUND, f"there is no unfinished task {quoted(task)}", hint=InspectWith("raftchaos task list", "the tasks")
     )
 
 

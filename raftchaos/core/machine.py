@@ -19,6 +19,7 @@ from raftchaos.core.interfaces import Entry
 from raftchaos.core.request_window import RequestWindow
 from raftchaos.core.state import ClusterState
 from raftchaos.errors import MachineUnusable, UsageError
+from raftchaos.hints import HINT_KEYS
 
 DEFECTS_KEPT = 100
 CHECKPOINT = 16
@@ -175,4 +176,5 @@ def _once_more(command: Command, known: Answer) -> Answer:
     if not isinstance(command, SubmitTask):
         return {**known, "repeated": True}
     told = answers.clip(f"the task id {command.id} was refused before: {known['error']}", limits.ANSWER_TEXT)
-    return {**known, "repeated": True, "error": told, "hint": "a refused id stays refused: submit with another id"}
+    refusal = {key: value for key, value in known.items() if key not in HINT_KEYS}
+    return {**refusal, "repeated": True, "error": told, "hint": "a refused id stays refused: submit with another id"}

@@ -16,7 +16,8 @@ from raftchaos.core.measures.traffic import Traffic
 from raftchaos.core.service_records import EventId, Gap, Gathered, Health, ProxyRecord
 from raftchaos.core.state import ClusterState, HaltRecord
 from raftchaos.core.task_records import TaskRecord
-from raftchaos.errors import error_of_code
+from raftchaos.errors import NoQuorum, error_of_code
+from raftchaos.hints import HINT_KEYS, Hint, RunCommand, decode_hint
 from raftchaos.model.api.access import AuditLine, IssuedToken
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.cluster import HaltAnswer, JoinAnswer, JoinBody
@@ -336,8 +337,8 @@ def raise_for_result(result: Mapping[str, Any]) -> Mapping[str, Any]:
     if result.get("ok", False):
         return result
     message = str(result.get("error") or "the cluster refused the command")
-    details = {key: value for key, value in result.items() if key not in ("ok", "code", "error", "hint")}
-    raise error_of_code(str(result.get("code", "refused")), message, hint=result.get("hint"), details=details)
+    details = {key: value for key, value in result.items() if key not in ("ok", "code", "error", *HINT_KEYS)}
+    raise error_of_code(str(result.get("code", "refused")), message, hint=decode_hint(result), details=details)
 
 
 def no_quorum_message(status: ReplicaStatus) -> str:
@@ -348,17 +349,37 @@ def no_quorum_message(status: ReplicaStatus) -> str:
         return f"the leader {status.leader} is known but did not answer in time: a disk or a peer may be slow"
     if quorum.has_quorum:
         return f"no leader: {reachable} of {voters} voting peers are reachable, and an election is running"
-    away = ", ".join(name for name in quorum.voters if name not in quorum.reachable) or "unknown"
     missing = "1 peer is missing" if quorum.missing == 1 else f"{quorum.missing} peers are missing"
     if quorum.recovering:
         restored = f"{', '.join(quorum.recovering)} {'was' if len(quorum.recovering) == 1 else 'were'} restored"
-        if voters - len(quorum.recovering) <= voters // 2:
-            return (
-                f"no quorum: {restored} from a backup, and the other voters are no majority; stop all peers and run "
-                "`raftchaos node force-new-cluster` on the one with the newest data"
-            )
-        return (
-            f"no quorum: {restored} from a backup and cannot vote until a leader is elected; {missing} for that: "
-            f"start {away} (if its data is lost for good, see 'The majority is lost for good' in docs/operations.md)"
+        if _needs_new_cluster(status):
+            return f"no quorum: {restored} from a backup, and the other voters are no majority"
+        return f"no quorum: {restored} from a backup and cannot vote until a leader is elected; {missing} for that"
+    return f"no quorum: {missing} for a majority of the {voters} voters (not reachable: {_unreachable_voters(status)})"
+
+
+def no_quorum_hint(status: ReplicaStatus) -> Hint:
+    """Return the remedy for the situation that `no_quorum_message` describes."""
+    if status.quorum.has_quorum:
+        return "wait a moment and repeat the request"
+    if _needs_new_cluster(status):
+        return RunCommand(
+            "stop all peers, then run on the one with the newest data", "raftchaos node force-new-cluster"
         )
-    return f"no quorum: {missing} for a majority of the {voters} voters (not reachable: {away})"
+    if status.quorum.recovering:
+        return (
+            f"start {_unreachable_voters(status)} "
+            "(if its data is lost for good, see 'The majority is lost for good' in docs/operations.md)"
+        )
+    return NoQuorum.spec.hint
+
+
+def _needs_new_cluster(status: ReplicaStatus) -> bool:
+    """Return whether so many voters were restored from backups that the others can never elect a leader."""
+    voters = len(status.quorum.voters)
+    restored = len(status.quorum.recovering)
+    return restored > 0 and voters - restored <= voters // 2
+
+
+def _unreachable_voters(status: ReplicaStatus) -> str:
+    return ", ".join(name for name in status.quorum.voters if name not in status.quorum.reachable) or "unknown"

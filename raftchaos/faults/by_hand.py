@@ -26,6 +26,7 @@ from raftchaos.errors import MachineUnusable, NotFound, RaftchaosError
 from raftchaos.faults.undo_journal import LockTimeout, UndoJournal
 from raftchaos.faults.undo_notes import UndoNotes
 from raftchaos.faults.undoer import Undoer
+from raftchaos.hints import decode_hint, encode_hint
 from raftchaos.subprocesses import starting
 
 PATIENCE: Final = 10.0
@@ -65,7 +66,7 @@ def revert_all(data_dir: Path) -> Reverted:
     )
     told = _last_word(worker)
     if "error" in told:
-        raise getattr(errors, told["error"])(told["message"], hint=told["hint"])
+        raise getattr(errors, told["error"])(told["message"], hint=decode_hint(told))
     if told.get("ended"):
         raise MachineUnusable(
             f"the process that reverts has ended with exit code {told['ended']}",
@@ -161,7 +162,7 @@ def main() -> None:
     try:
         _work(options.data_dir, options.patience)
     except RaftchaosError as error:
-        _tell(_DISK, error=type(error).__name__, message=error.message, hint=error.hint)
+        _tell(_DISK, error=type(error).__name__, message=error.message, **encode_hint(error.hint))
 
 
 if __name__ == "__main__":

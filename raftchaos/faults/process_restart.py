@@ -20,6 +20,7 @@ from raftchaos.faults.processes import selecting, units
 from raftchaos.faults.processes.lineup import Lineup
 from raftchaos.faults.processes.proc import Process
 from raftchaos.faults.undo_records import Step
+from raftchaos.hints import InspectWith
 from raftchaos.model.faults.process_restart import FAULT, ProcessRestartParameters
 from raftchaos.subprocesses import starting
 from raftchaos.subprocesses.plugin_files import program
@@ -66,7 +67,7 @@ class ProcessRestart(CatalogueFault[ProcessRestartParameters]):
             if not found:  # systemd would start it, be it one that turns the machine off
                 raise Refused(
                     f"the unit {parameters.unit} does not run: found no process of it, so nothing can be restarted",
-                    hint="`systemctl list-units --type=service --state=running` lists those that can",
+                    hint=InspectWith("systemctl list-units --type=service --state=running", "those that can"),
                 )
             return (selecting.target("unit", parameters.unit),)
         return (selecting.target("command", self._program(parameters).name),)

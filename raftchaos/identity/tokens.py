@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftchaos.errors import UsageError
+from raftchaos.hints import InspectWith
 from raftchaos.model.names import is_name
 
 API_PREFIX: Final = "rct"
@@ -69,7 +70,7 @@ def id_of(text: str) -> str:
     if not is_name(text):
         raise UsageError(
             "expected the name or id of a token (the text found is not shown: it may be a secret)",
-            hint="`raftchaos token list` shows names and ids",
+            hint=InspectWith("raftchaos token list", "names and ids"),
         )
     return text
 

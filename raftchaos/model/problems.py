@@ -12,6 +12,7 @@ from msgspec.structs import asdict
 
 from raftchaos import limits
 from raftchaos.errors import InvalidDocument
+from raftchaos.hints import DidYouMean, ValidChoices
 
 Path = tuple[str | int, ...]
 """Field names and indexes that lead from the document to a value."""
@@ -43,8 +44,10 @@ class Problem(Struct, frozen=True):
 
     def __str__(self) -> str:
         where = self.file if self.line is None else f"{self.file}:{self.line}"
-        meant = f"; did you mean {self.suggestion}?" if self.suggestion else ""
+        meant = f" (did you mean {self.suggestion}?)" if self.suggestion else ""
         expected = self.expected.partition(": one of ")[0] if meant else self.expected  # the list would hide it
+        if meant and expected.startswith("one of "):
+            return f"{where}: {self.path}: found {self.found}{meant}"
         return f"{where}: {self.path}: found {self.found}, expected {expected}{meant}"
 
 
@@ -169,6 +172,13 @@ def nearest(word: str, known: Iterable[str]) -> str | None:
 
     close = difflib.get_close_matches(_fold(word), list(folded)[:_COMPARED], n=1, cutoff=0.6)
     return folded[close[0]] if close else None
+
+
+def spelling_hint(word: str, valid_words: Iterable[str]) -> DidYouMean | ValidChoices:
+    """Return the hint for an unknown word: the valid word that resembles it, or else all valid words."""
+    candidates = tuple(valid_words)
+    suggestion = nearest(word, candidates)
+    return DidYouMean(word, (suggestion,)) if suggestion else ValidChoices(candidates)
 
 
 def choices(words: Iterable[str]) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.errors import NotFound
-from raftchaos.model.problems import choices, nearest
+from raftchaos.model.problems import spelling_hint
 
 _MINIMAL: Final = """\
 # The shortest experiment: 100 ms of latency for 60 seconds, on all proxies of all active nodes.
@@ -205,8 +205,5 @@ TEMPLATES: Final[dict[str, str]] = {
 def template(name: str = "parallel") -> str:
     """The text of an example. Raises NotFound for a name that none has."""
     if name not in TEMPLATES:
-        meant = nearest(name, TEMPLATES)
-        raise NotFound(
-            f"found no template {name!r}, expected {choices(TEMPLATES)}" + (f"; did you mean {meant}?" if meant else "")
-        )
+        raise NotFound(f"found no template {name!r}", hint=spelling_hint(name, TEMPLATES))
     return TEMPLATES[name]

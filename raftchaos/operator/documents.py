@@ -33,7 +33,7 @@ def document(kind: str, data: Mapping[str, Any]) -> Json:
 def why_refused(error: RaftchaosError) -> str:
     """In one line why the cluster did not accept an experiment, and what to do next, if the error has its own hint."""
     why = [line.strip() for line in error.message.splitlines()]
-    return "; ".join(why if error.hint in ("", error.spec.hint) else [*why, error.hint])
+    return "; ".join([*why, str(error.hint)] if error.hint and error.has_specific_hint else why)
 
 
 async def submission(server: ApiServer, data: Mapping[str, Any], bounds: Bounds) -> tuple[Json, list[Json]]:

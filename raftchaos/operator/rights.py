@@ -8,6 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.errors import Refused
+from raftchaos.hints import RunCommand
 from raftchaos.kubernetes import REVIEWS, Json, is_allowed, may_not, review_of
 from raftchaos.model.mandate import Mandate
 from raftchaos.operator.applied_by import hash_of, read
@@ -54,7 +55,7 @@ class Rights:
         user whom nobody knows has shown a right for that namespace alone."""
         if who is None:
             if set(spaces) != {namespace}:
-                raise Refused(_UNKNOWN, hint="apply it again: `kubectl replace --force -f FILE`")
+                raise Refused(_UNKNOWN, hint=RunCommand("apply it again", "kubectl replace --force -f FILE"))
             return
         for space in spaces:
             if not is_allowed(await self._server.ask("POST", REVIEWS, review_of(who, space))):

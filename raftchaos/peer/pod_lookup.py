@@ -12,6 +12,7 @@ from raftchaos import limits
 from raftchaos.core.targeting import by_hash, wanted_of
 from raftchaos.errors import ApiServerFailed, Refused, UsageError
 from raftchaos.faults.kubernetes.consent import check_asked
+from raftchaos.hints import InspectWith
 from raftchaos.kubernetes import (
     CONSENT,
     GONE,
@@ -101,7 +102,7 @@ def _asked(server: Kubernetes, rule: PodRule) -> tuple[Json, Sequence[Json], Seq
         if not there:
             raise Refused(
                 f"no node of Kubernetes has the labels {labels_text(rule.node_selector)}",
-                hint="`kubectl get nodes --show-labels` shows them",
+                hint=InspectWith("kubectl get nodes --show-labels", "them"),
             )
         pods = [pod for pod in pods if pod["spec"].get("nodeName") in there]
     return namespace, pods, ports
@@ -131,7 +132,7 @@ def choose(
     if rule.names:
         running = [pod for pod in running if _meta(pod)["name"] in rule.names]
     if not running:
-        raise Refused(f"no pod of {said} is running", hint="`kubectl get pods` shows them")
+        raise Refused(f"no pod of {said} is running", hint=InspectWith("kubectl get pods", "them"))
     default = consent(namespace)
     allowed = {_meta(pod)["name"]: pod for pod in running if consent(pod, default) == "enabled"}
     if not allowed:

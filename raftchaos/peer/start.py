@@ -14,6 +14,7 @@ from raftchaos.config import PeerSettings
 from raftchaos.errors import MachineUnusable, RaftchaosError, UnsupportedFormat
 from raftchaos.faults.reaper_process import recover, relieve, start_reaper
 from raftchaos.files import is_locked
+from raftchaos.hints import RunCommand
 from raftchaos.identity.local import pid_of
 from raftchaos.subprocesses import starting
 
@@ -38,7 +39,9 @@ def run_peer(settings: PeerSettings, *, eager: bool = False) -> int:
         except MachineUnusable as error:
             with contextlib.suppress(OSError):
                 if is_locked(settings.data_dir / "lock") and (pid := pid_of(settings.listen)):
-                    error.hint = f"that peer answers at {settings.listen}; to replace it, end it first: `kill {pid}`"
+                    error.hint = RunCommand(
+                        f"that peer answers at {settings.listen}; to replace it, end it first", f"kill {pid}"
+                    )
             with contextlib.suppress(OSError):
                 relieve(settings.data_dir)
             raise

@@ -141,7 +141,7 @@ class Desk:
             found = self._answers[what](**asked.fields)
             return Answer(number, msgspec.json.encode(found))
         except RaftchaosError as error:
-            return Refusal(number, error.spec.code, error.message, error.hint)
+            return Refusal(number, error.spec.code, error.message, str(error.hint))
         except Exception as error:  # a defect in one sum must not end the recording of everything else
             log.exception("the question %r could not be answered", what)
             return Refusal(number, "internal", f"{what} failed: {error!r}")

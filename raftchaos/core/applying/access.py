@@ -12,6 +12,7 @@ from raftchaos.core.access import ApiToken, JoinToken, NodeIdentity, TrustedAuth
 from raftchaos.core.answers import Answer
 from raftchaos.core.applying.draft import Draft
 from raftchaos.core.applying.tasks import wind_down
+from raftchaos.hints import InspectWith
 from raftchaos.model.events import EventType
 from raftchaos.model.names import is_name
 from raftchaos.model.roles import GIVEN
@@ -88,7 +89,9 @@ def revoke_token(draft: Draft, command: commands.RevokeToken) -> Answer:
         draft.tell(EventType.TOKEN_REVOKED, {"id": wanted, "name": ""})
         return answers.ok(id=wanted)
     return answers.refuse(
-        answers.NOT_FOUND, f"there is no token {answers.quoted(wanted)}", hint="`raftchaos token list` shows all"
+        answers.NOT_FOUND,
+        f"there is no token {answers.quoted(wanted)}",
+        hint=InspectWith("raftchaos token list", "all"),
     )
 
 

@@ -12,6 +12,7 @@ from raftchaos.core.answers import Answer
 from raftchaos.core.applying import outbox, transitions
 from raftchaos.core.applying.access import forget_node, key_of, remember_key
 from raftchaos.core.applying.draft import Draft
+from raftchaos.hints import InspectWith
 from raftchaos.model.events import EventType
 from raftchaos.model.names import is_label, is_name, is_proxy_name
 from raftchaos.model.nodes import Node, NodeStatus, Trouble
@@ -303,7 +304,9 @@ def _name_taken(name: str) -> Answer:
 
 def _no_node(name: str) -> Answer:
     return answers.refuse(
-        answers.NOT_FOUND, f"there is no node {answers.quoted(name)}", hint="`raftchaos node list` shows the nodes"
+        answers.NOT_FOUND,
+        f"there is no node {answers.quoted(name)}",
+        hint=InspectWith("raftchaos node list", "the nodes"),
     )
 
 

@@ -14,6 +14,7 @@ from raftchaos.core.applying.access import is_good
 from raftchaos.core.applying.draft import Draft
 from raftchaos.core.applying.tasks import submit_task, wind_down
 from raftchaos.core.callers import Caller
+from raftchaos.hints import InspectWith
 from raftchaos.model.events import EventType
 from raftchaos.model.schedules import Firing, Schedule
 from raftchaos.model.statuses import ConcurrencyPolicy, TaskStatus
@@ -149,5 +150,7 @@ def drop_freeze(draft: Draft, command: commands.DropFreeze) -> Answer:
 
 def _unknown(name: str) -> Answer:
     return answers.refuse(
-        answers.NOT_FOUND, f"there is no schedule {answers.quoted(name)}", hint="`raftchaos schedule list` shows all"
+        answers.NOT_FOUND,
+        f"there is no schedule {answers.quoted(name)}",
+        hint=InspectWith("raftchaos schedule list", "all"),
     )

@@ -13,6 +13,7 @@ from raftchaos.core.exploring.verdict import conclude_search
 from raftchaos.core.judging.verdict import conclude, first_failure
 from raftchaos.core.progress import Progress
 from raftchaos.core.state import ClusterState
+from raftchaos.hints import InspectWith
 from raftchaos.model.events import EventType
 from raftchaos.model.judged import SENTENCE, Judged, ProbeSeen, Under
 from raftchaos.model.resolved import HookAt, ResolvedOrchestration
@@ -179,7 +180,7 @@ def _too_late(task: Task) -> Answer:
     told = f"the faults of the task {task.id} are reverted: it only waits for {waits}"
     if task.final is not None:
         told = f"the task {task.id} is ending as {task.final}"
-    return answers.refuse(answers.REFUSED, told, hint=f"`raftchaos task watch {task.id}` shows how it ends")
+    return answers.refuse(answers.REFUSED, told, hint=InspectWith(f"raftchaos task watch {task.id}", "how it ends"))
 
 
 def wind_down_task(draft: Draft, command: commands.WindDownTask) -> Answer:

@@ -9,6 +9,7 @@ from raftchaos.core import answers
 from raftchaos.core.answers import Answer
 from raftchaos.core.progress import UNSETTLED, Progress, SlotState
 from raftchaos.core.state import ClusterState
+from raftchaos.hints import RunCommand
 from raftchaos.model.nodes import Node
 from raftchaos.model.runs import ON_PROXY, Run, RunStatus
 from raftchaos.model.statuses import TaskStatus
@@ -37,7 +38,7 @@ def refusals(nodes: Mapping[str, Node], names: Sequence[str], exploration: Explo
         return []
     has = f"they have: {answers.listing(sorted(there))}" if there else "they have none"
     told = f"no target of the search has the proxy {answers.listing(missing)} ({has})"
-    hint = "correct the name or targetNodes, or add the proxy: `raftchaos proxy add`"
+    hint = RunCommand("correct the name or targetNodes, or add the proxy", "raftchaos proxy add")
     return [answers.refuse(answers.REFUSED, told, hint=hint)]
 
 

@@ -14,6 +14,7 @@ from raftchaos.faults.recent import Recent
 from raftchaos.faults.resources import marks
 from raftchaos.faults.threads import blocking
 from raftchaos.faults.undo_records import Step
+from raftchaos.hints import InspectWith
 from raftchaos.kubernetes import GONE, JSON_PATCH, Json, Kubernetes, server_of_pod
 from raftchaos.model.faults import FaultType
 from raftchaos.model.parameters import Parameters
@@ -143,7 +144,7 @@ def found_pod(server: Kubernetes, pod: Pod) -> Json:
             raise
         found = {"metadata": {"uid": ""}}
     if found["metadata"]["uid"] != pod.uid:
-        raise NotFound(f"the pod {pod} is gone", hint="`kubectl get pods` shows what has taken its place")
+        raise NotFound(f"the pod {pod} is gone", hint=InspectWith("kubectl get pods", "what has taken its place"))
     return found
 
 

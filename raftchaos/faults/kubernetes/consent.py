@@ -15,6 +15,7 @@ from raftchaos.faults.kubernetes.change import found_pod
 from raftchaos.faults.network import names
 from raftchaos.faults.targets import Permission
 from raftchaos.faults.touched import Touched, touched
+from raftchaos.hints import RunCommand
 from raftchaos.kubernetes import (
     CONSENT,
     REVIEWS,
@@ -138,7 +139,7 @@ def _check_user(server: Kubernetes, who: Mandate, spaces: Collection[str]) -> No
     for space in sorted(spaces):
         if who.within and space != who.within:
             told = f"nobody knows who has applied it, so it may reach nothing outside of the namespace {who.within}"
-            raise Refused(told, hint="apply it again: `kubectl replace --force -f FILE`")
+            raise Refused(told, hint=RunCommand("apply it again", "kubectl replace --force -f FILE"))
         if who.user and not is_allowed(server.ask("POST", REVIEWS, review_of(who, space))):
             raise Refused(may_not(who.user, space), hint="ask who manages the roles of Kubernetes")
 

@@ -15,6 +15,7 @@ from typing import Final
 from raftchaos.errors import NotFound
 from raftchaos.faults.processes.containers import groups_of
 from raftchaos.faults.processes.proc import first_of
+from raftchaos.hints import InspectWith
 from raftchaos.model.resolved import Pod
 
 _UID: Final = re.compile(r"pod([0-9a-f]{8}(?:[-_][0-9a-f]{4}){3}[-_][0-9a-f]{12}|[0-9a-f]{32})(?![0-9a-f])")
@@ -43,7 +44,7 @@ def processes_of(pod: Pod) -> frozenset[int]:
     found = frozenset(pid for pid in inside if container_of(_mounts(pid), pod.uid) == pod.container)
     if not found:
         what = f"no process runs in its container {pod.container}" if inside else "it is no longer on this node"
-        raise NotFound(f"the pod {pod}: {what}", hint="`kubectl get pods` shows what has become of it")
+        raise NotFound(f"the pod {pod}: {what}", hint=InspectWith("kubectl get pods", "what has become of it"))
     return found
 
 

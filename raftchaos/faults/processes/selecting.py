@@ -16,6 +16,7 @@ from raftchaos.faults.processes import containers, listening, pods
 from raftchaos.faults.processes.proc import Handle, Process, first_of, process, processes
 from raftchaos.faults.resources import marks
 from raftchaos.files import read_regular
+from raftchaos.hints import InspectWith
 from raftchaos.model.parameters.selection import ProcessSelection
 from raftchaos.model.resolved import Pod
 from raftchaos.patterns import is_like
@@ -74,7 +75,9 @@ def guarded(found: Sequence[Process], own: Collection[int], text: str) -> list[P
     meant = [each for each in found if not each.kernel]
     if not meant:
         only = ", only threads of the kernel" if found else ""
-        raise NotFound(f"found no process for {text}{only}", hint="`ps -e -o pid,comm,args` lists those of the node")
+        raise NotFound(
+            f"found no process for {text}{only}", hint=InspectWith("ps -e -o pid,comm,args", "those of the node")
+        )
     peers = [each for each in meant if each.pid in own]
     if peers:
         raise Refused(

@@ -9,6 +9,7 @@ from typing import Final
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.processes.containers import groups_of
 from raftchaos.faults.processes.proc import Process, processes
+from raftchaos.hints import InspectWith
 from raftchaos.subprocesses import starting
 
 _TIMEOUT: Final = 5.0
@@ -25,7 +26,7 @@ def processes_of(unit: str, own: Collection[int]) -> list[Process]:
     if said.get("LoadState") != "loaded":
         raise NotFound(
             f"systemd has no unit {unit} on this node (it says: {said.get('LoadState') or 'nothing'})",
-            hint="`systemctl list-units` lists those of the node",
+            hint=InspectWith("systemctl list-units", "those of the node"),
         )
     group = said.get("ControlGroup", "")
     inside = [each for each in processes() if group.strip("/") and within(groups_of(each.pid), group)]

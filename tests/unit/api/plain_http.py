@@ -21,7 +21,7 @@ async def problem(response: aiohttp.ClientResponse, status: int, code: str) -> d
     assert response.status == status
     assert response.content_type == "application/problem+json"
     body: dict[str, Any] = json.loads(await response.read())
-    assert body.keys() == {"type", "title", "status", "detail", "code", "hint", "details", "definite"}
+    assert body.keys() - {"hintDetails"} == {"type", "title", "status", "detail", "code", "hint", "details", "definite"}
     assert (body["status"], body["code"]) == (status, code)
     assert body["detail"]
     return body

@@ -103,7 +103,7 @@ async def test_an_outcome_that_stays_unknown_is_said(served: Served, document: D
     async with plain(served.addresses, timeout=0.5) as client:
         with pytest.raises(OutcomeUnknown, match="may have been carried out") as caught:
             await client.submit(document)
-    assert f"task show {caught.value.details['task']}" in caught.value.hint
+    assert caught.value.hint.command == f"raftchaos task show {caught.value.details['task']}"
 
 
 async def test_a_busy_peer_is_tried_again(served: Served, document: Document) -> None:

@@ -177,7 +177,7 @@ def test_addresses_that_are_none(raftchaos, peer: str) -> None:  # type: ignore[
 @pytest.mark.parametrize(
     ("words", "meant"),
     [
-        (["ls"], "`task ls` or `fault ls`"),
+        (["ls"], "'task ls' or 'fault ls'"),
         (["stop"], "to revert every fault at once: `raftchaos halt`"),
         (["tsk"], "you may mean `raftchaos task`"),
         (["audit", "zzz"], "expected one of show"),

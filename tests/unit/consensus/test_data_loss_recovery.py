@@ -10,7 +10,7 @@ import pytest
 
 from raftchaos.consensus import status
 from raftchaos.consensus.raft.data_loss_recovery import CONTACT_TIMEOUT
-from raftchaos.core.services import no_quorum_message
+from raftchaos.core.services import no_quorum_hint, no_quorum_message
 from raftchaos.errors import MachineUnusable
 from tests.unit.consensus.virtual_cluster import (
     Disk,
@@ -31,7 +31,8 @@ def restore(cluster: VirtualCluster, name: str, backups: dict[str, Disk], *, det
 
 
 def quorum_error(peer: VirtualPeer) -> str:
-    return no_quorum_message(status.replica_status(peer.node, stopped=False, removed=False))
+    replica_status = status.replica_status(peer.node, stopped=False, removed=False)
+    return f"{no_quorum_message(replica_status)}; {no_quorum_hint(replica_status)}"
 
 
 def test_a_restored_voter_and_a_lagging_one_elect_no_leader(make_cluster: MakeCluster) -> None:

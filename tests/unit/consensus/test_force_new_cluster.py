@@ -88,8 +88,9 @@ async def test_a_restored_majority_continues_only_as_a_new_cluster(tmp_path: Pat
     for name in ("a", "b", "c"):
         await cluster.restart(name)
     await until(lambda: len(cluster.replicas["b"].status().quorum.recovering) == 3)
-    with pytest.raises(NoQuorum, match="raftchaos node force-new-cluster"):
+    with pytest.raises(NoQuorum) as refusal:
         await cluster.replicas["b"].propose("refused", b"refused", timeout=0.1)
+    assert refusal.value.hint.command == "raftchaos node force-new-cluster"
     await cluster.close()
     force_new_cluster(cluster.root / "b", name="b", cluster_id="second")
     await alone(cluster, "b", "second")

@@ -32,7 +32,7 @@ def problems_of(text: str | bytes, source: str = "test.yaml") -> list[dict[str, 
         assert isinstance(problem["line"], int)
         assert problem["found"]
         assert problem["expected"]
-        assert f"{source}:{problem['line']}: {problem['path']}: found {problem['found']}, " in caught.value.message
+        assert f"{source}:{problem['line']}: {problem['path']}: found {problem['found']}" in caught.value.message
     assert caught.value.details["count"] >= len(problems)
     return problems
 

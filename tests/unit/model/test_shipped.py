@@ -12,6 +12,7 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.errors import NotFound
+from raftchaos.hints import DidYouMean
 from raftchaos.model.documents import DOCUMENT_KINDS
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.fitting import read
@@ -43,8 +44,9 @@ def test_every_example_file_is_valid() -> None:
 
 
 def test_an_unknown_template_names_the_nearest() -> None:
-    with pytest.raises(NotFound, match="did you mean peer-to-peer"):
+    with pytest.raises(NotFound) as refusal:
         template("peer2peer")
+    assert refusal.value.hint == DidYouMean("peer2peer", ("peer-to-peer",))
 
 
 def test_built_in_scenarios_are_valid_and_named_unlike_faults() -> None:
