@@ -215,9 +215,7 @@ async def _typed(answer: Awaitable[T]) -> T:
         return await answer
     except InvalidDocument as error:
         told = [
-            f"{one['path'].partition('.steps[0].')[2].removeprefix('parameters.') or one['path']}: "
-            f"found {one['found']}, expected {one['expected']}"
-            + (f" (did you mean {one['suggestion']}?)" if one["suggestion"] else "")
+            f"{one['path'].partition('.steps[0].')[2].removeprefix('parameters.') or one['path']}: {one['message']}"
             for one in error.details.get("problems", ())
         ]
         error.message = "\n  ".join(told) or error.message

@@ -33,12 +33,10 @@ def parse_address(text: str, *, what: str = "an address", any_port: bool = False
     if bracketed:
         host = host[1:-1]
     if not colon or (":" in host) != bracketed or not is_host(host):
-        raise UsageError(
-            f"found {text[:80]!r} for {what}, expected HOST:PORT, for example 127.0.0.1:7480 or [::1]:7480"
-        )
+        raise _invalid_address(f"{text[:80]!r} for {what}", "HOST:PORT, for example 127.0.0.1:7480 or [::1]:7480")
     lowest = 0 if any_port else 1
     if not (port.isascii() and port.isdigit() and len(port) <= 5 and lowest <= int(port) <= 65_535):
-        raise UsageError(f"found the port {port[:20]!r} for {what}, expected a number from {lowest} to 65535")
+        raise _invalid_address(f"the port {port[:20]!r} for {what}", f"a number from {lowest} to 65535")
     return host, int(port)
 
 
@@ -49,8 +47,9 @@ def parse_service(text: str, *, what: str = "an address") -> tuple[str, int, boo
         return *parse_address(text, what=what), False
     place = text.removeprefix(HTTPS).removesuffix("/")
     if "/" in place:
-        raise UsageError(
-            f"found {text[:200]!r} for {what}, expected {HTTPS}HOST[:PORT] without a path",
+        raise _invalid_address(
+            f"{text[:200]!r} for {what}",
+            f"{HTTPS}HOST[:PORT] without a path",
             hint="leave the path in the client's settings, behind the address of the proxy",
         )
     named = re.search(r":[0-9]+$", place) and not place.endswith("]")
@@ -61,12 +60,17 @@ def parse_ports(text: str, *, what: str = "the ports of a cluster") -> tuple[str
     """The host and ports in `HOST:FIRST-LAST`. Raises UsageError, which says `what` the text is for."""
     found = re.fullmatch(r"(.*):([0-9]{1,5})-([0-9]{1,5})", text)
     if found is None or not 0 < int(found[2]) <= int(found[3]) <= min(int(found[2]) + _CLUSTER_PORTS - 1, 65_535):
-        raise UsageError(
-            f"found {text[:80]!r} for {what}, expected HOST:FIRST-LAST with at most {_CLUSTER_PORTS} ports, for "
-            "example 127.0.0.1:19093-19100"
+        raise _invalid_address(
+            f"{text[:80]!r} for {what}",
+            f"HOST:FIRST-LAST with at most {_CLUSTER_PORTS} ports, for example 127.0.0.1:19093-19100",
         )
     host, first = parse_address(f"{found[1]}:{found[2]}", what=what)
     return host, range(first, int(found[3]) + 1)
+
+
+def _invalid_address(actual: str, requirement: str, *, hint: str | None = None) -> UsageError:
+    """Return the error for an invalid address, with the requirement in `details["expected"]`."""
+    return UsageError(f"found {actual}, expected {requirement}", hint=hint, details={"expected": requirement})
 
 
 def instead(listen: str, upstream: str) -> str:

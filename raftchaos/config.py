@@ -31,6 +31,7 @@ from raftchaos.hints import InspectWith
 if TYPE_CHECKING:
     from raftchaos.model.notifiers import NotifierSettings
     from raftchaos.model.problems import Origin, Problems
+    from raftchaos.model.violations import Violation
 
 _OPTIONAL: Final = "certificate", "key", "ca", "clientCertificate", "tls", "cluster"
 _CERTIFICATE: Final = 7 * 24 * 3600.0  # renewed when half of it is over: a cluster may be down for three days
@@ -234,6 +235,7 @@ def read_config(path: Path) -> dict[str, Any]:
     Raises `UsageError` if the file cannot be read and `InvalidDocument` with every problem, each with its line.
     """
     from raftchaos.model.problems import Problems
+    from raftchaos.model.violations import WrongType
     from raftchaos.model.yaml_text import read_yaml
 
     problems = Problems()
@@ -249,7 +251,7 @@ def read_config(path: Path) -> dict[str, Any]:
         data = documents[0].data
         _check_keys(data, origin, problems)
     else:
-        problems.add(origin, (), "no mapping", "a mapping of settings, such as `name: node-1`")
+        problems.add(origin, (), "no mapping", WrongType("a mapping of settings, such as `name: node-1`"))
     _tell(problems)
     return data
 
@@ -265,21 +267,22 @@ def _tell(problems: Problems) -> None:
 
 def _check_keys(data: Mapping[str, Any], origin: Origin, problems: Problems) -> None:
     from raftchaos.model.notifiers import check_notifiers
-    from raftchaos.model.problems import choices, shown
+    from raftchaos.model.problems import shown
+    from raftchaos.model.violations import UnknownField, WrongType
 
     for key, value in data.items():
         if key not in KEYS:
-            problems.add(origin, (key,), "an unknown setting", choices(KEYS), word=key, known=KEYS)
+            problems.add(origin, (key,), "an unknown setting", UnknownField(tuple(KEYS)), word=key)
         elif _KINDS[key].startswith(("str", "Path", "Literal")) and not isinstance(value, str):
-            problems.add(origin, (key,), shown(value), "a text")
+            problems.add(origin, (key,), shown(value), WrongType("a text"))
         elif _KINDS[key] == "bool" and not isinstance(value, bool):
-            problems.add(origin, (key,), shown(value), "true or false")
+            problems.add(origin, (key,), shown(value), WrongType("true or false"))
         elif _KINDS[key] == "float" and (isinstance(value, bool) or not isinstance(value, int | float)):
-            problems.add(origin, (key,), shown(value), "a number of seconds")
+            problems.add(origin, (key,), shown(value), WrongType("a number of seconds"))
         elif key == "metrics-allow" and not (isinstance(value, list) and all(isinstance(one, str) for one in value)):
-            problems.add(origin, (key,), shown(value), "a list of networks")
+            problems.add(origin, (key,), shown(value), WrongType("a list of networks"))
         elif key == "label" and not isinstance(value, dict | list):
-            problems.add(origin, (key,), shown(value), "a mapping such as {zone: eu-1}")
+            problems.add(origin, (key,), shown(value), WrongType("a mapping such as {zone: eu-1}"))
         elif key == "proxies":
             _check_proxies(value, origin, problems)
         elif key == "notifiers":
@@ -288,39 +291,41 @@ def _check_keys(data: Mapping[str, Any], origin: Origin, problems: Problems) -> 
 
 def _check_proxies(value: object, origin: Origin, problems: Problems) -> None:
     from raftchaos.model.names import PROXY_NAME_RULE, is_proxy_name
-    from raftchaos.model.problems import choices, shown
+    from raftchaos.model.problems import shown
+    from raftchaos.model.violations import DuplicateName, InvalidValue, UnknownField, WrongType
 
     fields = "name", "listen", "upstream"
     if not isinstance(value, list):
-        problems.add(origin, ("proxies",), shown(value), "a list of {name, listen, upstream}")
+        problems.add(origin, ("proxies",), shown(value), WrongType("a list of {name, listen, upstream}"))
         return
     taken: set[str] = set()
     for number, proxy in enumerate(value):
         here = ("proxies", number)
         if not isinstance(proxy, dict):
-            problems.add(origin, here, shown(proxy), "{name, listen, upstream}")
+            problems.add(origin, here, shown(proxy), WrongType("{name, listen, upstream}"))
             continue
         known = (*fields, *_OPTIONAL)
         for key in proxy.keys() - set(known):
-            problems.add(origin, (*here, key), "an unknown field", choices(known), word=key, known=known)
+            problems.add(origin, (*here, key), "an unknown field", UnknownField(known), word=key)
         for key in (*fields, *(proxy.keys() & set(_OPTIONAL))):
             text = proxy.get(key)
             if isinstance(text, str) and key in _OPTIONAL and not (key == "cluster" and text):
                 continue
             if not isinstance(text, str):
-                problems.add(origin, (*here, key), shown(text), "a text")
+                problems.add(origin, (*here, key), shown(text), WrongType("a text"))
             elif key == "name" and not is_proxy_name(text):
-                problems.add(origin, (*here, key), shown(text), PROXY_NAME_RULE)
+                problems.add(origin, (*here, key), shown(text), InvalidValue(PROXY_NAME_RULE))
             elif key == "name" and text in taken:
-                problems.add(origin, (*here, key), f"{text} again", "each name once")
+                problems.add(origin, (*here, key), f"{text} again", DuplicateName("each name once"))
             elif key == "name":
                 taken.add(text)
-            elif expected := _no_address(key, text):
-                problems.add(origin, (*here, key), shown(text), expected)
+            elif violation := _validate_address(key, text):
+                problems.add(origin, (*here, key), shown(text), violation)
 
 
-def _no_address(key: str, text: str) -> str:
-    """What is expected in place of it; "" if it is right."""
+def _validate_address(key: str, text: str) -> Violation | None:
+    from raftchaos.model.violations import InvalidValue
+
     try:
         if key == "upstream":
             parse_service(text, what=key)
@@ -329,8 +334,8 @@ def _no_address(key: str, text: str) -> str:
         else:
             parse_address(text, what=key, any_port=True)
     except UsageError as error:
-        return str(error).partition("expected ")[2]
-    return ""
+        return InvalidValue(error.details["expected"])
+    return None
 
 
 def _labels(said: Mapping[str, Any] | list[Any] | tuple[Any, ...]) -> dict[str, str]:

@@ -186,7 +186,13 @@ def checked(text: str) -> CheckAnswer:
     return CheckAnswer((), tuple(found))
 
 
-def _problem(told: Mapping[str, Any]) -> ProblemView:
-    meant = f"; did you mean {told['suggestion']}?" if told["suggestion"] else ""
-    message = f"found {told['found']}, expected {told['expected']}{meant}"
-    return ProblemView(told["line"] or 1, told["path"], told["found"], told["expected"], told["suggestion"], message)
+def _problem(problem: Mapping[str, Any]) -> ProblemView:
+    return ProblemView(
+        line=problem["line"] or 1,
+        path=problem["path"],
+        code=problem["code"],
+        found=problem["found"],
+        expected=problem["expected"],
+        suggestion=problem["suggestion"],
+        message=problem["message"],
+    )

@@ -307,7 +307,7 @@ def _valid(document: dict[str, Any], source: Part) -> dict[str, Any] | None:
         except InvalidDocument as error:
             problem = error.details["problems"][0]
             match = _IN_LIST.match(problem["path"])
-            said = f"found {problem['found']}, expected {problem['expected']}"
+            said = problem["message"]
             if match:
                 item = spec[match[1]].pop(int(match[2]))
                 rest = problem["path"][match.end() + 1 :]

@@ -18,6 +18,7 @@ from raftchaos.errors import InvalidDocument
 from raftchaos.imports.never_matters import ALL, NeverMatters
 from raftchaos.imports.units import number, percentage, seconds, size
 from raftchaos.model.problems import WHOLE, Path, Problem, invalid, path_text, shown
+from raftchaos.model.violations import InvalidSyntax
 
 _VALUES: Final = 50_000
 """Of one file, aliases written out: a few lines of them can stand for billions."""
@@ -300,9 +301,11 @@ def read(text: str, file: str, remarks: Remarks, above: int = 0) -> list[Part]:
         mark = getattr(error, "problem_mark", None)
         line = mark.line + 1 if mark is not None else 1
         what = getattr(error, "problem", None) or str(error).splitlines()[0]
-        raise invalid([Problem(file, WHOLE, line, f"neither YAML nor JSON ({what})", "an experiment")]) from None
+        raise invalid(
+            [Problem(file, WHOLE, line, f"neither YAML nor JSON ({what})", InvalidSyntax("an experiment"))]
+        ) from None
     except ValueError as error:  # a date such as 2026-13-45, a number with thousands of digits
-        raise invalid([Problem(file, WHOLE, 1, str(error)[:200], "an experiment")]) from None
+        raise invalid([Problem(file, WHOLE, 1, str(error)[:200], InvalidSyntax("an experiment"))]) from None
     return documents
 
 
@@ -348,7 +351,7 @@ class _Budget:
         return value.decode(errors="replace") if isinstance(value, bytes) else value
 
     def _refuse(self, found: str, line: int) -> None:
-        raise invalid([Problem(self.file, WHOLE, line, found, "an experiment")])
+        raise invalid([Problem(self.file, WHOLE, line, found, InvalidSyntax("an experiment"))])
 
 
 def _text(value: object) -> str | None:

@@ -12,6 +12,7 @@ from raftchaos.imports.foreign import Part, Remarks, read
 from raftchaos.imports.never_matters import NeverMatters
 from raftchaos.model.documents import API_VERSION
 from raftchaos.model.problems import WHOLE, Problem, invalid
+from raftchaos.model.violations import InvalidValue
 
 Translate = Callable[[Part], list[dict[str, Any]]]
 
@@ -43,7 +44,7 @@ def import_text(text: str, file: str) -> Imported:
     if not any(translate for _, translate in translators):
         kind = sources[0].peek("kind") if sources else None
         said = f"the kind {kind}" if isinstance(kind, str) else ", ".join((sources[0].names if sources else [])[:8])
-        raise invalid([Problem(file, WHOLE, 1, f"a document with {said or 'nothing'}", _KNOWN)])
+        raise invalid([Problem(file, WHOLE, 1, f"a document with {said or 'nothing'}", InvalidValue(_KNOWN))])
     for source, translate in sorted(translators, key=lambda pair: pair[0].peek("kind") != "ChaosExperiment"):
         if source.peek("kind") == "ChaosExperiment":
             definitions |= litmus.define(source)

@@ -92,6 +92,8 @@ class Problem:
 
     line: int | None
     path: str
+    code: str
+    """The stable name of this kind of problem, such as `unknown-field`."""
     found: str
     expected: str
     suggestion: str | None

@@ -9,6 +9,7 @@ from msgspec import Meta
 from raftchaos.model.part import Part
 from raftchaos.model.resolved import Claim, ResolvedAssertion
 from raftchaos.model.values import Duration, ProxyName, StepName
+from raftchaos.model.violations import FieldConflict, Violation
 
 SUBJECTS: Final = {
     Claim.HOLDS: "probe",
@@ -53,15 +54,15 @@ class Assertion(Part):
         "task waits for their analysis, up to 80 s after the last fault.",
     ] = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         claims = self._claims()
         if len(claims) != 1:
-            return f"exactly one of {', '.join(SUBJECTS)}"
+            return FieldConflict(f"exactly one of {', '.join(SUBJECTS)}")
         subject = SUBJECTS[claims[0]]
         if [name for name in ("probe", "proxy") if getattr(self, name) is not None] != [subject] * bool(subject):
             told = f"the name of a {subject} beside it" if subject else "neither probe nor proxy beside it"
-            return f"{claims[0]} with {told}"
-        return super().unfit()
+            return FieldConflict(f"{claims[0]} with {told}")
+        return super().validate()
 
     def _claims(self) -> list[Claim]:
         said = self.complete()

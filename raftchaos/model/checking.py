@@ -26,7 +26,7 @@ from raftchaos.model.checking_probes import (
 from raftchaos.model.documents import API_VERSION, DOCUMENT_KINDS, ChaosOrchestration, ChaosScenario
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.fitting import fitted
-from raftchaos.model.problems import A_VALUE, Origin, Path, Problems, choices, nulls, path_text, shown
+from raftchaos.model.problems import A_VALUE, Origin, Path, Problems, nulls, path_text, shown
 from raftchaos.model.resolved import (
     OnNoTargets,
     Phase,
@@ -40,6 +40,7 @@ from raftchaos.model.statuses import CoordinationMode
 from raftchaos.model.steps import entries
 from raftchaos.model.strengths import Strength, strengths
 from raftchaos.model.variables import rendered
+from raftchaos.model.violations import DuplicateName, FieldConflict, InvalidValue, MissingField, NotAChoice, WrongType
 
 _OTHERS: Final = ("chaos-mesh.org/", "litmuschaos.io/")
 """Whose documents people try first."""
@@ -62,17 +63,17 @@ class Document(Struct, frozen=True):
 def check_form(data: object, origin: Origin, problems: Problems, prefix: Path = ()) -> Document | None:
     """One document by itself. None if unknown what it is."""
     if not isinstance(data, Mapping):
-        problems.add(origin, prefix, shown(data), "a mapping with apiVersion, kind, metadata and spec")
+        problems.add(origin, prefix, shown(data), WrongType("a mapping with apiVersion, kind, metadata and spec"))
         return None
     kind = data.get("kind")
     if not isinstance(kind, str) or kind not in DOCUMENT_KINDS:
         found = shown(kind) if "kind" in data else "nothing"
         word = kind if isinstance(kind, str) else ""
-        problems.add(origin, (*prefix, "kind"), found, choices(DOCUMENT_KINDS), word=word, known=DOCUMENT_KINDS)
+        problems.add(origin, (*prefix, "kind"), found, NotAChoice(tuple(DOCUMENT_KINDS)), word=word)
         if data.get("apiVersion") != API_VERSION:
             found = shown(data["apiVersion"]) if "apiVersion" in data else "nothing"
             more = "; `raftchaos import FILE` translates it" if str(data.get("apiVersion")).startswith(_OTHERS) else ""
-            problems.add(origin, (*prefix, "apiVersion"), found, API_VERSION + more)
+            problems.add(origin, (*prefix, "apiVersion"), found, InvalidValue(API_VERSION + more))
         return None
     model_class = DOCUMENT_KINDS[kind]
     filled, origin = rendered(data, origin, problems, prefix)
@@ -103,7 +104,9 @@ def check_together(documents: Sequence[Document], problems: Problems) -> list[Re
         ready = [one for one in waiting if names.isdisjoint(names_in(_inner(one.data, "spec")))]
         if not ready:
             path = (*waiting[0].prefix, "spec", "steps")
-            problems.add(waiting[0].origin, path, "orchestrations that are steps of each other", "an end to that")
+            problems.add(
+                waiting[0].origin, path, "orchestrations that are steps of each other", FieldConflict("an end to that")
+            )
             return []
         for one in ready:
             alone = any(one is top for top in outermost)
@@ -134,13 +137,21 @@ def _check_names(documents: Sequence[Document], problems: Problems) -> None:
         path = (*document.prefix, "metadata", "name")
         if document.kind == "ChaosScenario" and document.name in FAULTS:
             problems.add(
-                document.origin, path, f"{document.name}, which is a fault type", "a name that no fault has"
-            )  # fmt: skip
+                document.origin,
+                path,
+                f"{document.name}, which is a fault type",
+                DuplicateName("a name that no fault has"),
+            )
         first = seen.setdefault((document.kind, document.name), document)
         if first is not document and document.name:
             line = first.origin.line((*first.prefix, "metadata", "name"))
             where = first.origin.file if line is None else f"{first.origin.file}:{line}"
-            problems.add(document.origin, path, f"{document.name} again (as in {where})", "each name once for a kind")
+            problems.add(
+                document.origin,
+                path,
+                f"{document.name} again (as in {where})",
+                DuplicateName("each name once for a kind"),
+            )
 
 
 def _orchestration(
@@ -189,7 +200,7 @@ def _orchestration(
             f"replacements, and {resolved.mode}",
             "another mode: here any node may take the rest of a step",
         )
-        problems.add(document.origin, (*whole.path, "retarget"), found, expected)
+        problems.add(document.origin, (*whole.path, "retarget"), found, FieldConflict(expected))
     check_conditions(whole, _inner(document.data, "spec"), resolved)
     for index, probe in enumerate(resolved.steady_state[: len(probes)]):
         use = Use(document.origin, (*document.prefix, "spec", "steadyState", index), problems)
@@ -211,7 +222,7 @@ def _named(document: Document, field: str, what: str, problems: Problems) -> Ite
         name = entry.get("name")
         if isinstance(name, str) and first.setdefault(name, place) != place:
             found = f"{shown(name)} again (as in {path_text(first[name])})"
-            problems.add(document.origin, (*path, "name"), found, f"each name of {what} once")
+            problems.add(document.origin, (*path, "name"), found, DuplicateName(f"each name of {what} once"))
 
 
 def _check_deadline(document: Document, resolved: ResolvedOrchestration, problems: Problems) -> None:
@@ -233,7 +244,9 @@ def _check_deadline(document: Document, resolved: ResolvedOrchestration, problem
     if needed > deadline:
         path = (*document.prefix, "spec", "safety", "deadlineSeconds")
         found = f"{deadline:g}, and steps that take {needed:g} seconds"
-        problems.add(document.origin, path, found, "a deadline that the steps fit into, or fewer or shorter steps")
+        problems.add(
+            document.origin, path, found, FieldConflict("a deadline that the steps fit into, or fewer or shorter steps")
+        )
 
 
 def _check_pulses(
@@ -247,7 +260,9 @@ def _check_pulses(
         if step.orchestration is None and first >= step.duration_seconds:
             told = f"{step.duration_seconds:g}, and a fault that is first active after {first:g} seconds"
             path = (*document.prefix, "spec", *place, "durationSeconds")
-            problems.add(document.origin, path, told, "a longer step, or less initialDelaySeconds in its pulse")
+            problems.add(
+                document.origin, path, told, FieldConflict("a longer step, or less initialDelaySeconds in its pulse")
+            )
 
 
 def _check_searches(document: Document, resolved: ResolvedOrchestration, problems: Problems) -> None:
@@ -256,21 +271,21 @@ def _check_searches(document: Document, resolved: ResolvedOrchestration, problem
         step.get("search") or step.get("ramp") for _, step in entries(_inner(document.data, "spec"), "steps")
     ):
         found, expected = "true, and a step with search or ramp", "false: its strengths are tried one after another"
-        problems.add(document.origin, (*path, "stepsInParallel"), found, expected)
+        problems.add(document.origin, (*path, "stepsInParallel"), found, FieldConflict(expected))
     if not any(step.stage is not None for step in resolved.steps):
         return
     if resolved.mode is not CoordinationMode.PARALLEL:
         found, expected = f"{resolved.mode}, and a step that searches", "parallel: all targets get the same strength"
-        problems.add(document.origin, (*path, "coordinationMode"), found, expected)
+        problems.add(document.origin, (*path, "coordinationMode"), found, FieldConflict(expected))
     if not any(Phase.CHAOS in probe.during for probe in resolved.steady_state):
         found = "a step that searches, and no probe that detects when the service breaks"
-        problems.add(document.origin, (*path, "steadyState"), found, "at least one probe during chaos")
+        problems.add(document.origin, (*path, "steadyState"), found, FieldConflict("at least one probe during chaos"))
     elif not any(Phase.AFTER in probe.during for probe in resolved.steady_state):
         found = "a step that searches, and no probe that tells when the service is ready for the next strength"
-        problems.add(document.origin, (*path, "steadyState"), found, "at least one probe during after")
+        problems.add(document.origin, (*path, "steadyState"), found, FieldConflict("at least one probe during after"))
     if resolved.iterations > 1:
         found = f"{resolved.iterations}, and a step that searches"
-        problems.add(document.origin, (*path, "maxIterations"), found, "1: a search is done once")
+        problems.add(document.origin, (*path, "maxIterations"), found, FieldConflict("1: a search is done once"))
 
 
 def _check_rollout(document: Document, resolved: ResolvedOrchestration, problems: Problems) -> None:
@@ -287,7 +302,12 @@ def _check_rollout(document: Document, resolved: ResolvedOrchestration, problems
     )
     for holds, found, expected in rules:
         if not holds:
-            problems.add(document.origin, (*document.prefix, "spec", "rollout"), f"a rollout with {found}", expected)
+            problems.add(
+                document.origin,
+                (*document.prefix, "spec", "rollout"),
+                f"a rollout with {found}",
+                FieldConflict(expected),
+            )
 
 
 def _resolved(
@@ -353,12 +373,18 @@ def _check_either(use: Use, spec: Mapping[str, Any]) -> None:
     """That a spec of any form has steps or a search; `use.path` is its own."""
     if spec.get("explore") is not None:
         if "steps" in spec:
-            use.tell((*use.path, "steps"), "steps beside explore", "one of them: a search chooses its own faults")
+            use.tell(
+                (*use.path, "steps"),
+                "steps beside explore",
+                FieldConflict("one of them: a search chooses its own faults"),
+            )
         return
     if "steps" not in spec:
-        use.tell((*use.path, "steps"), "nothing", "this field (What is done, one after another), or explore")
+        use.tell(
+            (*use.path, "steps"), "nothing", MissingField("this field (What is done, one after another), or explore")
+        )
     safety = spec.get("safety")
     for word in ("customersPercent", "failedRequestsAtMost"):
         if isinstance(safety, Mapping) and word in safety:
             expected = "explore; the fault of a step is limited by its `sample` or `probability`"
-            use.tell((*use.path, "safety", word), "a limit of searches, and steps", expected)
+            use.tell((*use.path, "safety", word), "a limit of searches, and steps", FieldConflict(expected))

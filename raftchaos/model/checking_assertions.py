@@ -7,8 +7,9 @@ from typing import Final
 
 from raftchaos.model.assertions import SUBJECTS
 from raftchaos.model.checking_faults import Use
-from raftchaos.model.problems import choices, shown
+from raftchaos.model.problems import shown
 from raftchaos.model.resolved import Claim, Phase, ResolvedAssertion, ResolvedOrchestration
+from raftchaos.model.violations import FieldConflict, UnknownReference
 
 _JUDGED: Final = ("traffic", "health")
 _PAUSE: Final = 5  # seconds without a request that a breaker needs to be recognised
@@ -20,14 +21,16 @@ def check_assertion(use: Use, one: ResolvedAssertion, wanted: ResolvedOrchestrat
     needed = {Claim.DETECTS: one.bound, Claim.BREAKER: one.bound + _PAUSE}.get(one.claim, 0.0)
     if needed > lasts:
         found = f"{one.bound:g}, and steps that take {lasts:g} s"
-        use.problems.add(use.origin, (*use.path, str(one.claim)), found, f"steps of at least {needed:g} s")
+        use.problems.add(
+            use.origin, (*use.path, str(one.claim)), found, FieldConflict(f"steps of at least {needed:g} s")
+        )
     if SUBJECTS[one.claim] != "probe":
         return
     probe = next((probe for probe in wanted.steady_state if probe.name == one.of and probe.name in names), None)
     field, found, expected = "probe", "", ""
     if probe is None:
-        expected = choices(names) if names else "a steadyState"
-        use.problems.add(use.origin, (*use.path, field), shown(one.of), expected, word=one.of, known=names)
+        violation = UnknownReference(tuple(names), "" if names else "a steadyState")
+        use.problems.add(use.origin, (*use.path, field), shown(one.of), violation, word=one.of)
         return
     if one.claim is Claim.DETECTS and probe.type in _JUDGED:
         found, expected = f"a probe of the type {probe.type}", "one that is asked, such as alert or http"
@@ -40,4 +43,4 @@ def check_assertion(use: Use, one: ResolvedAssertion, wanted: ResolvedOrchestrat
         field, expected = str(one.claim), f"at most recoverWithinSeconds, which is {wanted.recover_within_seconds:g}"
         found = f"{one.bound:g}"
     if found:
-        use.problems.add(use.origin, (*use.path, field), found, expected)
+        use.problems.add(use.origin, (*use.path, field), found, FieldConflict(expected))

@@ -54,4 +54,4 @@ def check_conditions(use: Use, spec: Mapping[str, Any], resolved: ResolvedOrches
         except WrongExpression as error:
             found = f"{condition.expression[:SHOWN]}: {error.found}"
             path = (*use.path, *place, "when")
-            use.problems.add(use.origin, path, found, error.expected, word=error.word, known=error.known)
+            use.problems.add(use.origin, path, found, error.violation, word=error.word)

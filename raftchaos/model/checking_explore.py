@@ -17,11 +17,12 @@ from raftchaos.model.faults import FAULTS
 from raftchaos.model.fitting import read
 from raftchaos.model.one_by_one import SET_SECONDS, sets_of, step_of
 from raftchaos.model.probes import health, traffic
-from raftchaos.model.problems import Path, choices, shown
+from raftchaos.model.problems import Path, shown
 from raftchaos.model.proxy_faults import EXPLORE
-from raftchaos.model.proxy_faults.explore import unfit_candidate
+from raftchaos.model.proxy_faults.explore import validate_candidate
 from raftchaos.model.resolved import Phase, ResolvedFault, ResolvedOrchestration, ResolvedProbe, ResolvedStep
 from raftchaos.model.safety import CUSTOMERS_PERCENT, FAILED_REQUESTS
+from raftchaos.model.violations import DuplicateName, FieldConflict, SizeLimitExceeded, UnknownReference
 from raftchaos.model.weak_spots import NO_HEADER, Candidate, Exploration, Faults
 from raftchaos.records.record import pack, to_plain
 
@@ -40,7 +41,7 @@ def with_search(use: Use, spec: OrchestrationSpec, wanted: ResolvedOrchestration
     said, before = spec.explore, len(use.problems.found)
     assert said is not None, "only a search has no steps"
     for path, found, expected in _beside(spec):
-        use.tell((*use.path, *path), found, expected)
+        use.tell((*use.path, *path), found, FieldConflict(expected))
     inner = Use(use.origin, (*use.path, "explore"), use.problems)
     _check_proxies(inner, said)
     candidates = _candidates(inner, said)
@@ -65,7 +66,7 @@ def with_search(use: Use, spec: OrchestrationSpec, wanted: ResolvedOrchestration
         return _one_by_one(inner, spec, wanted, exploration, promised) if len(use.problems.found) == before else None
     if len(candidates) > limits.EXPLORE_FAULTS or len(pack(exploration)) * (len(said.proxies) + 1) > _ROOM:
         found = f"{len(candidates)} faults at {len(said.proxies)} proxies, which is too large a search"
-        use.tell(inner.path, found, "fewer proxies or faults, or shorter parameters")
+        use.tell(inner.path, found, SizeLimitExceeded("fewer proxies or faults, or shorter parameters"))
     if len(use.problems.found) > before:
         return None
     seconds = min(wanted.deadline_seconds, _LOOK) if said.look_only else wanted.deadline_seconds
@@ -96,7 +97,10 @@ def _one_by_one(
     if not 0 < len(sets) <= limits.STEPS:
         found = f"more than {limits.STEPS} sets of faults to try one after another"
         expected = "fewer proxies or faults, a lower atOnce, or a header that services pass on as identity"
-        use.tell(use.path, *((found, expected) if sets else ("only known faults", "at least one fault to try")))
+        if sets:
+            use.tell(use.path, found, SizeLimitExceeded(expected))
+        else:
+            use.tell(use.path, "only known faults", FieldConflict("at least one fault to try"))
         return None
     probes = wanted.steady_state
     at_entry = (
@@ -108,7 +112,11 @@ def _one_by_one(
     seconds = spec.explore.duration_seconds or max(SET_SECONDS, needed)
     if seconds < needed:
         found = f"{seconds:g}: too short to show what the service survives"
-        use.tell((*use.path, "durationSeconds"), found, f"at least {needed:g}, or probes with fewer hiccupSeconds")
+        use.tell(
+            (*use.path, "durationSeconds"),
+            found,
+            FieldConflict(f"at least {needed:g}, or probes with fewer hiccupSeconds"),
+        )
         return None
     candidates = tuple(replace(one, everybody=False) for one in exploration.candidates)  # these do not take turns
     exploration = replace(exploration, candidates=candidates, customers_share=1.0)
@@ -155,12 +163,14 @@ def _beside(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
     assert spec.explore is not None
     said = spec.explore
     if said.identity.lower() == NO_HEADER:
-        unfit: tuple[tuple[object, Path, str], ...] = (
+        header_rules: tuple[tuple[object, Path, str], ...] = (
             ((safety.customers_percent or 100) < 100, ("safety", "customersPercent"), "100: all get the same faults"),
             (said.error_texts, ("explore", "errorTexts"), "a probe of the type http with expect.body"),
             (said.look_only, ("explore", "lookOnly"), "a header to look for"),
         )
-        yield from ((path, "this field, and identity: none", expected) for wrong, path, expected in unfit if wrong)
+        yield from (
+            (path, "this field, and identity: none", expected) for wrong, path, expected in header_rules if wrong
+        )
         return
     if safety.deadline_seconds < _SHORTEST:
         found = f"{safety.deadline_seconds:g}: too short for any search"
@@ -176,14 +186,16 @@ def _beside(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
 def _check_proxies(use: Use, said: Explore) -> None:
     if said.entry in said.proxies:
         path = (*use.path, "proxies", said.proxies.index(said.entry))
-        use.tell(path, f"{said.entry}, which is the entry", "only the proxies of what the service depends on")
+        use.tell(
+            path, f"{said.entry}, which is the entry", FieldConflict("only the proxies of what the service depends on")
+        )
     lists: list[tuple[Path, list[str]]] = [(("everybody",), said.everybody)]
     lists += [(("faults", index, "proxies"), fault.proxies) for index, fault in enumerate(said.faults)]
     for path, names in lists:
         for index, name in enumerate(names):
             if name not in said.proxies:
-                expected = f"a name in explore.proxies: {choices(said.proxies)}"
-                use.tell((*use.path, *path, index), shown(name), expected, word=name, known=said.proxies)
+                violation = UnknownReference(tuple(said.proxies), "a name in explore.proxies")
+                use.tell((*use.path, *path, index), shown(name), violation, word=name)
 
 
 def _candidates(use: Use, said: Explore) -> tuple[Candidate, ...]:
@@ -195,13 +207,15 @@ def _candidates(use: Use, said: Explore) -> tuple[Candidate, ...]:
         return ()
     for index, (kind, fault) in enumerate(zip(kinds, faults, strict=True)):
         if kind.name in [other.name for other in kinds[:index]]:
-            use.tell((*path, index, "name"), f"{shown(kind.name)} again", "each name of a fault once")
+            use.tell((*path, index, "name"), f"{shown(kind.name)} again", DuplicateName("each name of a fault once"))
         everybody = said.identity.lower() == NO_HEADER or set(kind.proxies or said.proxies) <= set(said.everybody)
-        if expected := unfit_candidate(fault.type, fault.parameters, everybody=everybody):
-            use.tell((*path, index), f"the fault {kind.name} of the type {fault.type}", expected)
+        if violation := validate_candidate(fault.type, fault.parameters, everybody=everybody):
+            use.tell((*path, index), f"the fault {kind.name} of the type {fault.type}", violation)
     for index, proxy in enumerate(said.proxies):
         if all(kind.proxies and proxy not in kind.proxies for kind in kinds):
-            use.tell((*use.path, "proxies", index), f"{proxy}, which gets no fault", "a fault for each proxy")
+            use.tell(
+                (*use.path, "proxies", index), f"{proxy}, which gets no fault", FieldConflict("a fault for each proxy")
+            )
     return tuple(
         _candidate(proxy, kind, fault, everybody=proxy in said.everybody)
         for proxy in said.proxies
@@ -225,10 +239,14 @@ def _known(use: Use, said: Explore, candidates: Sequence[Candidate]) -> tuple[Fa
         path = (*use.path, "known", index)
         for inner, name in enumerate(names):
             if name not in places:
-                use.tell((*path, inner), shown(name), f"PROXY.FAULT: {choices(places)}", word=name, known=places)
+                use.tell((*path, inner), shown(name), UnknownReference(tuple(places), "PROXY.FAULT"), word=name)
         faults = tuple(sorted(places[name] for name in names if name in places))
         if len({candidates[place].proxy for place in faults}) < len(faults):
-            use.tell(path, " and ".join(names), "at most one fault of each proxy; each weak spot is a list of its own")
+            use.tell(
+                path,
+                " and ".join(names),
+                FieldConflict("at most one fault of each proxy; each weak spot is a list of its own"),
+            )
         found[faults] = None
     return tuple(found)
 

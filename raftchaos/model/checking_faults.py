@@ -15,10 +15,12 @@ from raftchaos.model.fitting import Tell, fitted
 from raftchaos.model.former_names import in_new_words
 from raftchaos.model.parameters import WHERE
 from raftchaos.model.part import words_of
-from raftchaos.model.problems import A_VALUE, Origin, Path, Problems, choices, nulls, shown
+from raftchaos.model.problem_text import format_choices
+from raftchaos.model.problems import A_VALUE, Origin, Path, Problems, nulls, quote_name, shown
 from raftchaos.model.resolved import ResolvedFault
 from raftchaos.model.scenarios import BUILT_IN
 from raftchaos.model.targets import PODS
+from raftchaos.model.violations import FieldConflict, InvalidValue, UnknownField, UnknownReference
 from raftchaos.records.record import is_plain
 
 Scenarios = Mapping[str, tuple[ResolvedFault, ...] | None]
@@ -56,9 +58,12 @@ def scenario_faults(use: Use, faults: Sequence[object], *, in_pods: bool = False
             type_, parameters = in_new_words(type_, parameters)
         if type_ not in FAULTS:
             use.problems.add(
-                use.origin, (*path, "type"), f"the unknown fault {shown_name(type_)}", choices(FAULTS),
-                word=type_, known=FAULTS,
-            )  # fmt: skip
+                use.origin,
+                (*path, "type"),
+                f"the unknown fault {quote_name(type_)}",
+                UnknownReference(tuple(FAULTS)),
+                word=type_,
+            )
         elif isinstance(parameters, Mapping):
             own = with_values(use, (*path, "parameters"), parameters)
             _unknown_parameters(use, (*path, "parameters"), own, [type_])
@@ -99,9 +104,13 @@ def step_faults(use: Use, step: Mapping[str, Any], scenarios: Scenarios) -> tupl
         if in_pods:
             mine = _in_pods(use, path, fault.type, mine)
         elif model.only_in_pods:
-            use.problems.add(use.origin, use.path, f"{fault.type}, and no pods", "targetPods or targetServices")
+            use.problems.add(
+                use.origin, use.path, f"{fault.type}, and no pods", FieldConflict("targetPods or targetServices")
+            )
         elif mine.get("calls"):
-            use.problems.add(use.origin, (*path, "calls"), "calls, and no pods", "targetPods; on a node, `proxy`")
+            use.problems.add(
+                use.origin, (*path, "calls"), "calls, and no pods", FieldConflict("targetPods; on a node, `proxy`")
+            )
         complete = _validated(use, path, fault.type, mine)
         if complete is not None and are_plain(use, path, complete):
             resolved.append(ResolvedFault(fault.type, complete, FAULTS[fault.type].kind == "oneShot"))
@@ -114,15 +123,19 @@ def _in_pods(use: Use, path: Path, type_: str, parameters: dict[str, Any]) -> di
     model = FAULTS[type_].parameters
     if not model.in_pods:
         can = [name for name in FAULTS if FAULTS[name].parameters.in_pods]
-        use.problems.add(use.origin, use.path, f"{type_}, which cannot be done to pods", choices(can))
+        use.problems.add(
+            use.origin, use.path, f"{type_}, which cannot be done to pods", FieldConflict(format_choices(can))
+        )
     if type_ == "tls_handshake" and not parameters.get("calls"):  # the certificates of pods are their own
-        use.problems.add(use.origin, path, f"{type_} on the ports of pods", "`calls`, a host that they call")
+        use.problems.add(
+            use.origin, path, f"{type_} on the ports of pods", FieldConflict("`calls`, a host that they call")
+        )
     for name in WHERE:
         if name in parameters:
             expected = _OF_PODS.get(
                 name, "`calls`, a host that they call" if name == "proxy" else "no such parameter here"
             )
-            use.problems.add(use.origin, (*path, name), "another place than the pods", expected)
+            use.problems.add(use.origin, (*path, name), "another place than the pods", FieldConflict(expected))
     return model.all_inside(parameters)
 
 
@@ -135,16 +148,13 @@ def _look_up(use: Use, name: str, scenarios: Scenarios) -> tuple[ResolvedFault, 
         return BUILT_IN[name]
     known = [*FAULTS, *scenarios, *(built_in for built_in in BUILT_IN if built_in not in scenarios)]
     use.problems.add(
-        use.origin, (*use.path, "scenario"), f"the unknown scenario {shown_name(name)}",
-        f"a fault type, a built-in scenario or a ChaosScenario of the same files: {choices(known)}",
-        word=name, known=known,
-    )  # fmt: skip
+        use.origin,
+        (*use.path, "scenario"),
+        f"the unknown scenario {quote_name(name)}",
+        UnknownReference(tuple(known), "a fault type, a built-in scenario or a ChaosScenario of the same files"),
+        word=name,
+    )
     return None
-
-
-def shown_name(name: str) -> str:
-    """A name as messages show it, shortened."""
-    return shown(name).removeprefix("the text ")
 
 
 def _unknown_parameters(
@@ -155,14 +165,14 @@ def _unknown_parameters(
     elsewhere: Mapping[str, str] = MappingProxyType({}),
 ) -> None:
     """`elsewhere` says where else parameters are written, by their names."""
-    known = list(dict.fromkeys(name for type_ in types for name in FAULTS[type_].parameters.field_names()))
+    known = tuple(dict.fromkeys(name for type_ in types for name in FAULTS[type_].parameters.field_names()))
     for key in parameters:
         if key not in known:
             what = f"an unknown parameter of {' and '.join(dict.fromkeys(types))}"
             if key in elsewhere:
-                use.problems.add(use.origin, (*path, key), what, elsewhere[key])
+                use.problems.add(use.origin, (*path, key), what, UnknownField((), elsewhere[key]))
             else:
-                use.problems.add(use.origin, (*path, key), what, choices(known), word=key, known=known)
+                use.problems.add(use.origin, (*path, key), what, UnknownField(known), word=key)
 
 
 def _validated(use: Use, path: Path, type_: str, parameters: Mapping[str, Any]) -> dict[str, Any] | None:
@@ -175,7 +185,10 @@ def are_plain(use: Use, path: Path, parameters: Mapping[str, Any]) -> bool:
     strange = [key for key, value in parameters.items() if not is_plain({key: value}, limits.DOCUMENT_DEPTH)]
     for key in strange:
         use.problems.add(
-            use.origin, (*path, key), "a number that is not finite or needs more than 64 bits", "another one"
+            use.origin,
+            (*path, key),
+            "a number that is not finite or needs more than 64 bits",
+            InvalidValue("another one"),
         )
     return not strange
 
@@ -188,7 +201,7 @@ def with_values(use: Use, path: Path, parameters: Mapping[str, Any], message: st
         empties = nulls(value, (*path, key)) if key != message or value is None else ()
         if key != "headers" and _refers(value):
             expected = "a plain value: only headers of probes and hooks can be secrets of a peer"
-            use.problems.add(use.origin, (*path, key), "valueFrom", expected)
+            use.problems.add(use.origin, (*path, key), "valueFrom", InvalidValue(expected))
         elif places := list(empties):
             for place in places:
                 use.problems.add(use.origin, place, shown(None), A_VALUE)

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.model.checking_faults import Use
-from raftchaos.model.problems import choices
 from raftchaos.model.resolved import Condition, ResolvedOrchestration, ResolvedStep
 from raftchaos.model.steps import entries
 from raftchaos.model.strengths import Strength
+from raftchaos.model.violations import FieldConflict, SizeLimitExceeded, UnknownReference
 
 _BESIDE: Final = frozenset({"name", "orchestration", "when", "else"})
 _SAID: Final = frozenset({"description", "variables", "steps"})
@@ -50,16 +50,19 @@ def inner_steps(use: Use, step: Mapping[str, Any], inners: Inners) -> list[Stren
     problem."""
     name, path = step["orchestration"], (*use.path, "orchestration")
     if more := [word for word in step if word not in _BESIDE]:
-        use.problems.add(use.origin, use.path, ", ".join(more), "nothing beside orchestration but name, when and else")
+        use.problems.add(
+            use.origin, use.path, ", ".join(more), FieldConflict("nothing beside orchestration but name, when and else")
+        )
         return None
     if name not in inners:
-        expected = f"a ChaosOrchestration of the same files: {choices(inners)}" if inners else "one of the same files"
-        use.problems.add(use.origin, path, f"the unknown orchestration {name}", expected, word=name, known=inners)
+        requirement = "a ChaosOrchestration of the same files" if inners else "one of the same files"
+        violation = UnknownReference(tuple(inners), requirement)
+        use.problems.add(use.origin, path, f"the unknown orchestration {name}", violation, word=name)
         return None
     found = inners[name]
     if found.more:
         told = f"{name}, which says {found.more}"
-        use.problems.add(use.origin, path, told, "one that says only steps: all else is said here")
+        use.problems.add(use.origin, path, told, FieldConflict("one that says only steps: all else is said here"))
         return None
     return [Strength(step.faults, None) for step in found.steps] or None
 
@@ -73,4 +76,4 @@ def check_number(use: Use, count: int) -> None:
     """Refuses more steps than an orchestration may have; `use.path` is that of the spec."""
     if count > limits.STEPS:
         found = f"{count} steps, those of other orchestrations among them"
-        use.problems.add(use.origin, (*use.path, "steps"), found, f"at most {limits.STEPS}")
+        use.problems.add(use.origin, (*use.path, "steps"), found, SizeLimitExceeded(f"at most {limits.STEPS}"))

@@ -11,6 +11,7 @@ from raftchaos.model.problems import Path
 from raftchaos.model.resolved import PodRule
 from raftchaos.model.steps import Alternative
 from raftchaos.model.targets import PODS, TargetNodes
+from raftchaos.model.violations import FieldConflict
 
 _MODES: Final = ("parallel", "sequential")
 
@@ -31,7 +32,7 @@ def check_pods(use: Use, spec: OrchestrationSpec, rules: Sequence[tuple[PodRule,
     """What steps with pods and the rest of the document say together; `use.path` is that of the spec."""
 
     def tell(path: Path, found: str, expected: str) -> None:
-        use.problems.add(use.origin, (*use.path, *path), found, expected)
+        use.problems.add(use.origin, (*use.path, *path), found, FieldConflict(expected))
 
     if not any(rules):
         return

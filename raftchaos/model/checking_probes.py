@@ -9,9 +9,10 @@ from raftchaos.model.checking_faults import Use, are_plain, with_values
 from raftchaos.model.fitting import fitted
 from raftchaos.model.hooks import Hook
 from raftchaos.model.probes import PROBES, declared
-from raftchaos.model.problems import choices, shown
+from raftchaos.model.problems import shown
 from raftchaos.model.resolved import HookAt, Phase, ResolvedHook, ResolvedProbe, ResolvedStep
 from raftchaos.model.steady_state import Probe, in_one_place, rule_of
+from raftchaos.model.violations import FieldConflict, UnknownReference
 
 _HOOK_AGAIN: Final = 5.0  # seconds between two attempts
 Said = Mapping[str, Mapping[str, Any]]
@@ -77,8 +78,10 @@ def check_load(use: Use, probe: ResolvedProbe, loads: Sequence[str]) -> None:
     """Notes a load that the orchestration does not have."""
     name = probe.parameters.get("load")
     if probe.type == "traffic" and name is not None and name not in loads:
-        expected = choices(loads) if loads else "the name of a load, and this orchestration has none"
-        use.problems.add(use.origin, (*use.path, "parameters", "load"), shown(name), expected, word=name, known=loads)
+        violation = UnknownReference(
+            tuple(loads), "" if loads else "the name of a load, and this orchestration has none"
+        )
+        use.problems.add(use.origin, (*use.path, "parameters", "load"), shown(name), violation, word=name)
 
 
 def shortest_stage(probe: ResolvedProbe) -> float:
@@ -93,22 +96,26 @@ def check_thresholds(use: Use, probe: ResolvedProbe, steps: Sequence[ResolvedSte
     below, timeout = probe.expect.get("belowMs"), probe.timeout_seconds
     if below is not None and below > 1000 * timeout:
         found = f"{below:g}, and an answer that is waited for {1000 * timeout:g} ms"
-        use.problems.add(use.origin, (*use.path, "expect", "belowMs"), found, "a timeoutSeconds of no less than that")
+        use.problems.add(
+            use.origin, (*use.path, "expect", "belowMs"), found, FieldConflict("a timeoutSeconds of no less than that")
+        )
     traffic = probe.type == "traffic"
     needed = shortest_stage(probe)
     shortest = min((step.duration_seconds for step in steps if step.stage is not None), default=needed)
     if Phase.CHAOS in probe.during and shortest < needed:
         found = f"{probe.hiccup_seconds}, and stages of {shortest:g} s: too short to show what the service survives"
         expected = f"fewer seconds, or stages of at least {needed:g} s"
-        use.problems.add(use.origin, (*use.path, "hiccupSeconds"), found, expected)
+        use.problems.add(use.origin, (*use.path, "hiccupSeconds"), found, FieldConflict(expected))
     interval = probe.interval_seconds
     shortest = min((step.duration_seconds for step in steps if step.lasts), default=interval)
     if Phase.CHAOS in probe.during and not traffic and shortest < interval:
         found = f"{interval:g}, and a step of {shortest:g} s: too short to see whether the service survives it"
         expected = f"fewer seconds, or steps of at least {2 * interval:g} s"
-        use.problems.add(use.origin, (*use.path, "intervalSeconds"), found, expected)
+        use.problems.add(use.origin, (*use.path, "intervalSeconds"), found, FieldConflict(expected))
     lasts = probe.success_threshold * interval
     if Phase.AFTER in probe.during and not traffic and lasts > recover_within:
         found = f"{probe.success_threshold}, which takes {lasts:g} s at this interval, and recoverWithinSeconds is "
         found += f"{recover_within:g} s"
-        use.problems.add(use.origin, (*use.path, "successThreshold"), found, "fewer answers, or a shorter interval")
+        use.problems.add(
+            use.origin, (*use.path, "successThreshold"), found, FieldConflict("fewer answers, or a shorter interval")
+        )

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from raftchaos.model.judged import ProbeSeen
 from raftchaos.model.problems import shown
 from raftchaos.model.variables import WrongExpression
+from raftchaos.model.violations import WrongType
 
 
 class StepSeen(NamedTuple):
@@ -38,5 +39,5 @@ def holds(
     }
     value = evaluate(expression, names)
     if not isinstance(value, bool):
-        raise WrongExpression(shown(value), "true or false")
+        raise WrongExpression(shown(value), WrongType("true or false"))
     return value

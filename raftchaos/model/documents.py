@@ -25,6 +25,7 @@ from raftchaos.model.steps import ScenarioFault, Step
 from raftchaos.model.targets import TargetNodes, TargetPods, TargetService, one_way
 from raftchaos.model.values import Description, Duration, Name
 from raftchaos.model.variables import VARIABLE_RULE, fits, is_variable, no_value
+from raftchaos.model.violations import Violation
 
 API_VERSION: Final = "raftchaos.io/v1"
 
@@ -137,7 +138,7 @@ class OrchestrationSpec(Part):
         "Instead of nodes: services of Kubernetes, whose pods are meant. A step may name its own.",
     ] = []
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         return one_way(self.target_pods, self.target_services)
 
 

@@ -10,6 +10,7 @@ from raftchaos import limits
 from raftchaos.model.part import ONCE, Checked, Expected, Part
 from raftchaos.model.steps import ScenarioFault
 from raftchaos.model.values import Name, ProxyName, Token
+from raftchaos.model.violations import InvalidValue, Violation
 
 _KINDS: Final = 16
 _KNOWN: Final = 200
@@ -24,12 +25,14 @@ _WeakSpot = Annotated[
 ]
 
 
-def _no_identity(header: str) -> str:
+def _no_identity(header: str) -> Violation | None:
     if header.lower() == "traceparent":
-        return "tracestate, which W3C Trace Context passes on with it: traceparent has no room for one more member"
+        return InvalidValue(
+            "tracestate, which W3C Trace Context passes on with it: traceparent has no room for one more member"
+        )
     if header.lower() in _OF_HTTP:
-        return "a header that may get one more member, such as baggage"
-    return ""
+        return InvalidValue("a header that may get one more member, such as baggage")
+    return None
 
 
 class DrawnFault(ScenarioFault):

@@ -13,8 +13,9 @@ from jinja2 import TemplateError, nodes
 from jinja2.sandbox import ImmutableSandboxedEnvironment
 
 from raftchaos import limits
-from raftchaos.model.problems import choices, shown
+from raftchaos.model.problems import quote_name, shown
 from raftchaos.model.variables import WrongExpression, fits
+from raftchaos.model.violations import InvalidExpression, SizeLimitExceeded, UnknownReference
 
 _PARTS: Final = 64  # of one expression: compiling takes up to 0.2 ms for each
 _SYNTAX: Final = "an expression of names, values, + - / // % ~, comparisons, and, or, not, if … else, and filters"
@@ -43,7 +44,7 @@ class _Sandbox(ImmutableSandboxedEnvironment):
     def call_binop(self, context: Any, operator: str, left: Any, right: Any) -> Any:
         for one in (left, right):
             if not isinstance(one, int | float):
-                raise WrongExpression(f"{shown(one)} beside {operator}", "a number (~ joins texts)")
+                raise WrongExpression(f"{shown(one)} beside {operator}", InvalidExpression("a number (~ joins texts)"))
         return left + right if operator == "+" else left % right
 
 
@@ -57,21 +58,25 @@ def evaluate(expression: str, names: Mapping[str, Any]) -> Any:
     compiled = _compiled(expression)
     for name in compiled.names:
         if name not in names:
-            expected = choices(names) if names else "a variable, and this document has none"
-            raise WrongExpression(f"the unknown name {name}", expected, name, names)
+            violation = UnknownReference(tuple(names), "" if names else "a variable, and this document has none")
+            raise WrongExpression(f"the unknown name {name}", violation, word=name)
     try:
         value = compiled.value({name: names[name] for name in compiled.names})
         if fits(value):
             return value
     except (TypeError, ValueError, ArithmeticError, TemplateError) as error:
-        raise WrongExpression(f"what cannot be computed ({error})", "values that fit together") from None
-    raise WrongExpression("a value that is too large", f"at most {limits.VARIABLES:,} bytes, and numbers of 64 bits")
+        raise WrongExpression(
+            f"what cannot be computed ({error})", InvalidExpression("values that fit together")
+        ) from None
+    raise WrongExpression(
+        "a value that is too large", SizeLimitExceeded(f"at most {limits.VARIABLES:,} bytes, and numbers of 64 bits")
+    )
 
 
 @lru_cache(maxsize=256)
 def _compiled(expression: str) -> _Compiled:
     if len(expression.encode(errors="replace")) > limits.EXPRESSION:
-        raise WrongExpression("a long expression", f"at most {limits.EXPRESSION} bytes")
+        raise WrongExpression("a long expression", SizeLimitExceeded(f"at most {limits.EXPRESSION} bytes"))
     environment = _environment()
     try:
         (output,) = environment.parse(f"{{{{ {expression} }}}}").body
@@ -79,9 +84,9 @@ def _compiled(expression: str) -> _Compiled:
         names = _names(parsed)  # compiles nothing that is not allowed
         return _Compiled(environment.compile_expression(expression), names)
     except TemplateError as error:
-        raise WrongExpression(f"no expression ({error.message})", _SYNTAX) from None
+        raise WrongExpression(f"no expression ({error.message})", InvalidExpression(_SYNTAX)) from None
     except (ValueError, RecursionError):
-        raise WrongExpression("no expression", _SYNTAX) from None
+        raise WrongExpression("no expression", InvalidExpression(_SYNTAX)) from None
 
 
 def _names(parsed: nodes.Node) -> tuple[str, ...]:
@@ -92,15 +97,15 @@ def _names(parsed: nodes.Node) -> tuple[str, ...]:
         part = waiting.pop()
         count += 1
         if not isinstance(part, _ALLOWED):
-            raise WrongExpression(f"{type(part).__name__.lower()} in an expression", _SYNTAX)
+            raise WrongExpression(f"{type(part).__name__.lower()} in an expression", InvalidExpression(_SYNTAX))
         if count > _PARTS:
-            raise WrongExpression("a complicated expression", f"one of at most {_PARTS} parts")
+            raise WrongExpression("a complicated expression", SizeLimitExceeded(f"one of at most {_PARTS} parts"))
         if isinstance(part, nodes.Const) and not fits(part.value):  # half a character raises ValueError
-            raise WrongExpression("a number that is too large", "a finite one of at most 64 bits")
+            raise WrongExpression("a number that is too large", SizeLimitExceeded("a finite one of at most 64 bits"))
         if isinstance(part, nodes.Filter):
             if part.name not in _FILTERS or part.args or part.kwargs or part.node is None:
-                known = choices(_FILTERS)
-                raise WrongExpression(f"the filter {part.name}", f"{known}, without arguments", part.name, _FILTERS)
+                violation = UnknownReference(tuple(_FILTERS), "a filter without arguments")
+                raise WrongExpression(f"the filter {part.name}", violation, word=part.name)
         elif isinstance(part, nodes.Name):
             names[part.name] = None
         waiting += part.iter_child_nodes()
@@ -112,10 +117,10 @@ def _inner(whole: Any, key: Any) -> Any:
         if isinstance(key, str) and key in whole:
             return whole[key]
         word = key if isinstance(key, str) else ""
-        raise WrongExpression(f"no {shown(key).removeprefix('the text ')} there", choices(whole), word, whole)
+        raise WrongExpression(f"no {quote_name(key)} there", UnknownReference(tuple(whole)), word=word)
     if isinstance(whole, list) and type(key) is int and -len(whole) <= key < len(whole):
         return whole[key]
-    raise WrongExpression(f"{shown(whole)}, which has no part {shown(key).removeprefix('the text ')}", "a part of it")
+    raise WrongExpression(f"{shown(whole)}, which has no part {quote_name(key)}", InvalidExpression("a part of it"))
 
 
 @cache

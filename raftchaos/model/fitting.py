@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import operator
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from types import UnionType
 from typing import Annotated, Any, Final, Literal, Protocol, TypeVar, Union, get_args, get_origin
@@ -13,7 +13,19 @@ from typing import Annotated, Any, Final, Literal, Protocol, TypeVar, Union, get
 from msgspec import Meta
 
 from raftchaos.model.part import Checked, Expected, Part, Rule, Written, fields_of, words_of
-from raftchaos.model.problems import Origin, Path, Problems, choices, shown
+from raftchaos.model.problems import Origin, Path, Problems, shown
+from raftchaos.model.violations import (
+    Comparison,
+    InvalidValue,
+    MissingField,
+    NoMatchingForm,
+    NotAChoice,
+    OutOfRange,
+    UnknownField,
+    Violation,
+    WrongLength,
+    WrongType,
+)
 
 P = TypeVar("P", bound=Part)
 
@@ -28,7 +40,7 @@ _LARGEST: Final = 1e308  # a whole number beyond it is no float
 class Tell(Protocol):
     """Takes one problem."""
 
-    def __call__(self, path: Path, found: str, expected: str, *, word: str = "", known: Iterable[str] = ()) -> None:
+    def __call__(self, path: Path, actual: str, violation: Violation, *, word: str = "") -> None:
         """As `Problems.add` does."""
 
 
@@ -59,7 +71,7 @@ def read(kind: type[P], data: object) -> P:
 
 def _part(data: object, kind: type[Part], path: Path, tell: Tell) -> Any:
     if not isinstance(data, Mapping):
-        raise _told(tell, path, data, "a mapping")
+        raise _told(tell, path, data, WrongType("a mapping"))
     said, fields = kind.written(data), fields_of(kind)
     values, wrong = {}, False
     for field in fields:
@@ -69,17 +81,17 @@ def _part(data: object, kind: type[Part], path: Path, tell: Tell) -> Any:
             except _Unfit:
                 wrong = True
         elif field.required:
-            tell((*path, field.word), "nothing", f"this field ({field.text.rstrip('.')})")
+            tell((*path, field.word), "nothing", MissingField(f"this field ({field.text.rstrip('.')})"))
             wrong = True
     known = words_of(kind)
     for word in (word for word in said if word not in known):
-        tell((*path, word), "an unknown field", choices(known), word=str(word), known=known)
+        tell((*path, word), "an unknown field", UnknownField(known), word=str(word))
         wrong = True
     if wrong:
         raise _Unfit
     part = kind(**values)
-    if expected := part.unfit():
-        raise _broken(tell, path, said, expected)
+    if violation := part.validate():
+        raise _broken(tell, path, said, violation)
     return part
 
 
@@ -92,17 +104,16 @@ def _value(value: Any, hint: Any, path: Path, tell: Tell) -> Any:
         return _either(value, inner, path, tell)
     if kind is Literal:
         if not isinstance(value, str) or value not in inner:
-            words = " or ".join(filter(None, [", ".join(inner[:-1]), inner[-1]]))
-            tell(path, shown(value), words, word=value if isinstance(value, str) else "", known=inner)
+            tell(path, shown(value), NotAChoice(inner), word=value if isinstance(value, str) else "")
             raise _Unfit
         return value
     if kind is list:
         if not isinstance(value, list):
-            raise _told(tell, path, value, "a list")
+            raise _told(tell, path, value, WrongType("a list"))
         return [one for _, one in _each(((index, one, inner[0]) for index, one in enumerate(value)), path, tell)]
     if kind is dict:
         if not isinstance(value, Mapping):
-            raise _told(tell, path, value, "a mapping")
+            raise _told(tell, path, value, WrongType("a mapping"))
         _each(((key, key, inner[0]) for key in value), path, tell)
         return dict(_each(((key, one, inner[1]) for key, one in value.items()), path, tell))
     if isinstance(hint, type) and issubclass(hint, Part):
@@ -125,10 +136,10 @@ def _each(values: Iterable[tuple[Any, Any, Any]], path: Path, tell: Tell) -> lis
 
 def _either(value: Any, kinds: Iterable[Any], path: Path, tell: Tell) -> Any:
     """Of several types; what fits none of them is one problem, unless it is within the value."""
-    problems: list[tuple[Path, str, str, str, Iterable[str]]] = []
+    problems: list[tuple[Path, str, Violation, str]] = []
 
-    def note(path: Path, found: str, expected: str, *, word: str = "", known: Iterable[str] = ()) -> None:
-        problems.append((path, found, expected, word, known))
+    def note(path: Path, actual: str, violation: Violation, *, word: str = "") -> None:
+        problems.append((path, actual, violation, word))
 
     for kind in kinds:
         if kind is type(None):
@@ -139,11 +150,12 @@ def _either(value: Any, kinds: Iterable[Any], path: Path, tell: Tell) -> Any:
             return _value(value, kind, path, note)
         except _Unfit:
             pass
-    here = [expected for where, _, expected, *_ in problems if where == path]
+    here = [violation for where, _, violation, _ in problems if where == path]
     if len(here) == len(problems) > 1:
-        raise _told(tell, path, value, " or ".join(dict.fromkeys(here)))
-    for where, found, expected, word, known in problems:
-        tell(where, found, expected, word=word, known=known)
+        alternatives = tuple(dict.fromkeys(here))
+        raise _told(tell, path, value, NoMatchingForm(alternatives) if len(alternatives) > 1 else alternatives[0])
+    for where, actual, violation, word in problems:
+        tell(where, actual, violation, word=word)
     raise _Unfit
 
 
@@ -154,35 +166,37 @@ def _marked(value: Any, hint: Any, marks: Sequence[Any], path: Path, tell: Tell)
             try:
                 return _marked(value, hint, [other for other in marks if other is not mark], path, silent)
             except _Unfit:
-                raise _broken(tell, path, value, mark.text) from None
+                raise _broken(tell, path, value, InvalidValue(mark.text)) from None
     meant = value
     for mark in marks:
         if isinstance(mark, Written):
             try:
                 meant = mark.meant(meant)
             except ValueError as error:
-                raise _broken(tell, path, value, str(error)) from None
+                raise _broken(tell, path, value, InvalidValue(str(error))) from None
     meant = _value(meant, hint, path, tell)
     for mark in marks if meant is not None or hint is Any else ():
-        if isinstance(mark, Meta) and (expected := _out_of_range(meant, mark)):
-            raise _told(tell, path, value, expected)
+        if isinstance(mark, Meta) and (violation := _validate_constraints(meant, mark)):
+            raise _told(tell, path, value, violation)
         if isinstance(mark, Rule) and not mark.holds(meant):
-            raise _broken(tell, path, value, mark.expected)
-        if isinstance(mark, Checked) and (expected := mark.expected(meant)):
-            raise _broken(tell, path, value, expected)
+            raise _broken(tell, path, value, InvalidValue(mark.expected))
+        if isinstance(mark, Checked) and (violation := mark.validate(meant)):
+            raise _broken(tell, path, value, violation)
     return meant
 
 
 def _simple(value: Any, kind: type, path: Path, tell: Tell) -> Any:
     if kind is float and isinstance(value, int) and not isinstance(value, bool):
         if abs(value) > _LARGEST:
-            raise _told(tell, path, value, "a smaller number")
+            raise _told(tell, path, value, InvalidValue("a smaller number"))
         return float(value)
     if not isinstance(value, kind) or (isinstance(value, bool) and kind is not bool):
         number = isinstance(value, int | float) and kind is str
-        raise _told(tell, path, value, "text (in quotes)" if number else f"{_PLAIN[kind]}{_unit(value, path)}")
+        raise _told(
+            tell, path, value, WrongType("text (in quotes)" if number else f"{_PLAIN[kind]}{_unit(value, path)}")
+        )
     if isinstance(value, float) and not math.isfinite(value):
-        raise _told(tell, path, value, "a finite number")
+        raise _told(tell, path, value, InvalidValue("a finite number"))
     return value
 
 
@@ -199,40 +213,42 @@ def _unit(value: Any, path: Path) -> str:
     return f" of {words}: write {number}"
 
 
-def _out_of_range(value: Any, meta: Meta) -> str:
-    """What would be right; "" if the value is."""
+def _validate_constraints(value: Any, meta: Meta) -> Violation | None:
+    """Check a number against the bounds of `meta`, and any other value against its length and pattern."""
     if isinstance(value, int | float):
-        for bound, holds, words in (
-            (meta.gt, operator.gt, "above"),
-            (meta.ge, operator.ge, "of at least"),
-            (meta.lt, operator.lt, "below"),
-            (meta.le, operator.le, "of at most"),
-        ):
-            if bound is not None and not holds(value, bound):
-                return f"a number {words} {int(bound) if bound == int(bound) else bound!r}"
-        return ""
-    least, most = meta.min_length or 0, meta.max_length
-    one, more = ("some text", "characters") if isinstance(value, str) else ("at least one entry", "entries")
-    if len(value) < least:
-        return one if least == 1 else f"at least {least} {more}"
-    if most is not None and len(value) > most:
-        return f"at most {most} {more}"
-    return "" if meta.pattern is None or re.search(meta.pattern, value) else f"text that matches {meta.pattern}"
+        bounds: tuple[tuple[Comparison, float | None, Callable[[float, float], bool]], ...] = (
+            ("above", meta.gt, operator.gt),
+            ("atLeast", meta.ge, operator.ge),
+            ("below", meta.lt, operator.lt),
+            ("atMost", meta.le, operator.le),
+        )
+        for comparison, limit, holds in bounds:
+            if limit is not None and not holds(value, limit):
+                return OutOfRange(comparison, limit)
+        return None
+    unit: Literal["characters", "entries"] = "characters" if isinstance(value, str) else "entries"
+    if meta.min_length is not None and len(value) < meta.min_length:
+        return WrongLength("atLeast", meta.min_length, unit)
+    if meta.max_length is not None and len(value) > meta.max_length:
+        return WrongLength("atMost", meta.max_length, unit)
+    if meta.pattern is not None and not re.search(meta.pattern, value):
+        return InvalidValue(f"text that matches {meta.pattern}")
+    return None
 
 
-def _told(tell: Tell, path: Path, value: object, expected: str) -> _Unfit:
-    tell(path, shown(value), expected)
+def _told(tell: Tell, path: Path, value: object, violation: Violation) -> _Unfit:
+    tell(path, shown(value), violation)
     return _Unfit()
 
 
-def _broken(tell: Tell, path: Path, value: object, expected: str) -> _Unfit:
+def _broken(tell: Tell, path: Path, value: object, violation: Violation) -> _Unfit:
     """A rule of ours. For a mapping it is about which fields there are together, and how their numbers compare."""
     if not isinstance(value, Mapping) or not 0 < len(value) <= _FIELDS_SHOWN:
-        return _told(tell, path, value, expected)
+        return _told(tell, path, value, violation)
     said = (f"{word}: {shown(one)}" if isinstance(one, int | float) else str(word) for word, one in value.items())
-    tell(path, ", ".join(said), expected)
+    tell(path, ", ".join(said), violation)
     return _Unfit()
 
 
-def silent(path: Path, found: str, expected: str, *, word: str = "", known: Iterable[str] = ()) -> None:
-    """Somebody else tells it."""
+def silent(path: Path, actual: str, violation: Violation, *, word: str = "") -> None:
+    """Ignore a problem that another check reports."""

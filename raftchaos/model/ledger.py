@@ -12,6 +12,7 @@ from raftchaos import limits
 from raftchaos.model.hiding import SECRET_URL
 from raftchaos.model.part import ONCE, ONE_OR_MORE, Part, Rule
 from raftchaos.model.probes.base import TO_URL, is_url
+from raftchaos.model.violations import FieldConflict, MissingField, Violation
 
 RECORD: Final = "{record}"
 """Stands for the name of a record in the requests of a load."""
@@ -91,16 +92,17 @@ class Ledger(Part):
         "for 11 s, and loses them only then. With `read`, records that are missing get as long again to show.",
     ] = 15.0
 
-    def unfit_for(self, url: str, request: str) -> str:
-        """What would be right if it does not go with a load of this URL; "" if it does. `request` is all that the load
-        sends over HTTP."""
+    def validate_for(self, url: str, request: str) -> Violation | None:
+        """Check that the ledger suits a load of this URL. `request` is all that the load sends over HTTP."""
         protocol = protocol_of(url)
         if self.read is not None and protocol_of(self.read) != protocol:
-            return f"ledger.read in the protocol of url, {protocol}"
+            return FieldConflict(f"ledger.read in the protocol of url, {protocol}")
         if protocol == "http" and RECORD not in request:
-            return f"{RECORD} in url, headers or body: it stands for the name of the record that is written"
+            return FieldConflict(
+                f"{RECORD} in url, headers or body: it stands for the name of the record that is written"
+            )
         if protocol == "http" and self.read is None:
-            return "ledger.read: the URL at which the service shows the records"
+            return MissingField("ledger.read: the URL at which the service shows the records")
         if self.ordered and RECORD in (self.read or ""):
-            return f"ledger.ordered only if ledger.read has no {RECORD}: single answers have no order"
-        return ""
+            return FieldConflict(f"ledger.ordered only if ledger.read has no {RECORD}: single answers have no order")
+        return None

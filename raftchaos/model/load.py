@@ -11,6 +11,7 @@ from raftchaos.model.ledger import Ledger, LoadUrl, protocol_of
 from raftchaos.model.part import Part
 from raftchaos.model.probes.base import Address, FilePath
 from raftchaos.model.values import SentBody, SentHeaders, Token
+from raftchaos.model.violations import FieldConflict, Violation
 
 _LOAD_TIMEOUT: Final = 60.0  # of one request
 
@@ -50,18 +51,18 @@ class LoadParameters(Part):
         "{read, ordered, allow, retries, settleSeconds}.",
     ] = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if (self.url is None) == (self.address is None):
-            return "either url or address"
+            return FieldConflict("either url or address")
         said = self.method != "GET" or self.headers or self.body is not None
         if self.url is None and said:
-            return "url beside method, headers or body: nothing is sent to an address"
+            return FieldConflict("url beside method, headers or body: nothing is sent to an address")
         if self.url is not None and protocol_of(self.url) != "http" and (said or self.ledger is None):
-            return "`ledger: {}` beside the url of a store, and no method, headers or body"
+            return FieldConflict("`ledger: {}` beside the url of a store, and no method, headers or body")
         if self.ca_file is not None and not self.verify:
-            return "caFile or verify: false, not both"
+            return FieldConflict("caFile or verify: false, not both")
         if self.ledger is None:
-            return ""
+            return None
         if self.url is None:
-            return "url beside ledger: nothing is written to an address"
-        return self.ledger.unfit_for(self.url, " ".join([self.url, self.body or "", *(self.headers or {}).values()]))
+            return FieldConflict("url beside ledger: nothing is written to an address")
+        return self.ledger.validate_for(self.url, " ".join([self.url, self.body or "", *(self.headers or {}).values()]))

@@ -21,6 +21,7 @@ from raftchaos.model.schedule_document import Schedule as ScheduleDocument
 from raftchaos.model.schedules import Schedule
 from raftchaos.model.statuses import ConcurrencyPolicy
 from raftchaos.model.variables import ENVIRONMENT, Given, with_given
+from raftchaos.model.violations import InvalidSyntax, InvalidValue, MissingField, NotAChoice, SizeLimitExceeded
 from raftchaos.model.yaml_text import read_yaml
 
 __all__ = [
@@ -35,6 +36,8 @@ __all__ = [
 
 
 _NOTHING: Final = Given()
+_WITHHELD: Final = InvalidValue("another; those of --set are shown")
+"""Replaces a violation whose facts could reveal a value from the environment."""
 _READ: Final = rf"{ENVIRONMENT}\W+(\w+)"
 
 
@@ -42,7 +45,7 @@ def check_size(size: int, source: str) -> None:
     """Raises InvalidDocument if a file of `size` bytes is too large to be a document."""
     if size > limits.DOCUMENT:
         found, expected = f"{size:,} bytes", f"a document of at most {limits.DOCUMENT:,} bytes"
-        raise invalid([Problem(source, WHOLE, 1, found, expected)])
+        raise invalid([Problem(source, WHOLE, 1, found, SizeLimitExceeded(expected))])
 
 
 def load_documents(text: str | bytes, source: str) -> list[Document]:
@@ -63,11 +66,11 @@ def load_files(files: Iterable[tuple[str, str | bytes]], given: Given = _NOTHING
         _loaded(files, Given(given.settings, {name: f"${name}" for name in given.environment}), named)
         read = {name for _, text in files for name in re.findall(_READ, str(text))}
         told = f"a value from {', '.join(f'${name}' for name in sorted(read & given.environment.keys()))}"
-        known = {(one.path, one.expected) for one in named.found}
+        known = {(one.path, one.violation) for one in named.found}
         for place, one in enumerate(problems.found):
             if one not in named.found:  # any of its words may be a secret
-                expected = one.expected if (one.path, one.expected) in known else "another; those of --set are shown"
-                problems.found[place] = replace(one, found=told, expected=expected, suggestion=None)
+                violation = one.violation if (one.path, one.violation) in known else _WITHHELD
+                problems.found[place] = replace(one, found=told, violation=violation, suggestion=None)
     problems.raise_if_any()
     return documents
 
@@ -84,7 +87,9 @@ def _loaded(files: Iterable[tuple[str, str | bytes]], given: Given, problems: Pr
         raw = read_yaml(decoded, source, problems)
         if not raw and len(problems.found) == before:
             origin = Origin(source, {(): 1})
-            problems.add(origin, (), "an empty file", "a document with apiVersion, kind, metadata and spec")
+            problems.add(
+                origin, (), "an empty file", MissingField("a document with apiVersion, kind, metadata and spec")
+            )
         found = (check_form(with_given(one.data, given), one.origin, problems) for one in raw)
         documents.extend(document for document in found if document is not None)
     check_together(documents, problems)
@@ -154,11 +159,13 @@ def check_scenario(document: object, source: str) -> None:
 
 def _parsed(data: object, origin: Origin, problems: Problems, prefix: Path, *kinds: str) -> Document | None:
     if _too_deep(data):
-        problems.add(origin, prefix, f"more than {limits.DOCUMENT_DEPTH} levels", "a document of a few levels")
+        problems.add(
+            origin, prefix, f"more than {limits.DOCUMENT_DEPTH} levels", SizeLimitExceeded("a document of a few levels")
+        )
         return None
     document = check_form(data, origin, problems, prefix)
     if document is not None and document.kind not in kinds:
-        problems.add(origin, (*prefix, "kind"), shown(document.kind), kinds[0])
+        problems.add(origin, (*prefix, "kind"), shown(document.kind), NotAChoice(kinds[:1]))
         return None
     return document
 
@@ -171,7 +178,7 @@ def _decoded(text: str | bytes, source: str, problems: Problems) -> str | None:
     except UnicodeDecodeError as error:
         line = text.count(b"\n", 0, error.start) + 1
         found = f"the byte 0x{text[error.start]:02x}, which is no UTF-8"
-        problems.add(Origin(source, {(): line}), (), found, "text in YAML, encoded as UTF-8")
+        problems.add(Origin(source, {(): line}), (), found, InvalidSyntax("text in YAML, encoded as UTF-8"))
         return None
 
 

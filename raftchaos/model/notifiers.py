@@ -17,7 +17,17 @@ from urllib.parse import urlsplit
 
 from raftchaos import limits
 from raftchaos.model.names import NAME_RULE, is_name
-from raftchaos.model.problems import choices, shown
+from raftchaos.model.problem_text import format_choices
+from raftchaos.model.problems import shown
+from raftchaos.model.violations import (
+    DuplicateName,
+    InvalidValue,
+    NotAChoice,
+    SizeLimitExceeded,
+    UnknownField,
+    Violation,
+    WrongType,
+)
 
 if TYPE_CHECKING:
     from raftchaos.model.problems import Origin, Problems
@@ -59,27 +69,28 @@ def notifier_settings(said: list[dict[str, str]]) -> tuple[NotifierSettings, ...
 def check_notifiers(value: object, origin: Origin, problems: Problems) -> None:
     """Notes what is wrong with the value of `notifiers` in a config file."""
     if not isinstance(value, list):
-        problems.add(origin, ("notifiers",), shown(value), "a list of {name, type, …}")
+        problems.add(origin, ("notifiers",), shown(value), WrongType("a list of {name, type, …}"))
         return
     if len(value) > limits.NOTIFIERS:
-        problems.add(origin, ("notifiers",), f"{len(value)} notifiers", f"at most {limits.NOTIFIERS}")
+        problems.add(
+            origin, ("notifiers",), f"{len(value)} notifiers", SizeLimitExceeded(f"at most {limits.NOTIFIERS}")
+        )
     taken: set[str] = set()
     for number, one in enumerate(value):
         here = ("notifiers", number)
         if not isinstance(one, dict) or one.get("type") not in TYPES:
-            problems.add(origin, here, shown(one), f"a notifier of the type {choices(TYPES)}")
+            problems.add(origin, here, shown(one), WrongType(f"a notifier of the type {format_choices(TYPES)}"))
             continue
         known = _FIELDS[one["type"]]
         for key in sorted(one.keys() - {*known, _ONLY}):
-            problems.add(origin, (*here, key), "an unknown field", choices(known), word=key, known=known)
+            problems.add(origin, (*here, key), "an unknown field", UnknownField(known), word=key)
         if one.get(_ONLY, _FAILURES) != _FAILURES:
-            problems.add(origin, (*here, _ONLY), shown(one[_ONLY]), _FAILURES)
+            problems.add(origin, (*here, _ONLY), shown(one[_ONLY]), NotAChoice((_FAILURES,)))
         for key in known:
-            wrong = _wrong(key, one.get(key))
-            if wrong:
-                problems.add(origin, (*here, key), "a URL" if "url" in key else shown(one.get(key)), wrong)
+            if violation := _validate_field(key, one.get(key)):
+                problems.add(origin, (*here, key), "a URL" if "url" in key else shown(one.get(key)), violation)
         if one.get("name") in taken:
-            problems.add(origin, (*here, "name"), f"{one['name']} again", "each name once")
+            problems.add(origin, (*here, "name"), f"{one['name']} again", DuplicateName("each name once"))
         taken.add(str(one.get("name")))
 
 
@@ -96,10 +107,9 @@ def good_url(text: str) -> bool:
     return fine and (parts.scheme == "https" or plain)
 
 
-def _wrong(key: str, value: Any) -> str:
-    """What was expected; empty if it is right."""
+def _validate_field(key: str, value: Any) -> Violation | None:
     if not isinstance(value, str) or not value:
-        return "a text"
+        return WrongType("a text")
     if key == "name" and not is_name(value):
-        return NAME_RULE
-    return URL_RULE if key == "url" and not good_url(value) else ""
+        return InvalidValue(NAME_RULE)
+    return InvalidValue(URL_RULE) if key == "url" and not good_url(value) else None

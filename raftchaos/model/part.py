@@ -9,6 +9,8 @@ from typing import Any, Final, NamedTuple, dataclass_transform, get_args
 
 from msgspec import NODEFAULT, Struct, StructMeta, field, structs
 
+from raftchaos.model.violations import Violation
+
 INTERNAL: Final = object()
 """The mark of a field that documents do not have."""
 
@@ -24,8 +26,8 @@ class Rule(NamedTuple):
 class Checked(NamedTuple):
     """What a value must fulfil beside its type and range, if the message has to say what is wrong with this one."""
 
-    expected: Callable[[Any], str]
-    """What would be right; "" if the value is."""
+    validate: Callable[[Any], Violation | None]
+    """Returns None if the value is valid."""
 
 
 class Expected(NamedTuple):
@@ -79,9 +81,9 @@ class Part(Struct, metaclass=_ByName, frozen=True, rename="camel"):
         """What a document says, with what follows from it, before it is checked."""
         return said
 
-    def unfit(self) -> str:
-        """What would be right, if its fields do not go together; "" if they do."""
-        return ""
+    def validate(self) -> Violation | None:
+        """Check that the fields, each of which is valid, go together. Return None if they do."""
+        return None
 
     def complete(self) -> dict[str, Any]:
         """All fields with their defaults, as plain data; what is absent has no value at all."""

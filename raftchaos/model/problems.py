@@ -7,12 +7,13 @@ import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import Any, Final
 
-from msgspec import Struct, field
-from msgspec.structs import asdict
+from msgspec import Struct, field, to_builtins
 
 from raftchaos import limits
 from raftchaos.errors import InvalidDocument
 from raftchaos.hints import DidYouMean, ValidChoices
+from raftchaos.model.problem_text import format_expectation, format_problem
+from raftchaos.model.violations import ChoiceViolation, MissingField, Violation
 
 Path = tuple[str | int, ...]
 """Field names and indexes that lead from the document to a value."""
@@ -20,35 +21,50 @@ Path = tuple[str | int, ...]
 WHOLE: Final = "(document)"
 """How the path of the document itself is written."""
 
-A_VALUE: Final = "a value; without this line the default counts"
+A_VALUE: Final = MissingField("a value; without this line the default counts")
 """What stands behind a name that has nothing after it: an empty `names:` would else mean every node."""
 
 _SHOWN = 60  # characters of a value that a message shows
-_CHOICES_SHOWN = 12
+_MAX_REPORTED_CHOICES = 100  # A document can define thousands of names, and each problem would repeat them.
 _COMPARED = 100  # words that a typo is compared with, which takes up to a quarter of a millisecond each
 
 
 class Problem(Struct, frozen=True):
-    """One problem. `line` counts from 1 and is None for data that did not come as text."""
+    """A violation and its place in a document. `line` starts at 1, and is None for data that did not come as text."""
 
     file: str
     path: str
     line: int | None
     found: str
-    expected: str
+    """A short description of the invalid value."""
+    violation: Violation
     suggestion: str | None = None
 
+    @property
+    def message(self) -> str:
+        """The problem as a sentence, without its place."""
+        return format_problem(self.found, self.violation, self.suggestion)
+
     def to_dict(self) -> dict[str, Any]:
-        """As data for programs."""
-        return asdict(self)
+        """Return the problem as plain data: the code and facts of its violation, its place, and its words."""
+        facts: dict[str, Any] = to_builtins(self.violation)
+        facts.pop("requirement", None)  # It is part of `expected`.
+        if isinstance(self.violation, ChoiceViolation):
+            facts["choices"] = [_printable(choice) for choice in self.violation.choices[:_MAX_REPORTED_CHOICES]]
+        return {
+            **facts,
+            "file": self.file,
+            "path": self.path,
+            "line": self.line,
+            "found": self.found,
+            "expected": format_expectation(self.violation),
+            "suggestion": self.suggestion,
+            "message": self.message,
+        }
 
     def __str__(self) -> str:
-        where = self.file if self.line is None else f"{self.file}:{self.line}"
-        meant = f" (did you mean {self.suggestion}?)" if self.suggestion else ""
-        expected = self.expected.partition(": one of ")[0] if meant else self.expected  # the list would hide it
-        if meant and expected.startswith("one of "):
-            return f"{where}: {self.path}: found {self.found}{meant}"
-        return f"{where}: {self.path}: found {self.found}, expected {expected}{meant}"
+        location = self.file if self.line is None else f"{self.file}:{self.line}"
+        return f"{location}: {self.path}: {self.message}"
 
 
 class Origin(Struct, frozen=True):
@@ -81,20 +97,28 @@ class Problems(Struct):
     found: list[Problem] = field(default_factory=list)
     _seen: set[Problem] = field(default_factory=set)
 
-    def add(
-        self, origin: Origin, path: Path, found: str, expected: str, *, word: str = "", known: Iterable[str] = ()
-    ) -> None:
-        """Takes one more problem. With `word` and the `known` words it suggests the one that was probably meant."""
+    def add(self, origin: Origin, path: Path, actual: str, violation: Violation, *, word: str = "") -> None:
+        """Record a problem, unless it is already recorded or lies in a value that could not be read.
+
+        Args:
+            origin: The document.
+            path: The place of the invalid value.
+            actual: A short description of that value.
+            violation: The rule that it breaks.
+            word: The word as written, for which the most similar of the violation's choices is suggested.
+        """
         if origin.is_spoiled(path):
             return
-        # A file of nothing but typos must not take seconds to refuse; nobody reads that many suggestions.
-        few = len(self.found) < 4 * limits.PROBLEMS_SHOWN
-        suggestion = nearest(word, known) if word and few else None
-        if suggestion == expected:
-            suggestion = None  # it says so already
-        where = origin.line(path)
+        # A file of nothing but typos must not take seconds to refuse, and only its first problems are reported.
+        worth_suggesting = word and len(self.found) < 4 * limits.PROBLEMS_SHOWN
+        suggestion = _suggestion(word, violation) if worth_suggesting else None
         problem = Problem(
-            _printable(origin.file), _printable(path_text(path)), where, _printable(found), expected, suggestion
+            _printable(origin.file),
+            _printable(path_text(path)),
+            origin.line(path),
+            _printable(actual),
+            violation,
+            suggestion,
         )
         if problem not in self._seen:  # two faults of a scenario may both refuse the same parameter
             self._seen.add(problem)
@@ -139,7 +163,7 @@ def shown(value: object) -> str:
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, str):
-        return f"the text {_short(json.dumps(value, ensure_ascii=False))}" if value else "an empty text"
+        return f"the text {quote_name(value)}" if value else "an empty text"
     if isinstance(value, float) and not math.isfinite(value):
         return "no finite number (" + ("nan" if math.isnan(value) else "infinity") + ")"
     if isinstance(value, int | float):
@@ -149,6 +173,13 @@ def shown(value: object) -> str:
     if isinstance(value, Sequence):
         return f"a list of {len(value)}" if value else "an empty list"
     return f"a {type(value).__name__}"
+
+
+def quote_name(name: object) -> str:
+    """Return a name in quotes, shortened for a message. Anything but a name is described as by `shown`."""
+    if isinstance(name, str) and name:
+        return _short(json.dumps(name, ensure_ascii=False))
+    return shown(name)
 
 
 def nulls(value: object, path: Path) -> Iterator[Path]:
@@ -181,13 +212,12 @@ def spelling_hint(word: str, valid_words: Iterable[str]) -> DidYouMean | ValidCh
     return DidYouMean(word, (suggestion,)) if suggestion else ValidChoices(candidates)
 
 
-def choices(words: Iterable[str]) -> str:
-    """A list of words for a sentence: one of a, b, c."""
-    listed = list(words)
-    if not listed:
-        return "none, since there is nothing yet"
-    more = f", … ({len(listed) - _CHOICES_SHOWN} more)" if len(listed) > _CHOICES_SHOWN else ""
-    return f"one of {', '.join(listed[:_CHOICES_SHOWN])}{more}" if len(listed) > 1 else ", ".join(listed)
+def _suggestion(word: str, violation: Violation) -> str | None:
+    if not isinstance(violation, ChoiceViolation):
+        return None
+    if len(violation.choices) == 1 and not violation.requirement:
+        return None  # The expectation is that one word already.
+    return nearest(word, violation.choices)
 
 
 def _fold(word: str) -> str:

@@ -11,6 +11,7 @@ from raftchaos import limits
 from raftchaos.model.part import Expected, Part
 from raftchaos.model.resolved import ResolvedRollout, TargetRule
 from raftchaos.model.values import Delay, Label, NodeCount
+from raftchaos.model.violations import InvalidValue, Violation
 
 _HOLD_DEFAULT: Final = 60.0
 
@@ -39,12 +40,12 @@ class Rollout(Part):
         Label | None, "A label that all targets have, such as zone: those of one group join before those of the next."
     ] = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         for kind in (int, str):
             sizes = [int(str(size).rstrip("%")) for size in self.stages if isinstance(size, kind)]
             if any(one >= next_ for one, next_ in pairwise(sizes)):
-                return "stages that grow"
-        return super().unfit()
+                return InvalidValue("stages that grow")
+        return super().validate()
 
     def resolved(self) -> ResolvedRollout:
         """As the decisions read it."""

@@ -10,6 +10,7 @@ from msgspec import Meta
 from raftchaos import limits
 from raftchaos.model.part import Part, Rule, Schema, Written
 from raftchaos.model.schedules import When
+from raftchaos.model.violations import FieldConflict, InvalidValue, Violation
 
 _NOW: Final = 1_800_000_000_000
 """Any moment: whether a cron line can be read does not depend on it."""
@@ -76,21 +77,21 @@ class Schedule(Part):
         "How many of the last times `raftchaos schedule show` lists, 1 to 50; default 10.",
     ] = 10
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         from raftchaos.model.timetable import following
 
         said = [name for name in ("cron", "at", "mean_seconds_between") if getattr(self, name) is not None]
         if len(said) != 1:
-            return "one of cron, at and meanSecondsBetween"
+            return FieldConflict("one of cron, at and meanSecondsBetween")
         if self.window is not None and self.mean_seconds_between is None:
-            return "window with meanSecondsBetween"
+            return FieldConflict("window with meanSecondsBetween")
         if self.window is not None and not self.window.strip():
-            return "a window such as Mon-Fri 10:00-16:00, or none"
+            return InvalidValue("a window such as Mon-Fri 10:00-16:00, or none")
         try:
             following(self.when(), _NOW, "")
         except ValueError as error:
-            return f"a schedule that can be read ({error})"
-        return super().unfit()
+            return InvalidValue(f"a schedule that can be read ({error})")
+        return super().validate()
 
     def when(self) -> When:
         """As the cluster keeps it."""

@@ -12,6 +12,7 @@ from raftchaos.model.part import ONCE, Expected, Part
 from raftchaos.model.probes import ProbeName
 from raftchaos.model.resolved import HICCUP, Askers, TargetRule
 from raftchaos.model.values import Label, Name, StepName
+from raftchaos.model.violations import FieldConflict, Violation
 
 _HICCUP: Final = "hiccupSeconds"
 _Threshold = Annotated[int, Meta(ge=1, le=100)]
@@ -28,10 +29,10 @@ class AskingNodes(Part):
         "Labels that a node must have, all of them.",
     ] = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if (self.names is None) == (self.selector is None):
-            return "names or selector"
-        return super().unfit()
+            return FieldConflict("names or selector")
+        return super().validate()
 
 
 From = Annotated[

@@ -13,6 +13,7 @@ from raftchaos.model.problems import Path
 from raftchaos.model.strengths import Ramp, Search
 from raftchaos.model.targets import TargetPods, TargetService, one_way
 from raftchaos.model.values import Delay, Duration, Name, StepName
+from raftchaos.model.violations import ExclusiveFields, FieldConflict, Violation
 
 _STEP_PARAMETERS: Final = 64
 _STEP_DURATION_DEFAULT: Final = 60.0
@@ -84,13 +85,13 @@ class Alternative(Part):
     ] = None
     ramp: Annotated[Ramp | None, "Repeats the step with growing strength: {parameter, from, to, steps}."] = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if sum(one is not None for one in (self.scenario, self.faults, self.orchestration)) != 1:
-            return "one of scenario, faults and orchestration"
+            return FieldConflict("one of scenario, faults and orchestration")
         if self.search is not None and self.ramp is not None:
-            return "search or ramp, not both"
+            return ExclusiveFields(("search", "ramp"))
         if self.backoff_seconds is not None and not self.retries:
-            return "retries with backoffSeconds"
+            return FieldConflict("retries with backoffSeconds")
         return one_way(self.target_pods, self.target_services)
 
     @property
@@ -123,10 +124,10 @@ class Step(Alternative):
         Alternative | None, Schema({"type": "object"}), "The step that takes place instead if `when` is false."
     ] = field(default=None, name="else")
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if (self.else_ is not None or self.wait_seconds) and self.when is None:
-            return "when with else and waitSeconds"
-        return super().unfit()
+            return FieldConflict("when with else and waitSeconds")
+        return super().validate()
 
 
 def entries(spec: Mapping[str, Any], field: str) -> Iterator[tuple[Path, Mapping[str, Any]]]:

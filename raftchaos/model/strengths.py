@@ -12,6 +12,7 @@ from raftchaos.model.checking_faults import Scenarios, Use, step_faults
 from raftchaos.model.fitting import fitted, silent
 from raftchaos.model.part import Part
 from raftchaos.model.resolved import ResolvedFault
+from raftchaos.model.violations import FieldConflict, Violation
 
 _FINEST: Final = 1.15  # how much stronger a stage of a search is at least than the one before
 _STAGES: Final = 24  # of a search: it runs at most ten of them
@@ -27,10 +28,10 @@ class Search(Part):
     from_: Annotated[_Strength, "Its weakest value, above 0."] = field(name="from")
     to: Annotated[_Strength, "Its strongest value, above 0; less than `from` if less is stronger."]
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if self.from_ == self.to:
-            return "from and to that differ"
-        return super().unfit()
+            return FieldConflict("from and to that differ")
+        return super().validate()
 
     @property
     def stages(self) -> int:
@@ -76,7 +77,9 @@ def strengths(use: Use, step: Mapping[str, Any], scenarios: Scenarios) -> list[S
         return None if faults is None else [Strength(faults, None)]
     if growth.parameter in own:
         found = f"{growth.parameter}, which grows from {growth.from_:g} to {growth.to:g}"
-        use.problems.add(use.origin, (*use.path, "parameters", growth.parameter), found, "no value of its own")
+        use.problems.add(
+            use.origin, (*use.path, "parameters", growth.parameter), found, FieldConflict("no value of its own")
+        )
         return None
     stronger: list[Strength] = []
     for value in growth.values():

@@ -13,6 +13,7 @@ from raftchaos.model.names import NEVER
 from raftchaos.model.part import ONCE, Part, Rule, Written
 from raftchaos.model.resolved import PodRule, TargetRule
 from raftchaos.model.values import Label, Name, NodeCount, PodName, WholePercent
+from raftchaos.model.violations import ExclusiveFields, MissingField, Violation
 
 
 class TargetNodes(Part):
@@ -35,12 +36,12 @@ class TargetNodes(Part):
         Literal["fail", "skip"], "What to do if no node matches: fail the task (the default), or skip it."
     ] = "fail"
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if self.names is not None and self.selector is not None:
-            return "names or selector, not both"
+            return ExclusiveFields(("names", "selector"))
         if self.count is not None and self.percent is not None:
-            return "count or percent, not both"
-        return super().unfit()
+            return ExclusiveFields(("count", "percent"))
+        return super().validate()
 
     def rule(self) -> TargetRule:
         """As the decisions read it."""
@@ -88,10 +89,10 @@ class PodChoice(Part):
         "service or the containers name.",
     ] = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if self.count is not None and self.percent is not None:
-            return "count or percent, not both"
-        return super().unfit()
+            return ExclusiveFields(("count", "percent"))
+        return super().validate()
 
     def rule(self, namespace: str) -> PodRule:
         """As the lookup of pods reads it; `namespace` is that of the document."""
@@ -117,12 +118,12 @@ class TargetPods(PodChoice):
         "`percent` says fewer.",
     ] = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if self.names is not None and self.selector:
-            return "names or selector, not both"
+            return ExclusiveFields(("names", "selector"))
         if self.names is None and not self.selector and self.namespace is None:
-            return "names, selector or namespace"
-        return super().unfit()
+            return MissingField("names, selector or namespace")
+        return super().validate()
 
     def rule(self, namespace: str) -> PodRule:
         """As the lookup of pods reads it."""
@@ -143,6 +144,6 @@ class TargetService(PodChoice):
         return replace(super().rule(namespace), service=self.name)
 
 
-def one_way(pods: TargetPods | None, services: list[TargetService]) -> str:
-    """What would be right if both are said; else ""."""
-    return "targetPods or targetServices, not both" if pods is not None and services else ""
+def one_way(pods: TargetPods | None, services: list[TargetService]) -> Violation | None:
+    """Check that targets are given as pods or as services, but not as both."""
+    return ExclusiveFields(("targetPods", "targetServices")) if pods is not None and services else None

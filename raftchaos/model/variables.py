@@ -15,7 +15,9 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from raftchaos import limits
+from raftchaos.model.problem_text import format_problem
 from raftchaos.model.problems import Origin, Path, Problems
+from raftchaos.model.violations import InvalidExpression, InvalidValue, MissingField, SizeLimitExceeded, Violation
 from raftchaos.records.record import is_plain, pack
 
 ENVIRONMENT: Final = "fromEnvironment"
@@ -28,11 +30,13 @@ _NAME: Final = rf"(?!({_WORDS})$)[A-Za-z_][A-Za-z0-9_]{{0,62}}"
 
 
 class WrongExpression(Exception):
-    """An expression that has no value: what was found in it, what was expected, and the words that may be meant."""
+    """An expression has no value. The arguments are those of `Problems.add`."""
 
-    def __init__(self, found: str, expected: str, word: str = "", known: Mapping[str, Any] | None = None) -> None:
-        super().__init__(f"found {found}, expected {expected}")
-        self.found, self.expected, self.word, self.known = found, expected, word, known or {}
+    def __init__(self, actual: str, violation: Violation, *, word: str = "") -> None:
+        super().__init__(format_problem(actual, violation))
+        self.found = actual
+        self.violation = violation
+        self.word = word
 
 
 class Given(NamedTuple):
@@ -49,17 +53,17 @@ def is_variable(name: str) -> bool:
     return re.fullmatch(_NAME, name) is not None
 
 
-def no_value(value: Any) -> str:
-    """What would be right if the value of a variable is still to be given; else ""."""
+def no_value(value: Any) -> Violation | None:
+    """Check that a variable has been given its value."""
     if value is None:
-        return "a value, here or with --set NAME=VALUE"
+        return MissingField("a value, here or with --set NAME=VALUE")
     if not isinstance(value, Mapping) or ENVIRONMENT not in value:
-        return ""
+        return None
     if not _reads(value):
-        return "{fromEnvironment: NAME, default: VALUE}"
+        return InvalidValue("{fromEnvironment: NAME, default: VALUE}")
     if "default" in value:  # the reader of the environment has put one of the two there
-        return "a plain value: only `raftchaos run` reads an environment"
-    return "a default, --set NAME=VALUE, or this variable in the environment of `raftchaos run`"
+        return InvalidValue("a plain value: only `raftchaos run` reads an environment")
+    return MissingField("a default, --set NAME=VALUE, or this variable in the environment of `raftchaos run`")
 
 
 def fits(value: Any) -> bool:
@@ -144,11 +148,13 @@ class _Rendering(Struct):
             expression, closed, after = part.partition("}}")
             try:
                 if not closed:
-                    raise WrongExpression("{{ without }}", "{{ name }}; a text with {{ in it can be a variable")
+                    raise WrongExpression(
+                        "{{ without }}", InvalidExpression("{{ name }}; a text with {{ in it can be a variable")
+                    )
                 value = self._evaluate(expression.strip())
             except WrongExpression as error:
                 found = f"{{{{ {expression.strip()[:SHOWN]} }}}}: {error.found}" if closed else error.found
-                self.problems.add(self.origin, path, found, error.expected, word=error.word, known=error.known)
+                self.problems.add(self.origin, path, found, error.violation, word=error.word)
                 self.spoiled.add(path)
                 return text
             if not (before or after) and len(rest) == 1:
@@ -161,7 +167,9 @@ class _Rendering(Struct):
 
         if expression not in self._known:
             if len(self._known) >= limits.EXPRESSIONS:
-                raise WrongExpression(f"more than {limits.EXPRESSIONS} different expressions", "fewer in one document")
+                raise WrongExpression(
+                    f"more than {limits.EXPRESSIONS} different expressions", SizeLimitExceeded("fewer in one document")
+                )
             try:
                 self._known[expression] = evaluate(expression, self.variables)
             except WrongExpression as error:
@@ -172,5 +180,7 @@ class _Rendering(Struct):
         if self._size <= limits.DOCUMENT:
             self._size += len(str(value))
         if self._size > limits.DOCUMENT:
-            raise WrongExpression(f"more than {limits.DOCUMENT:,} bytes of values", "a smaller document")
+            raise WrongExpression(
+                f"more than {limits.DOCUMENT:,} bytes of values", SizeLimitExceeded("a smaller document")
+            )
         return value

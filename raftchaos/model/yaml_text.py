@@ -16,6 +16,7 @@ from msgspec import Struct, field
 
 from raftchaos import limits
 from raftchaos.model.problems import Origin, Path, Problems, shown
+from raftchaos.model.violations import DuplicateName, InvalidSyntax, SizeLimitExceeded, Violation
 
 _DIGITS: Final = 40  # of one number in a document
 
@@ -51,7 +52,7 @@ def read_yaml(text: str, file: str, problems: Problems) -> list[RawDocument]:
     if unprintable is not None:
         line = text.count("\n", 0, unprintable.start()) + 1
         found = f"the control character U+{ord(unprintable.group()):04X}"
-        problems.add(Origin(file, {(): line}), (), found, "text in YAML")
+        problems.add(Origin(file, {(): line}), (), found, InvalidSyntax("text in YAML"))
         return []
     reader = _Reader(file, problems)
     try:
@@ -64,10 +65,12 @@ def read_yaml(text: str, file: str, problems: Problems) -> list[RawDocument]:
         found, wanted = f"no YAML ({error.problem or error.context})", "a YAML document: check the indentation"
         if "cannot start any token" in found and text.split("\n")[line - 1].lstrip(" ").startswith("\t"):
             found, wanted = "a tab", "spaces: YAML takes no tabs at the beginning of a line"
-        problems.add(Origin(file, {(): line}), (), found, wanted)
+        problems.add(Origin(file, {(): line}), (), found, InvalidSyntax(wanted))
         reader.documents = [one for one in reader.documents if isinstance(one.data, dict)]  # a text is what it began as
     except yaml.YAMLError as error:
-        problems.add(Origin(file, {(): 1}), (), f"no YAML ({str(error).splitlines()[0]})", "a YAML document")
+        problems.add(
+            Origin(file, {(): 1}), (), f"no YAML ({str(error).splitlines()[0]})", InvalidSyntax("a YAML document")
+        )
     except _TooDeep:
         pass
     return [document for document in reader.documents if document.data is not None]
@@ -95,19 +98,25 @@ class _Reader(Struct):
         self._lines.setdefault(path, event.start_mark.line + 1)
         if isinstance(event, yaml.AliasEvent):
             self._spoil(
-                path, f"the alias *{str(event.anchor)[:20]}", "the value itself, written out (aliases are not taken)"
+                path,
+                f"the alias *{str(event.anchor)[:20]}",
+                InvalidSyntax("the value itself, written out (aliases are not taken)"),
             )
             return None
         if event.anchor is not None:
             self._note(
-                path, f"the anchor &{str(event.anchor)[:20]}", "the value alone (anchors and aliases are not taken)"
+                path,
+                f"the anchor &{str(event.anchor)[:20]}",
+                InvalidSyntax("the value alone (anchors and aliases are not taken)"),
             )
         if event.tag is not None:
-            self._note(path, f"the tag {str(event.tag)[:40]}", "the value alone (tags are not taken)")
+            self._note(path, f"the tag {str(event.tag)[:40]}", InvalidSyntax("the value alone (tags are not taken)"))
         if isinstance(event, yaml.ScalarEvent):
             return event.value if event.style else self._plain(event.value, path)
         if len(path) >= limits.DOCUMENT_DEPTH:
-            self._note(path[:4], f"more than {limits.DOCUMENT_DEPTH} levels", "a document of a few levels")
+            self._note(
+                path[:4], f"more than {limits.DOCUMENT_DEPTH} levels", SizeLimitExceeded("a document of a few levels")
+            )
             raise _TooDeep
         if isinstance(event, yaml.SequenceStartEvent):
             return self._sequence(events, path)
@@ -140,13 +149,18 @@ class _Reader(Struct):
             plain = event.value if event.style else self._plain(event.value, (*path, event.value))
             if isinstance(plain, str):
                 return plain
-            self._at(line, path, f"{shown(plain)} as the name of a field", f'text, in quotes: "{event.value}"')
+            self._at(
+                line, path, f"{shown(plain)} as the name of a field", InvalidSyntax(f'text, in quotes: "{event.value}"')
+            )
             return None
         here = (*path, f"(line {line})")
         value = self._value(event, events, here)
         if not isinstance(event, yaml.ScalarEvent | yaml.AliasEvent):
             self._at(
-                line, path, f"{shown(value)} as the name of a field", "text (a template {{ … }} must be in quotes)"
+                line,
+                path,
+                f"{shown(value)} as the name of a field",
+                InvalidSyntax("text (a template {{ … }} must be in quotes)"),
             )
             self._spoiled.add(path)
         return None
@@ -157,7 +171,9 @@ class _Reader(Struct):
             return _WORDS[text]
         if len(text) > _DIGITS:
             if _FLOAT.fullmatch(text) or _HEXADECIMAL.fullmatch(text) or _OCTAL.fullmatch(text):
-                self._spoil(path, f"a number of {len(text)} digits", f"a number of at most {_DIGITS}")
+                self._spoil(
+                    path, f"a number of {len(text)} digits", SizeLimitExceeded(f"a number of at most {_DIGITS}")
+                )
                 return None
             return text
         if _INTEGER.fullmatch(text):
@@ -172,14 +188,14 @@ class _Reader(Struct):
 
     def _twice(self, path: Path, line: int) -> None:
         first = self._lines.get(path, 0)
-        self._at(line, path, f"this field again (as in line {first})", "each field once")
+        self._at(line, path, f"this field again (as in line {first})", DuplicateName("each field once"))
 
-    def _at(self, line: int, path: Path, found: str, expected: str) -> None:
-        self.problems.add(Origin(self.file, {path: line}), path, found, expected)
+    def _at(self, line: int, path: Path, found: str, violation: Violation) -> None:
+        self.problems.add(Origin(self.file, {path: line}), path, found, violation)
 
-    def _note(self, path: Path, found: str, expected: str) -> None:
-        self.problems.add(self._origin, path, found, expected)
+    def _note(self, path: Path, found: str, violation: Violation) -> None:
+        self.problems.add(self._origin, path, found, violation)
 
-    def _spoil(self, path: Path, found: str, expected: str) -> None:
-        self._note(path, found, expected)
+    def _spoil(self, path: Path, found: str, violation: Violation) -> None:
+        self._note(path, found, violation)
         self._spoiled.add(path)

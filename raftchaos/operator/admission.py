@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from raftchaos.clock import Clock
@@ -60,7 +60,9 @@ class Admission:
             return await self._experiment(data, name, user, key)
         except Refused as error:
             return _refusal(why_refused(error))
-        except (InvalidDocument, TooLarge, Busy) as error:
+        except InvalidDocument as error:
+            return _refusal(error.message, error.details["problems"])
+        except (TooLarge, Busy) as error:
             return _refusal(error.message)
 
     async def _experiment(self, data: Json, name: str, user: Json, key: str) -> Json:
@@ -81,8 +83,15 @@ class Admission:
         return {"allowed": True, "warnings": list(found.risks), **_changed(change)}
 
 
-def _refusal(message: str) -> Json:
-    return {"allowed": False, "status": {"code": _REFUSED, "message": message}}
+def _refusal(message: str, problems: Sequence[Mapping[str, Any]] = ()) -> Json:
+    """Return a response that denies the request. Each validation problem becomes a cause of its Kubernetes Status."""
+    status: Json = {"code": _REFUSED, "message": message}
+    if problems:
+        causes = [
+            {"reason": problem["code"], "field": problem["path"], "message": problem["message"]} for problem in problems
+        ]
+        status["details"] = {"causes": causes}
+    return {"allowed": False, "status": status}
 
 
 def _as_before(request: Mapping[str, Any]) -> Json | None:

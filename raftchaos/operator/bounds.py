@@ -13,6 +13,7 @@ from raftchaos.model.resolved import ResolvedOrchestration, SafetyLimits, Target
 from raftchaos.model.safety import SELF_HARM, Safety
 from raftchaos.model.statuses import CoordinationMode
 from raftchaos.model.variables import rendered
+from raftchaos.model.violations import ForbiddenByPolicy
 
 _DEFAULTS: Final = Safety().complete()
 _SECRET: Final = re.compile("auth|cookie|token|secret|key", re.IGNORECASE)
@@ -41,12 +42,17 @@ class Bounds:
         spec = rendered({"spec": spec}, origin, Problems(), ())[0]["spec"]
         for path, name in ((("metadata", "namespace"), namespace), *_namespaces(spec, ("spec",))):
             if name in self.protected:
-                problems.add(origin, path, f"{name}, which is protected", "another namespace")
+                problems.add(origin, path, f"{name}, which is protected", ForbiddenByPolicy("another namespace"))
         safety = spec.get("safety")
         for name, most in (self.radius or {}).items():
             found = safety.get(name) if isinstance(safety, Mapping) else None
             if isinstance(found, int) and found > most:
-                problems.add(origin, ("spec", "safety", name), str(found), f"at most {most}, which the operator allows")
+                problems.add(
+                    origin,
+                    ("spec", "safety", name),
+                    str(found),
+                    ForbiddenByPolicy(f"at most {most}, which the operator allows"),
+                )
 
 
 def _namespaces(part: Spec, path: Path) -> Iterator[tuple[Path, str]]:

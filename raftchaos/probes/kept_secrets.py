@@ -9,6 +9,7 @@ from yarl import URL
 from raftchaos import limits
 from raftchaos.files import read_regular
 from raftchaos.model.probes.base import KeptSecret, WebParameters
+from raftchaos.model.problem_text import format_expectation
 from raftchaos.probes.asking import CannotAsk
 
 
@@ -17,8 +18,8 @@ def with_secrets(folder: Path | None, asked: WebParameters) -> dict[str, str]:
 
     Each secret is in the folder of its host: whoever may submit an experiment could else name a host of his own.
     """
-    if wanted := asked.unfit():  # a release that knew less may have accepted it
-        raise CannotAsk(f"its parameters do not go together, expected {wanted}")
+    if violation := asked.validate():  # a release that knew less may have accepted it
+        raise CannotAsk(f"its parameters do not go together, expected {format_expectation(violation)}")
     host = URL(asked.url).host or ""
     headers = (asked.headers or {}).items()
     return {name: _secret(folder, host, value.value_from) for name, value in headers if isinstance(value, KeptSecret)}

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 import pytest
 
-from raftchaos.model.problems import choices
+from raftchaos.model.problem_text import format_choices
 from raftchaos.testing.chaos import Chaos, Fault, Proxy, UntouchedFault
 
 Kind = Callable[[Proxy], AbstractContextManager[Fault] | None]
@@ -108,7 +108,7 @@ class Explorer:
         said = [names] if isinstance(names, str) else list(names)
         for name in said:
             if name not in self._faults:
-                raise ValueError(f"found {name!r} in known, expected PROXY.FAULT: {choices(self._faults)}")
+                raise ValueError(f"found {name!r} in known, expected PROXY.FAULT: {format_choices(self._faults)}")
         return tuple(name for name in self._faults if name in said)
 
     def _without_faults(self) -> frozenset[Proxy]:

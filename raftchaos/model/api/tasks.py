@@ -46,6 +46,8 @@ class ProblemView(Part, frozen=True):
     """The first is 1."""
     path: str
     """Where it is in the document: `spec.steps[1].durationSeconds`."""
+    code: str
+    """The stable name of this kind of problem, such as `unknown-field`."""
     found: str
     expected: str
     suggestion: str | None

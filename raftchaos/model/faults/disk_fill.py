@@ -10,6 +10,7 @@ from raftchaos import limits
 from raftchaos.model.parameters import FaultParameters, FaultType
 from raftchaos.model.parameters.selection import AbsolutePath, Room
 from raftchaos.model.values import SomePercent
+from raftchaos.model.violations import FieldConflict, Violation
 
 _FAULT_DISK_FLOOR: Final = 16 * 1024 * 1024  # the least that may be left free on a disk
 _FAULT_DISK_LEFT: Final = 64 * 1024 * 1024  # what is left free unless another number is said
@@ -35,10 +36,10 @@ class DiskFillParameters(FaultParameters):
         "What the fault leaves free whatever else is said, in bytes, at least 16 MiB; default 64 MiB.",
     ] = _FAULT_DISK_LEFT
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if self.bytes is not None and self.percent is not None:
-            return "bytes or percent, not both; percent: 100 fills all but leaveFreeBytes"
-        return super().unfit()
+            return FieldConflict("bytes or percent, not both; percent: 100 fills all but leaveFreeBytes")
+        return super().validate()
 
 
 FAULT = FaultType(

@@ -9,6 +9,7 @@ from msgspec import Meta
 from raftchaos.model.parameters import FaultType, Pulses
 from raftchaos.model.parameters.selection import AbsolutePath, Bytes, SelectedProcesses
 from raftchaos.model.part import fields_of
+from raftchaos.model.violations import MissingField, Violation
 
 _FAULT_OPERATIONS: Final = 10_000_000  # a second
 
@@ -35,11 +36,11 @@ class DiskThrottleParameters(SelectedProcesses):
     write_operations_per_second: Annotated[Operations | None, "Maximum of writes a second."] = None
     pulse: Pulses = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if not self.limits():
             names = ", ".join(field.word for field in fields_of(type(self)) if field.name in WORDS)
-            return super().unfit() or f"at least one of {names}"
-        return super().unfit()
+            return super().validate() or MissingField(f"at least one of {names}")
+        return super().validate()
 
     def limits(self) -> dict[str, int]:
         """The limits that are said, by the kernel's words."""

@@ -11,6 +11,7 @@ from raftchaos.address import is_address
 from raftchaos.model.parameters import FaultType
 from raftchaos.model.parameters.network import NamespaceParameters
 from raftchaos.model.part import ONE_OR_MORE, Rule
+from raftchaos.model.violations import FieldConflict, Violation
 
 _FAULT_NAMES: Final = 64  # names whose answers one fault replaces
 _FAULT_ADDRESSES: Final = 16  # addresses of one replaced answer: it fits into 512 bytes
@@ -56,10 +57,10 @@ class DnsAnswerParameters(NamespaceParameters):
         "How long answers may be cached, in seconds, 0 to 86400: they outlive the fault; default 1.",
     ] = 1
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if (self.addresses is None) is (self.error is None):
-            return "either addresses or error"
-        return super().unfit()
+            return FieldConflict("either addresses or error")
+        return super().validate()
 
 
 FAULT = FaultType(

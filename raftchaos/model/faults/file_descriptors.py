@@ -8,6 +8,7 @@ from msgspec import Meta
 
 from raftchaos.model.parameters import FaultType, Pulses
 from raftchaos.model.parameters.selection import ProcessSelection
+from raftchaos.model.violations import FieldConflict, Violation
 
 _FAULT_DESCRIPTORS: Final = 1_000_000
 
@@ -26,10 +27,10 @@ class FileDescriptorsParameters(ProcessSelection):
     ] = None
     pulse: Pulses = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if (self.count is not None) is self.selects:
-            return "either count, or pidFile, name, commandLine, port or container"
-        return super().unfit()
+            return FieldConflict("either count, or pidFile, name, commandLine, port or container")
+        return super().validate()
 
 
 FAULT = FaultType(

@@ -7,6 +7,7 @@ from typing import Annotated
 from raftchaos.model.parameters import FaultParameters, FaultType
 from raftchaos.model.parameters.selection import Room
 from raftchaos.model.values import SomePercent
+from raftchaos.model.violations import FieldConflict, Violation
 
 
 class MemoryPressureParameters(FaultParameters):
@@ -22,10 +23,10 @@ class MemoryPressureParameters(FaultParameters):
         "peer is in, above 0, at most 100; less where others use the rest.",
     ] = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if (self.bytes is None) is (self.percent is None):
-            return "either bytes or percent"
-        return super().unfit()
+            return FieldConflict("either bytes or percent")
+        return super().validate()
 
 
 FAULT = FaultType(

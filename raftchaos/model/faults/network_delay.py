@@ -7,6 +7,7 @@ from typing import Annotated
 from raftchaos.model.parameters import FaultType
 from raftchaos.model.parameters.network import NetworkParameters
 from raftchaos.model.values import Milliseconds, Percent
+from raftchaos.model.violations import FieldConflict, MissingField, Violation
 
 
 class NetworkDelayParameters(NetworkParameters):
@@ -28,12 +29,12 @@ class NetworkDelayParameters(NetworkParameters):
     ] = 0.0
     corrupt_percent: Annotated[Percent, "Share of the packets in which one bit is flipped; default 0."] = 0.0
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if not (self.delay_ms or self.jitter_ms or self.duplicate_percent or self.corrupt_percent):
-            return "a delay, a jitter, duplicates or damage, or nothing would happen"
+            return MissingField("a delay, a jitter, duplicates or damage, or nothing would happen")
         if self.reorder_percent and not self.delay_ms:
-            return "delayMs above 0 beside reorderPercent: what is not delayed is in order"
-        return super().unfit()
+            return FieldConflict("delayMs above 0 beside reorderPercent: what is not delayed is in order")
+        return super().validate()
 
 
 FAULT = FaultType(

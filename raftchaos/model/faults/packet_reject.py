@@ -6,6 +6,7 @@ from typing import Annotated, Literal
 
 from raftchaos.model.parameters import FaultType
 from raftchaos.model.parameters.network import Direction, NetworkParameters
+from raftchaos.model.violations import FieldConflict, Violation
 
 
 class PacketRejectParameters(NetworkParameters):
@@ -23,10 +24,10 @@ class PacketRejectParameters(NetworkParameters):
         "node).",
     ] = "both"
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if self.answer == "tcpReset" and self.protocol not in (None, "tcp"):
-            return "an ICMP answer such as portUnreachable, since tcpReset is of TCP only"
-        return super().unfit()
+            return FieldConflict("an ICMP answer such as portUnreachable, since tcpReset is of TCP only")
+        return super().validate()
 
 
 FAULT = FaultType(

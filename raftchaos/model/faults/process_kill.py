@@ -10,6 +10,7 @@ from raftchaos import limits
 from raftchaos.model.parameters import FaultType, Repetitions
 from raftchaos.model.parameters.selection import SelectedProcesses
 from raftchaos.model.part import Checked, Written
+from raftchaos.model.violations import InvalidValue, Violation
 
 SIGNALS: Final = (
     "SIGHUP", "SIGINT", "SIGQUIT", "SIGILL", "SIGTRAP", "SIGABRT", "SIGBUS", "SIGFPE", "SIGKILL", "SIGUSR1", "SIGSEGV",
@@ -24,10 +25,10 @@ def _with_sig(name: Any) -> Any:
     return name if not isinstance(name, str) or name.startswith("SIG") else f"SIG{name}"
 
 
-def _signal(name: str) -> str:
+def _signal(name: str) -> Violation | None:
     if name in _STOPPING:
-        return "a signal that stops no process; the fault process_pause stops and continues"
-    return "" if name in SIGNALS else "the name of a signal, such as SIGTERM or HUP"
+        return InvalidValue("a signal that stops no process; the fault process_pause stops and continues")
+    return None if name in SIGNALS else InvalidValue("the name of a signal, such as SIGTERM or HUP")
 
 
 class ProcessKillParameters(SelectedProcesses):

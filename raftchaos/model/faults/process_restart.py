@@ -11,6 +11,7 @@ from raftchaos.model.parameters import FaultType, Repetitions
 from raftchaos.model.parameters.command import Command
 from raftchaos.model.parameters.selection import SELECTION_RULE, ProcessSelection
 from raftchaos.model.part import Rule
+from raftchaos.model.violations import FieldConflict, Violation
 
 _UNIT: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.\\@-]*\.(?:service|socket|target|scope)")
 
@@ -34,14 +35,14 @@ class ProcessRestartParameters(ProcessSelection):
     ] = None
     every: Repetitions = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if (self.unit is None) is (self.command is None):
-            return "either unit (a systemd unit) or command"
+            return FieldConflict("either unit (a systemd unit) or command")
         if self.unit is not None and self.selects:
-            return "a unit alone: it names its processes itself"
+            return FieldConflict("a unit alone: it names its processes itself")
         if self.command is not None and not self.selects:
-            return f"beside the command {SELECTION_RULE}"
-        return super().unfit()
+            return FieldConflict(f"beside the command {SELECTION_RULE}")
+        return super().validate()
 
 
 FAULT = FaultType(

@@ -9,6 +9,7 @@ from msgspec import Meta, Struct, field
 
 from raftchaos import limits
 from raftchaos.model.part import Part, words_of
+from raftchaos.model.violations import FieldConflict, Violation
 
 _RHYTHM_SHORTEST: Final = 0.1  # of a pulse or a repetition: an injection takes the undo journal's lock each time
 _Span = Annotated[float, Meta(ge=_RHYTHM_SHORTEST, le=limits.STEP_DURATION)]
@@ -38,10 +39,10 @@ class Every(Part):
         "Intervals drawn at random with this mean (a Poisson process of the task's seed), in seconds, 0.1 to a day.",
     ] = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if (self.seconds is None) is (self.mean_seconds is None):
-            return "either seconds (a fixed interval) or meanSeconds (random intervals)"
-        return ""
+            return FieldConflict("either seconds (a fixed interval) or meanSeconds (random intervals)")
+        return None
 
 
 class Parameters(Part):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 import re
 from typing import Annotated, Final, Literal, Self
@@ -12,6 +13,7 @@ from msgspec.structs import replace
 from raftchaos.model.parameters import FaultParameters
 from raftchaos.model.parameters.selection import Word
 from raftchaos.model.part import ONE_OR_MORE, Checked, Expected, Part, Rule
+from raftchaos.model.violations import FieldConflict, InvalidValue, Violation
 
 _FAULT_HOSTS: Final = 64  # addresses, networks and names of one fault
 _FAULT_PORTS: Final = 64  # ports and ranges of one fault
@@ -36,15 +38,18 @@ def network_of(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | Non
     return ipaddress.ip_network(text)
 
 
-def _host(text: str) -> str:
-    try:
+def _host(text: str) -> Violation | None:
+    with contextlib.suppress(ValueError):
         network_of(text)
-    except ValueError as error:
-        if "host bits" not in str(error):
-            return HOST_RULE
-        wide, one = ipaddress.ip_network(text, strict=False), text.partition("/")[0]
-        return f"a network without host bits: {wide} for the whole of it, or {one} for the one address"
-    return ""
+        return None
+    if "%" in text:
+        return InvalidValue(HOST_RULE)
+    try:
+        network = ipaddress.ip_network(text, strict=False)
+    except ValueError:
+        return InvalidValue(HOST_RULE)
+    address = text.partition("/")[0]
+    return InvalidValue(f"a network without host bits: {network} for the whole of it, or {address} for the one address")
 
 
 def _is_port(value: int | str) -> bool:
@@ -91,10 +96,10 @@ class Namespace(Part):
     ] = None
     container: Annotated[Word | None, "Name of a container on this host, or at least 12 characters of its id."] = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if len(self.complete()) != 1:
-            return "one of name, pid and container"
-        return super().unfit()
+            return FieldConflict("one of name, pid and container")
+        return super().validate()
 
     def text(self) -> str:
         """In one word."""
@@ -158,7 +163,7 @@ class NetworkParameters(PlaceParameters):
         """Return a copy with these addresses as its `hosts`."""
         return replace(self, hosts=addresses)
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if self.protocol == "icmp" and (self.ports or self.local_ports):
-            return "no ports beside the protocol icmp, which has none"
-        return super().unfit()
+            return FieldConflict("no ports beside the protocol icmp, which has none")
+        return super().validate()

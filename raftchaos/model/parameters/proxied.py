@@ -25,6 +25,7 @@ from raftchaos.model.values import (
     Tokens,
     Traffic,
 )
+from raftchaos.model.violations import FieldConflict, Violation
 
 _OF_CONNECTIONS: Final = ("client_address", "host")
 
@@ -199,9 +200,9 @@ class EitherFaultParameters(ResponseFaultParameters):
         """Whether a matcher or the sample can be told only of HTTP requests."""
         return (self.match is not None and self.match.http) or (self.sample is not None and self.sample.http)
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         named = self.name_fault and not self.asks_for_http()
-        return "nameFault together with a matcher of HTTP, as match: {path: /*}" if named else ""
+        return FieldConflict("nameFault together with a matcher of HTTP, as match: {path: /*}") if named else None
 
 
 class ProxyFaultType(FaultType, frozen=True, kw_only=True):

@@ -9,6 +9,7 @@ from msgspec import Meta
 from raftchaos import limits
 from raftchaos.model.parameters import Parameters
 from raftchaos.model.part import Rule
+from raftchaos.model.violations import MissingField, Violation
 
 _FAULT_PATTERN: Final = 256  # characters of a pattern of names
 
@@ -90,5 +91,5 @@ class ProcessSelection(Parameters):
 class SelectedProcesses(ProcessSelection):
     """Processes of which at least one has to be said."""
 
-    def unfit(self) -> str:
-        return super().unfit() if self.selects else SELECTION_RULE
+    def validate(self) -> Violation | None:
+        return super().validate() if self.selects else MissingField(SELECTION_RULE)

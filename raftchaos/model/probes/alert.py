@@ -9,6 +9,7 @@ from msgspec import Meta
 from raftchaos import limits
 from raftchaos.model.part import ONE_OR_MORE
 from raftchaos.model.probes.base import AnswersExpected, ProbeType, ServerParameters, Text
+from raftchaos.model.violations import MissingField, Violation
 
 
 class AlertParameters(ServerParameters):
@@ -23,8 +24,10 @@ class AlertParameters(ServerParameters):
         "Only alerts with all these labels, such as {severity: critical}.",
     ] = None
 
-    def unfit(self) -> str:
-        return super().unfit() or ("names or labels" if self.names is None and self.labels is None else "")
+    def validate(self) -> Violation | None:
+        return super().validate() or (
+            MissingField("names or labels") if self.names is None and self.labels is None else None
+        )
 
 
 class AlertExpected(AnswersExpected):

@@ -15,6 +15,7 @@ from raftchaos.errors import UsageError
 from raftchaos.model.hiding import SECRET_OR_NAME, SECRET_URL
 from raftchaos.model.part import Checked, Expected, Part, Rule, fields_of
 from raftchaos.model.values import HeaderValue, Token
+from raftchaos.model.violations import FieldConflict, InvalidValue, Violation
 from raftchaos.patterns import problem_of
 
 Share = Annotated[float, Meta(gt=0, lt=1)]
@@ -42,9 +43,9 @@ def _is_address(text: str) -> bool:
     return True
 
 
-def _regex(text: str) -> str:
+def _regex(text: str) -> Violation | None:
     wrong = problem_of(text)
-    return f"a regular expression of RE2 ({wrong})" if wrong else ""
+    return InvalidValue(f"a regular expression of RE2 ({wrong})") if wrong else None
 
 
 def _is_path(text: str) -> bool:
@@ -146,22 +147,26 @@ class WebParameters(Part):
         """Whether the asking peer sends a secret with it."""
         return any(isinstance(value, KeptSecret) for value in (self.headers or {}).values())
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if self.ca_file is not None and not self.verify:
-            return "caFile or verify: false, not both"
+            return FieldConflict("caFile or verify: false, not both")
         if not self.secret:
-            return ""
+            return None
         if any(name.lower() == "host" for name in self.headers or {}):
-            return "no header Host beside a secret, which is for the host of the URL alone"
+            return FieldConflict("no header Host beside a secret, which is for the host of the URL alone")
         proved = self.verify and self.url.lower().startswith("https:")
-        return "" if proved else "https and verify: true for a secret, or others could pose as its host"
+        return (
+            None if proved else FieldConflict("https and verify: true for a secret, or others could pose as its host")
+        )
 
 
 class ServerParameters(WebParameters):
     """How the API of a server that watches services is asked, and nothing else there."""
 
-    def unfit(self) -> str:
-        return super().unfit() or ("a url without ? and #: the question follows it" if {*"?#"} & {*self.url} else "")
+    def validate(self) -> Violation | None:
+        return super().validate() or (
+            InvalidValue("a url without ? and #: the question follows it") if {*"?#"} & {*self.url} else None
+        )
 
 
 ERROR_SHARE: Final = 0.05

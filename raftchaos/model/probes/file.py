@@ -9,6 +9,7 @@ from msgspec import Meta
 from raftchaos import limits
 from raftchaos.model.part import Part
 from raftchaos.model.probes.base import AnswersExpected, FilePath, ProbeType, Regex, Text
+from raftchaos.model.violations import FieldConflict, Violation
 
 
 class FileParameters(Part):
@@ -30,9 +31,13 @@ class FileExpected(AnswersExpected):
         Annotated[float, Meta(gt=0, le=limits.DEADLINE)] | None, "It was changed within this many seconds."
     ] = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         more = any(one is not None for one in (self.contains, self.matches, self.changed_within_seconds))
-        return "exists: false alone: nothing else can hold of a file that is not there" if more > self.exists else ""
+        return (
+            FieldConflict("exists: false alone: nothing else can hold of a file that is not there")
+            if more > self.exists
+            else None
+        )
 
 
 PROBE = ProbeType(

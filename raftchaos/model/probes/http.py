@@ -10,13 +10,14 @@ from raftchaos import limits
 from raftchaos.model.part import Checked
 from raftchaos.model.probes.base import AnswersExpected, Latency, ProbeType, Text, TextExpected, WebParameters
 from raftchaos.model.values import Globs, SentBody, Statuses, Token
+from raftchaos.model.violations import FieldConflict, InvalidValue, MissingField, Violation
 
 
-def _json_path(text: str) -> str:
+def _json_path(text: str) -> Violation | None:
     from raftchaos.json_paths import problem_of_path  # late: few documents have one
 
     wrong = problem_of_path(text)
-    return f"a JSONPath, as $.status or $.items[0].name ({wrong})" if wrong else ""
+    return InvalidValue(f"a JSONPath, as $.status or $.items[0].name ({wrong})") if wrong else None
 
 
 class HttpParameters(WebParameters):
@@ -42,11 +43,11 @@ class BodyExpected(TextExpected):
         str | bool | int | float | None, "The value that jsonPath must find: a text, a number, true or false."
     ] = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if self.equals is not None and self.json_path is None:
-            return "jsonPath beside equals, to say where that value is"
+            return FieldConflict("jsonPath beside equals, to say where that value is")
         said = (self.contains, self.matches, self.json_path)
-        return "" if any(one is not None for one in said) else "contains, matches or jsonPath"
+        return None if any(one is not None for one in said) else MissingField("contains, matches or jsonPath")
 
 
 class HttpExpected(AnswersExpected):

@@ -8,6 +8,7 @@ from msgspec import Meta
 
 from raftchaos.model.part import Part
 from raftchaos.model.probes.base import AnswersExpected, ProbeType, Text
+from raftchaos.model.violations import FieldConflict, MissingField, Violation
 
 _Count = Annotated[int, Meta(ge=0, le=1_000_000)]
 
@@ -22,8 +23,8 @@ class ProcessParameters(Part):
         Text | None, "Pattern of the whole command line, joined by spaces, such as *checkout.jar*."
     ] = None
 
-    def unfit(self) -> str:
-        return "name or commandLine" if self.name is None and self.command_line is None else ""
+    def validate(self) -> Violation | None:
+        return MissingField("name or commandLine") if self.name is None and self.command_line is None else None
 
 
 class ProcessExpected(AnswersExpected):
@@ -32,11 +33,11 @@ class ProcessExpected(AnswersExpected):
     at_least: Annotated[_Count, "At least this many; default 1."] = 1
     at_most: Annotated[_Count | None, "At most this many; absent: any number."] = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if not self.at_least and self.at_most is None:
-            return "atMost beside atLeast: 0, or it always holds"
+            return FieldConflict("atMost beside atLeast: 0, or it always holds")
         contradict = self.at_most is not None and self.at_most < self.at_least
-        return f"an atLeast of no more than {self.at_most}, which is atMost" if contradict else ""
+        return FieldConflict(f"an atLeast of no more than {self.at_most}, which is atMost") if contradict else None
 
 
 PROBE = ProbeType(

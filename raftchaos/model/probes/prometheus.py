@@ -7,6 +7,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos.model.probes.base import AnswersExpected, ProbeType, ServerParameters, Text
+from raftchaos.model.violations import FieldConflict, MissingField, Violation
 
 _Value = Annotated[float, Meta(ge=-1e300, le=1e300)]
 
@@ -28,14 +29,14 @@ class PrometheusExpected(AnswersExpected):
     below: Annotated[_Value | None, "Each value is below this."] = None
     equals: Annotated[_Value | None, "Each value equals this."] = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if self.above is None and self.below is None and self.equals is None:
-            return "above, below or equals, as below: 0.01"
+            return MissingField("above, below or equals, as below: 0.01")
         if self.equals is not None and (self.above is not None or self.below is not None):
-            return "equals alone, or above and below"
+            return FieldConflict("equals alone, or above and below")
         if self.above is not None and self.below is not None and self.above >= self.below:
-            return "above to be less than below: no value is both"
-        return ""
+            return FieldConflict("above to be less than below: no value is both")
+        return None
 
 
 PROBE = ProbeType(

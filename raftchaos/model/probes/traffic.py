@@ -9,6 +9,7 @@ from msgspec import Meta
 from raftchaos import limits
 from raftchaos.model.part import Part
 from raftchaos.model.probes.base import Latency, ProbeType, Share
+from raftchaos.model.violations import FieldConflict, MissingField, Violation
 
 _Endpoint = Annotated[str, Meta(min_length=1, max_length=limits.EVENT_NAME)]
 
@@ -28,9 +29,9 @@ class TrafficParameters(Part):
         "Only the requests of this load (`spec.load`), as it sees them, also those that go through no proxy.",
     ] = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         given = [one for one in (self.proxy, self.endpoint, self.load) if one is not None]
-        return "only one of proxy, endpoint and load" if len(given) > 1 else ""
+        return FieldConflict("only one of proxy, endpoint and load") if len(given) > 1 else None
 
 
 class LatencyPromise(Part):
@@ -55,9 +56,13 @@ class TrafficExpected(Part):
         Annotated[float, Meta(gt=0, le=1e9)] | None, "More than this many requests a second succeed."
     ] = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         promises = (self.error_share_below, self.latency, self.requests_per_second_above)
-        return "" if any(one is not None for one in promises) else "at least one expectation, as errorShareBelow: 0.01"
+        return (
+            None
+            if any(one is not None for one in promises)
+            else MissingField("at least one expectation, as errorShareBelow: 0.01")
+        )
 
 
 PROBE = ProbeType(

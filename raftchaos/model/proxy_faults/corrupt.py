@@ -7,6 +7,7 @@ from typing import Annotated, Literal
 from raftchaos import limits
 from raftchaos.model.parameters.proxied import ConnectionFaultParameters, ProxyFaultType
 from raftchaos.model.values import Direction, Probability
+from raftchaos.model.violations import FieldConflict, Violation
 
 
 class CorruptParameters(ConnectionFaultParameters):
@@ -24,9 +25,9 @@ class CorruptParameters(ConnectionFaultParameters):
         "downstream"
     )
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         most_is_whole = self.mode == "truncation" or self.rate <= limits.DAMAGE
-        return "" if most_is_whole else "a rate of at most 0.1, unless mode is truncation"
+        return None if most_is_whole else FieldConflict("a rate of at most 0.1, unless mode is truncation")
 
 
 FAULT = ProxyFaultType(

@@ -11,6 +11,7 @@ from typing import Annotated, Any, Final
 from raftchaos import limits
 from raftchaos.model.parameters.proxied import ProxyFaultType, ProxyParameters
 from raftchaos.model.proxy_faults.grpc import DELAY_MS, HTTP_STATUSES, code_of
+from raftchaos.model.violations import FieldConflict, Violation
 from raftchaos.model.weak_spots import Candidate, Exploration
 from raftchaos.records.record import from_plain
 
@@ -45,19 +46,21 @@ _GRPC_STATUSES: Final = {
 }
 
 
-def unfit_candidate(type_: str, parameters: Mapping[str, Any], *, everybody: bool) -> str:
-    """What would be right, if a search cannot inject this fault; "" if it can. `parameters` are valid for the type, and
+def validate_candidate(type_: str, parameters: Mapping[str, Any], *, everybody: bool) -> Violation | None:
+    """Check that a search can inject this fault, and return None if it can. `parameters` are valid for the type, and
     have the names that documents use. `everybody`: it is given in turns."""
     types = IN_TURNS if everybody else PER_REQUEST
     if type_ not in types:
         turns = ", or this one only at proxies that `everybody` names" if type_ in IN_TURNS else ""
-        return f"one of the types {', '.join(sorted(types))}{turns}"
+        return FieldConflict(f"one of the types {', '.join(sorted(types))}{turns}")
     chosen = [name for name in _CHOOSING if parameters.get(name) is not None]
     if parameters.get("probability", 1) != 1:
         chosen.append("probability")
     if parameters.get("pattern", "random") != "random":
         chosen.append("pattern")
-    return f"a fault without {chosen[0]}: the search chooses the requests that get it" if chosen else ""
+    return (
+        FieldConflict(f"a fault without {chosen[0]}: the search chooses the requests that get it") if chosen else None
+    )
 
 
 def over_http(candidate: Candidate) -> Named:

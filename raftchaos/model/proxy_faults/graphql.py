@@ -11,6 +11,7 @@ from raftchaos import limits
 from raftchaos.model.parameters.proxied import ProxyFaultType, RequestFaultParameters
 from raftchaos.model.part import Rule
 from raftchaos.model.values import Globs
+from raftchaos.model.violations import FieldConflict, Violation
 
 _PATH = re.compile(r"[_A-Za-z][_0-9A-Za-z]*(\.[_A-Za-z][_0-9A-Za-z]*)*")
 _Path = Annotated[
@@ -39,9 +40,9 @@ class GraphqlParameters(RequestFaultParameters):
         "extensions.code of the error, e.g. INTERNAL_SERVER_ERROR; absent: none.",
     ] = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         both = self.null_field is not None and self.code is not None
-        return "nullField or code: a null field comes without an error" if both else ""
+        return FieldConflict("nullField or code: a null field comes without an error") if both else None
 
 
 FAULT = ProxyFaultType(

@@ -11,6 +11,7 @@ from raftchaos.model.hiding import SECRET
 from raftchaos.model.parameters.proxied import ProxyFaultType, RequestFaultParameters
 from raftchaos.model.provider_errors import Provider
 from raftchaos.model.values import Body, Client, HeaderValue, Milliseconds, Token
+from raftchaos.model.violations import ExclusiveFields, FieldConflict, Violation
 
 _FAULT_STATUS_CODES: Final = 20
 _HEADERS: Final = 32
@@ -72,14 +73,14 @@ class HttpErrorParameters(RequestFaultParameters):
             said = {**said, "statusCode": DEFAULT_STATUS_CODE}
         return {"contentType": "application/json", **said} if isinstance(said.get("body"), dict | list) else said
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if self.status_code is not None and self.status_codes is not None:
-            return "statusCode or statusCodes, not both"
+            return ExclusiveFields(("statusCode", "statusCodes"))
         if self.provider is not None and (self.body is not None or self.content_type is not None):
-            return "provider, or body and contentType, not both"
+            return FieldConflict("provider, or body and contentType, not both")
         if self.passes_in_row is not None and self.pattern != "sequential":
-            return "passesInRow only with pattern: sequential"
-        return ""
+            return FieldConflict("passesInRow only with pattern: sequential")
+        return None
 
     @classmethod
     def merged(cls, defaults: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:

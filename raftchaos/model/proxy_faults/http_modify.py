@@ -10,6 +10,7 @@ from raftchaos.model.hiding import SECRET
 from raftchaos.model.parameters.proxied import ProxyFaultType, ResponseFaultParameters
 from raftchaos.model.part import ONE_OR_MORE, Rule
 from raftchaos.model.values import Body, Damage, HeaderValue, Token, Traffic
+from raftchaos.model.violations import FieldConflict, MissingField, Violation
 
 _FEW: Final = Meta(min_length=1, max_length=32)
 
@@ -47,13 +48,13 @@ class HttpModifyParameters(ResponseFaultParameters):
         Damage | None, "Share of the body's bytes that are damaged, 0 to 0.1, at least the first one; absent: none."
     ] = None
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if self.direction == "upstream" and (self.status_code or (self.match and self.match.status)):
-            return "direction: downstream, since requests have no status"
+            return FieldConflict("direction: downstream, since requests have no status")
         head = (self.status_code, self.set_headers, self.remove_headers)
         if (*head, self.body, self.keep_bytes, self.corrupt_rate) == (None,) * 6:
-            return "what to change: statusCode, setHeaders, removeHeaders, body, keepBytes or corruptRate"
-        return ""
+            return MissingField("what to change: statusCode, setHeaders, removeHeaders, body, keepBytes or corruptRate")
+        return None
 
 
 FAULT = ProxyFaultType(

@@ -10,6 +10,7 @@ from msgspec import Meta
 from raftchaos.model.parameters.proxied import ConnectionFaultParameters, ConnectionMatch, ProxyFaultType
 from raftchaos.model.part import ONE_OR_MORE
 from raftchaos.model.values import Globs, Probability
+from raftchaos.model.violations import FieldConflict, Violation
 
 KafkaErrorName = Literal[
     "not_leader_or_follower",
@@ -96,12 +97,11 @@ class KafkaErrorParameters(ConnectionFaultParameters):
         said = super().written(said)
         return {**said, "error": said["error"].lower()} if isinstance(said.get("error"), str) else said
 
-    def unfit(self) -> str:
-        """What would be right; "" if it is."""
+    def validate(self) -> Violation | None:
         match = self.match or KafkaMatch()
         if self.error == "throttle" and (match.group or set(match.api or ()) - {"produce", "fetch"}):
-            return "throttle with the api produce or fetch, and without a group"
-        return super().unfit()
+            return FieldConflict("throttle with the api produce or fetch, and without a group")
+        return super().validate()
 
 
 FAULT = ProxyFaultType(

@@ -11,6 +11,7 @@ from msgspec import Meta
 from raftchaos.model.parameters.proxied import EitherFaultParameters, ProxyFaultType
 from raftchaos.model.part import Part, Rule
 from raftchaos.model.values import Direction, Milliseconds, Percent
+from raftchaos.model.violations import FieldConflict, Violation
 
 _QUANTILES: Final = 64  # points of a measured distribution
 
@@ -68,12 +69,16 @@ class LatencyParameters(EitherFaultParameters):
         "false: the whole stream is late.",
     ] = False
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if self.quantiles is None:
             delays = self.latency_ms or self.jitter_ms
-            return super().unfit() or ("" if delays else "latencyMs or jitterMs above 0, or nothing would be delayed")
+            return super().validate() or (
+                None if delays else FieldConflict("latencyMs or jitterMs above 0, or nothing would be delayed")
+            )
         alone = (self.latency_ms, self.jitter_ms, self.distribution) == (100.0, 0.0, "uniform")
-        return super().unfit() or ("" if alone else "quantiles, or latencyMs, jitterMs and distribution, not both")
+        return super().validate() or (
+            None if alone else FieldConflict("quantiles, or latencyMs, jitterMs and distribution, not both")
+        )
 
     @classmethod
     def merged(cls, defaults: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:

@@ -8,6 +8,7 @@ from msgspec import Meta
 
 from raftchaos.model.parameters.proxied import ConnectionFaultParameters, ProxyFaultType
 from raftchaos.model.values import Direction, Milliseconds
+from raftchaos.model.violations import FieldConflict, Violation
 
 _Size = Annotated[int, Meta(ge=1, le=64 * 1024)]
 
@@ -25,8 +26,12 @@ class SlicerParameters(ConnectionFaultParameters):
     delay_ms: Annotated[Milliseconds, "Pause before each piece, in milliseconds, 0 to 600000; default 1."] = 1.0
     direction: Annotated[Direction, "Which data is cut: downstream (the default), upstream, or both."] = "downstream"
 
-    def unfit(self) -> str:
-        return "" if self.variation_bytes < self.average_bytes else "variationBytes smaller than averageBytes"
+    def validate(self) -> Violation | None:
+        return (
+            None
+            if self.variation_bytes < self.average_bytes
+            else FieldConflict("variationBytes smaller than averageBytes")
+        )
 
 
 FAULT = ProxyFaultType(

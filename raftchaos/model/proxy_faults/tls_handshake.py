@@ -6,6 +6,7 @@ from typing import Annotated, Literal
 
 from raftchaos.model.parameters.proxied import ConnectionFaultParameters, ProxyFaultType
 from raftchaos.model.values import Milliseconds
+from raftchaos.model.violations import FieldConflict, Violation
 
 
 class TlsHandshakeParameters(ConnectionFaultParameters):
@@ -28,10 +29,14 @@ class TlsHandshakeParameters(ConnectionFaultParameters):
     def needs_stand_in(self) -> bool:
         return self.problem != "slow"
 
-    def unfit(self) -> str:
+    def validate(self) -> Violation | None:
         if self.needs_stand_in and self.delay_ms is not None:
-            return "delayMs with problem: slow"
-        return "match without host: clients name it later" if self.match is not None and self.match.host else ""
+            return FieldConflict("delayMs with problem: slow")
+        return (
+            FieldConflict("match without host: clients name it later")
+            if self.match is not None and self.match.host
+            else None
+        )
 
 
 FAULT = ProxyFaultType(

@@ -6,7 +6,8 @@ from typing import ClassVar, Final, NamedTuple
 
 from raftchaos.core.tickets import Injected
 from raftchaos.model.parameters.proxied import ProxyParameters
-from raftchaos.model.proxy_faults.explore import ON_BYTES, Named, over_grpc, over_http, unfit_candidate
+from raftchaos.model.problem_text import format_problem
+from raftchaos.model.proxy_faults.explore import ON_BYTES, Named, over_grpc, over_http, validate_candidate
 from raftchaos.model.weak_spots import Candidate
 from raftchaos.proxy.commands import UPSTREAM, Ending
 from raftchaos.proxy.delayline import NEVER
@@ -70,8 +71,8 @@ def for_everybody(candidate: Candidate, seed: int) -> list[Fault]:
 
 
 def _check(candidate: Candidate) -> None:
-    if expected := unfit_candidate(candidate.type, candidate.parameters, everybody=candidate.everybody):
-        raise ValueError(f"found {candidate.type} as {candidate}, expected {expected}")
+    if violation := validate_candidate(candidate.type, candidate.parameters, everybody=candidate.everybody):
+        raise ValueError(format_problem(f"{candidate.type} as {candidate}", violation))
 
 
 def _made(named: Named, seed: int) -> Fault:

@@ -38,7 +38,9 @@ async def test_every_problem_has_its_line(http: aiohttp.ClientSession, document:
     assert told["documents"] == []
     lines = {text.splitlines()[one["line"] - 1].strip() for one in told["problems"]}
     assert lines == {"scenario: latncy", "durationSeconds: -1"}
-    assert "latency" in {one["suggestion"] for one in told["problems"]}
+    assert ("unknown-reference", "latency") in {
+        (problem["code"], problem["suggestion"]) for problem in told["problems"]
+    }
     assert all(one["found"] in one["message"] for one in told["problems"])
 
 

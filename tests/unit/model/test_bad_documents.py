@@ -30,6 +30,7 @@ def problems_of(text: str | bytes, source: str = "test.yaml") -> list[dict[str, 
         assert problem["file"] == source
         assert problem["path"]
         assert isinstance(problem["line"], int)
+        assert problem["code"]
         assert problem["found"]
         assert problem["expected"]
         assert f"{source}:{problem['line']}: {problem['path']}: found {problem['found']}" in caught.value.message
@@ -182,9 +183,9 @@ def test_an_assertion_is_about_a_probe_of_the_steady_state() -> None:
     spec = "  steadyState: [{name: answers, type: tcp, parameters: {address: 'a:1'}}]\n"
     (problem,) = problems_of(HEAD + STEP + spec + "  assertions: [{probe: answer, holdsForShare: 0.9}]")
     assert problem["path"] == "spec.assertions[0].probe"
-    assert problem["expected"] == "answers"
+    assert (problem["code"], problem["choices"]) == ("unknown-reference", ["answers"])
     (problem,) = problems_of(HEAD + STEP + "  assertions: [{probe: answers, holdsForShare: 0.9}]")
-    assert problem["expected"] == "a steadyState"
+    assert (problem["code"], problem["choices"]) == ("unknown-reference", [])
 
 
 @pytest.mark.parametrize(

@@ -31,23 +31,37 @@ class Outer(Part):
 
 
 @pytest.mark.parametrize(
-    ("said", "path", "found", "expected"),
+    ("fields", "path", "facts"),
     [
-        ({"names": 5}, "names[0]", "5", "text (in quotes)"),
-        ({"names": ["a", "b", "c"]}, "names", "a list of 3", "at most 2 entries"),
-        ({"inner": {}}, "inner.size", "nothing", "this field (How large)"),
-        ({"inner": {"size": 3}}, "inner.size", "3", "an even number"),
-        ({"inner": {"size": 12}}, "inner.size", "12", "a number of at most 10"),
-        ({"inner": {"size": True}}, "inner.size", "true", "a whole number"),
-        ({"either": {"size": 3}}, "either", "size: 3", "a number or {size}"),
-        ({"order": 1}, "order", "an unknown field", "one of names, inner, either"),
+        ({"names": 5}, "names[0]", {"code": "wrong-type", "found": "5", "expected": "text (in quotes)"}),
+        (
+            {"names": ["a", "b", "c"]},
+            "names",
+            {"code": "wrong-length", "comparison": "atMost", "limit": 2, "unit": "entries"},
+        ),
+        ({"inner": {}}, "inner.size", {"code": "missing-field", "expected": "this field (How large)"}),
+        ({"inner": {"size": 3}}, "inner.size", {"code": "invalid-value", "expected": "an even number"}),
+        ({"inner": {"size": 12}}, "inner.size", {"code": "out-of-range", "comparison": "atMost", "limit": 10}),
+        (
+            {"inner": {"size": True}},
+            "inner.size",
+            {"code": "wrong-type", "found": "true", "expected": "a whole number"},
+        ),
+        (
+            {"either": {"size": 3}},
+            "either",
+            {"code": "invalid-value", "found": "size: 3", "expected": "a number or {size}"},
+        ),
+        ({"order": 1}, "order", {"code": "unknown-field", "choices": ["names", "inner", "either"]}),
+        ({"nmaes": 1}, "nmaes", {"code": "unknown-field", "suggestion": "names"}),
     ],
 )
-def test_what_does_not_fit_is_told_with_its_place(said: dict[str, Any], path: str, found: str, expected: str) -> None:
+def test_a_problem_has_its_path_code_and_facts(fields: dict[str, Any], path: str, facts: dict[str, Any]) -> None:
     with pytest.raises(InvalidDocument) as caught:
-        read(Outer, said)
+        read(Outer, fields)
     (problem,) = caught.value.details["problems"]
-    assert (problem["path"], problem["found"], problem["expected"]) == (path, found, expected)
+    assert problem["path"] == path
+    assert {name: problem[name] for name in facts} == facts
 
 
 def test_all_problems_are_told_at_once() -> None:

@@ -176,7 +176,7 @@ def test_a_scenario_has_no_variables() -> None:
     scenario = "apiVersion: raftchaos.io/v1\nkind: ChaosScenario\nmetadata: {name: slow}\n"
     (problem,) = problems_of(scenario + "spec: {faults: [{type: latency, parameters: {latencyMs: '{{ ms }}'}}]}")
     assert problem["path"] == "spec.faults[0].parameters.latencyMs"
-    assert problem["expected"] == "a variable, and this document has none"
+    assert (problem["code"], problem["choices"]) == ("unknown-reference", [])
 
 
 ATTACKS = [

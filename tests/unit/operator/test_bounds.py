@@ -17,7 +17,7 @@ def test_pods_of_a_protected_namespace_are_found_everywhere(namespace: str) -> N
     problems = Problems()
     Bounds(frozenset({"shop"})).check(spec, "default", Origin("test"), problems)
     (problem,) = problems.found
-    assert (problem.path, problem.expected) == ("spec.steps[0].else.targetPods.namespace", "another namespace")
+    assert (problem.path, problem.violation.code) == ("spec.steps[0].else.targetPods.namespace", "forbidden")
 
 
 def test_a_secret_in_a_hook_is_warned_of() -> None:

@@ -12,7 +12,7 @@ from raftchaos import limits
 from raftchaos.core.tickets import AtProxy, Deal, Injected
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.proxy_faults import DONE_BY_PROXIES, INTERNAL_FAULTS, PROXY_FAULTS
-from raftchaos.model.proxy_faults.explore import IN_TURNS, PER_REQUEST, unfit_candidate
+from raftchaos.model.proxy_faults.explore import IN_TURNS, PER_REQUEST, validate_candidate
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from raftchaos.proxy.faults.explore import Explore
 from tests.unit.proxy.engine_driver import DATA, Driver
@@ -37,7 +37,7 @@ def test_the_type_is_in_no_catalogue_and_takes_no_fault_that_acts_before_a_conne
     assert {*PROXY_FAULTS} - {*IN_TURNS} >= {"connection_limit", "connection_refused", "tls_handshake"}
     for type_ in IN_TURNS:
         explore("stock", candidate(type_, everybody=True))
-    assert "everybody" in unfit_candidate("redis_error", {}, everybody=False)
+    assert "everybody" in validate_candidate("redis_error", {}, everybody=False).requirement
     with pytest.raises(ValueError, match="without match"):
         explore("stock", candidate("latency", match={"path": "/"}))
 
