@@ -13,7 +13,7 @@ from raftchaos.cli.options import client_options
 from raftchaos.cli.output import moment, plain, show, table
 
 if TYPE_CHECKING:
-    from raftchaos.cli.tables import Table
+    from raftchaos.cli.output import TableContent
     from raftchaos.model.api.analytics import Anomalies, Anomaly, HealthScore, Impact, Recorded
 
 HOURS = click.option(
@@ -135,7 +135,7 @@ def lasting_words(one: Impact) -> str:
     return f"{told} (95 % {low:.3g} to {high:.3g})"
 
 
-def _show_or_say(output: str, found: Recorded, rows: Table, otherwise: str) -> None:
+def _show_or_say(output: str, found: Recorded, rows: TableContent, otherwise: str) -> None:
     """The table, or in words why it has no row."""
     show(output, found, rows if rows.row_count else f"{plain(found.node)}: {otherwise}")
 

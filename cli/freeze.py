@@ -12,7 +12,7 @@ from raftchaos.cli.options import Noun, client_options
 from raftchaos.cli.output import local, plain, show, table
 
 if TYPE_CHECKING:
-    from raftchaos.cli.tables import Table
+    from raftchaos.cli.output import TableContent
     from raftchaos.model.api.schedules import FreezeView
 
 MOMENT = click.DateTime(["%Y-%m-%dT%H:%M", "%Y-%m-%d %H:%M", "%Y-%m-%d", "%Y-%m-%dT%H:%M:%S"])
@@ -67,7 +67,7 @@ def remove(id_: str, peers: str, output: str) -> None:
     show(output, {"removed": id_}, f"removed {plain(id_)}")
 
 
-def _rows(found: tuple[FreezeView, ...]) -> Table:
+def _rows(found: tuple[FreezeView, ...]) -> TableContent:
     rows = table("id", "from", "to", "reason", firm=["id", "from", "to"])
     for one in found:
         rows.add_row(plain(one.id), local(one.from_ms), local(one.to_ms), plain(one.reason))

@@ -15,7 +15,7 @@ from raftchaos.errors import RaftchaosError, UsageError
 from raftchaos.model.explained import verdict_words
 
 if TYPE_CHECKING:
-    from raftchaos.cli.tables import Table
+    from raftchaos.cli.output import TableContent
     from raftchaos.client import Client
     from raftchaos.model.api.report import TaskReport
     from raftchaos.model.api.tasks import TaskView
@@ -129,7 +129,7 @@ async def submit(
     return views
 
 
-def verdicts_table(views: Sequence[TaskView]) -> Table:
+def verdicts_table(views: Sequence[TaskView]) -> TableContent:
     """One row for each experiment."""
     rows = table("experiment", "verdict", "why", firm=["experiment", "verdict"])
     for view in views:

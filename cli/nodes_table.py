@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 from raftchaos.cli.output import plain, table, word
 
 if TYPE_CHECKING:
-    from raftchaos.cli.tables import Table
+    from raftchaos.cli.output import TableContent
     from raftchaos.model.api.cluster import NodeView
 
 
-def nodes_table(nodes: Sequence[NodeView]) -> Table:
+def nodes_table(nodes: Sequence[NodeView]) -> TableContent:
     """A table of nodes, one row each."""
     rows = table(
         "node", "status", "role", "API", "labels", "proxies", "live runs", right=["live runs"], firm=["node", "API"]

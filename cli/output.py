@@ -15,8 +15,7 @@ from typing import TYPE_CHECKING, Any, TextIO
 
 import click
 
-from raftchaos.cli.tables import Table, coloured, simple
-from raftchaos.cli.tables import table as table
+from raftchaos.cli.markup import escape_markup, render_markup
 from raftchaos.errors import ErrorSpec, RaftchaosError
 
 if TYPE_CHECKING:
@@ -58,7 +57,7 @@ _COMMANDS = {
     for letter in range(first, last + 1)
 }
 """What a terminal obeys, and what changes the order of letters."""
-PLAIN_WIDTH = 160  # where no terminal says how wide it is
+UNLIMITED_WIDTH = 1_000_000  # columns of a pipe or file, so that nothing is wrapped or cut there
 ASKED = "raftchaos.asked"
 """Where click's context keeps the peers that a command asks, unless others would ask them, too."""
 
@@ -71,6 +70,65 @@ class OutputFailed(RaftchaosError):
     """stdout does not take what is to be said: the disk is full, or it was closed before the start."""
 
     spec = ErrorSpec("output-failed", 500, 5, False, "send the output elsewhere; the command itself was carried out")
+
+
+class TableContent:
+    """The headers and cells of a table, as markup.
+
+    Commands build this instead of a rich table, so that rich is imported only when a table is really printed, and not
+    for `-o json` or an empty list.
+    """
+
+    def __init__(self, columns: Sequence[str], right: Sequence[str], firm: Sequence[str]) -> None:
+        self.columns = columns
+        self.right = right
+        self.firm = firm
+        self.title: str | None = None
+        self.show_header = True
+        self._rows: list[tuple[str, ...]] = []
+
+    @property
+    def row_count(self) -> int:
+        """The number of rows, without the header."""
+        return len(self._rows)
+
+    def add_row(self, *cells: str) -> None:
+        """Append a row with one cell for each column."""
+        self._rows.append(cells)
+
+    def __rich__(self) -> rich.table.Table:
+        from rich import box
+        from rich.table import Table
+
+        rich_table = Table(
+            title=self.title,
+            title_justify="left",
+            box=box.SIMPLE_HEAD,
+            pad_edge=False,
+            header_style="bold",
+            show_header=self.show_header,
+        )
+        for name in self.columns:
+            rich_table.add_column(
+                name,
+                justify="right" if name in self.right else "left",
+                overflow="fold",
+                no_wrap=name in self.right or name in self.firm,
+            )
+        for row in self._rows:
+            rich_table.add_row(*row)
+        return rich_table
+
+
+def table(*columns: str, right: Sequence[str] = (), firm: Sequence[str] = ()) -> TableContent:
+    """Return an empty table.
+
+    Args:
+        columns: The headers.
+        right: The columns that hold numbers. They are aligned right and never wrapped.
+        firm: Other columns that must not be wrapped in a narrow terminal.
+    """
+    return TableContent(columns, right, firm)
 
 
 class Harmless:
@@ -140,7 +198,7 @@ def as_yaml(documents: Sequence[Any]) -> str:
     return str(yaml.dump_all(documents, Dumper=Dumper, sort_keys=False, allow_unicode=True, width=100))
 
 
-def show(output: str, data: Any, *parts: RenderableType | Table) -> None:
+def show(output: str, data: Any, *parts: RenderableType) -> None:
     """Shows `data` as JSON or YAML, or else the parts that say the same to people."""
     if output == "json":
         emit(json.dumps(builtins(data), indent=2, ensure_ascii=False))
@@ -186,38 +244,38 @@ def leading(text: str, written: Callable[[str], str] = str) -> str:
     return with_peer(text, written(context.meta[ASKED]))
 
 
-def render(*parts: RenderableType | Table) -> None:
-    """Shows tables and lines: with colours on a terminal, as plain text of full width elsewhere."""
+def render(*parts: RenderableType) -> None:
+    """Print tables and lines: in color on a terminal, and otherwise as plain text that is neither wrapped nor cut."""
+    parts = tuple("none" if isinstance(part, TableContent) and not part.row_count else part for part in parts)
     parts = tuple(leading(part, plain) if isinstance(part, str) else part for part in parts)
-    terminal = sys.stdout is not None and sys.stdout.isatty()
-    usual = not terminal or (redraws(sys.stdout) and "NO_COLOR" not in os.environ)
-    drawn = [_simply(part, terminal) if usual else None for part in parts]
-    text = _drawn(parts, terminal) if None in drawn else "\n".join(map(str, drawn))
+    if all(isinstance(part, str) for part in parts):
+        color = redraws(sys.stdout) and "NO_COLOR" not in os.environ
+        text = "\n".join(render_markup(harmless(str(part)), color=color) for part in parts)
+    else:
+        text = _render_with_rich(parts)
     lines = ["raftchaos", *(line.rstrip() for line in text.strip("\n").splitlines())]
     # a table has an empty line above and below it: between two of them one is enough
     emit("\n".join(line for before, line in itertools.pairwise(lines) if before or line), drawn=True)
 
 
-def _simply(part: RenderableType | Table, terminal: bool) -> str | None:
-    """As rich would show it; None if only rich can tell."""
-    if isinstance(part, Table):
-        return part.drawn(room(), terminal) if part.row_count else "none"
-    bare = simple(part) if isinstance(part, str) else None
-    return coloured(str(part), terminal) if bare is not None and len(bare) <= room() else None
-
-
-def _drawn(parts: Sequence[RenderableType | Table], terminal: bool) -> str:
-    """Tables and lines as rich draws them."""
+def _render_with_rich(parts: Sequence[RenderableType]) -> str:
+    """Return the text that rich draws for stdout."""
     from rich.console import Console
 
+    is_terminal = sys.stdout is not None and sys.stdout.isatty()
     buffer = io.StringIO()
-    size: Any = {"width": room(), "height": 25}  # without a height rich takes 80 columns for a dumb terminal
     console = Console(
-        file=buffer, force_terminal=terminal, highlight=False, emoji=False, soft_wrap=not terminal, **size
+        file=buffer,
+        force_terminal=is_terminal,
+        highlight=False,
+        emoji=False,
+        soft_wrap=not is_terminal,
+        width=room(),
+        height=25,  # without a height, rich ignores the width on a dumb terminal
     )
     for part in parts:
-        if isinstance(part, Table):
-            part = fitted(part.__rich__(), console) if part.row_count else "none"
+        if isinstance(part, TableContent) and console.width < UNLIMITED_WIDTH:
+            part = fitted(part.__rich__(), console)
         console.print(part)
     return buffer.getvalue()
 
@@ -232,7 +290,8 @@ def fitted(rows: rich.table.Table, console: Console) -> rich.table.Table:
         column.min_width = max(cell.maximum if column.no_wrap else cell.minimum for cell in cells)
     if Measurement.get(console, console.options.update(max_width=10_000), rows).minimum < console.width:
         return rows  # rich draws such a table one letter wider than it says
-    listed = table("", "", title=str(rows.title) if rows.title else None).__rich__()
+    listed = table("", "").__rich__()
+    listed.title = rows.title
     listed.show_header = False
     for values in zip(*(column.cells for column in rows.columns), strict=True):
         for column, value in zip(rows.columns, values, strict=True):
@@ -243,7 +302,7 @@ def fitted(rows: rich.table.Table, console: Console) -> rich.table.Table:
 def room() -> int:
     """How many letters fit on a line of the output."""
     if sys.stdout is None or not sys.stdout.isatty():
-        return PLAIN_WIDTH
+        return UNLIMITED_WIDTH
     import shutil
 
     return shutil.get_terminal_size().columns
@@ -263,12 +322,7 @@ def harmless(text: str) -> str:
 
 def plain(value: Any) -> str:
     """The same, in which square brackets are no markup."""
-    text = "-" if value is None or value == "" else harmless(str(value))
-    if "[" not in text and "\\" not in text:
-        return text  # importing rich takes longer than most questions
-    from rich.markup import escape
-
-    return escape(text)
+    return "-" if value is None or value == "" else escape_markup(harmless(str(value)))
 
 
 def spaced(name: str) -> str:

@@ -14,7 +14,7 @@ from raftchaos.model.weaknesses import look_for
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from raftchaos.cli.tables import Table
+    from raftchaos.cli.output import TableContent
     from raftchaos.model.api.tasks import (
         PlannedStep,
         PreviewAnswer,
@@ -47,7 +47,7 @@ def under_way(view: TaskRow) -> str:
     return "; ".join(filter(None, (explained(view.reason), _WAITS.get(view.status))))
 
 
-def tasks_table(tasks: Sequence[TaskRow]) -> Table:
+def tasks_table(tasks: Sequence[TaskRow]) -> TableContent:
     """A table of tasks, one row each."""
     rows = table(
         "task",

@@ -18,7 +18,6 @@ from raftchaos.cli.main import main, wanted_output
 from raftchaos.cli.options import span
 from raftchaos.cli.output import ago, plain, render, table, value_words
 from raftchaos.cli.status import summary
-from raftchaos.cli.tables import Table
 from raftchaos.cli.task_view import effect_words, seconds_active, task_exit_code, task_parts, touched
 from raftchaos.errors import NoQuorum, all_errors
 from raftchaos.model.api.analytics import Estimate, Factor, HealthScore, Impact
@@ -364,43 +363,6 @@ def test_what_is_no_span_of_time(text: str) -> None:
 def test_short_words_are_known(words: tuple[str, ...], capsys: pytest.CaptureFixture[str]) -> None:
     assert main([*words, "--help"]) == 0
     assert "Example" in capsys.readouterr().out
-
-
-def rows(*cells: tuple[str, ...], title: str | None = None) -> Table:
-    made = table("task", "status", "count", title=title, right=["count"])
-    for one in cells:
-        made.add_row(*one)
-    return made
-
-
-@pytest.mark.parametrize(
-    "parts",
-    [
-        ("submitted a-1",),
-        ("", "a  ", "", "  b", ""),
-        ("x" * 160,),
-        (":smile: 12 True 'a' http://b.c/d \\",),
-        (" ",),
-        (),
-        ("[red]no[/], [bold red]but[/] [1] [web]",),
-        (rows(("a-1", "[green]active[/]", "7"), ("b", "-", "12")), "two"),
-        (rows(("a-1", "", "7"), title="with a title"),),
-        (
-            rows(
-                ("a-1", "größer", r"\[web]"),
-            ),
-        ),
-        (rows(("a " * 60, "b " * 60, "7")),),
-    ],
-)
-def test_what_is_simple_is_shown_as_rich_shows_it(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, parts: tuple[Any, ...]
-) -> None:
-    render(*parts)
-    shown = capsys.readouterr().out
-    monkeypatch.setattr("raftchaos.cli.output._simply", lambda *_: None)
-    render(*parts)
-    assert shown == capsys.readouterr().out
 
 
 def test_what_stayed_after_a_fault_has_its_interval() -> None:
