@@ -148,7 +148,6 @@ PROXY_CONNECT: Final = 10.0  # an upstream that has taken no connection by then 
 PROXY_NEXT_ADDRESS: Final = 0.25  # an address that is silent so long gets company by the next one (RFC 8305)
 PROXY_DELAYED: Final = 8 * 1024 * 1024  # bytes a fault may hold for one direction: 100 ms at 80 MB/s
 PROXY_DELAYED_TOTAL: Final = 128 * 1024 * 1024  # of all connections; beyond it each has PROXY_BUFFER
-EDITED_BODY: Final = 1024 * 1024  # bytes of a body that a fault wants whole; a longer one passes as it is
 PROXY_SHAPED: Final = 64 * 1024  # bytes a fault may hold that slows or stops a stream: the sender shall feel it
 PROXY_PIPELINE: Final = 1_024  # requests of one connection without their answer before reading pauses
 HTTP2_STREAMS: Final = 1_024  # open streams of one connection that are followed

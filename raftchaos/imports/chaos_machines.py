@@ -20,9 +20,8 @@ def on_machines(spec: Part) -> tuple[list[Fault], dict[str, Any]]:
     where, said = _nodes(spec), spec.part(action)
     if action not in _ACTIONS:
         family = action.partition("-")[0]
-        said.lose(
-            f"{action} has no equivalent; the nearest is {_NEAREST.get(family, 'partition, which cuts a machine off')}"
-        )
+        nearest = _NEAREST.get(action) or _NEAREST.get(family, "partition, which cuts a machine off")
+        said.lose(f"{action} has no equivalent; the nearest is {nearest}")
         return [], where
     said.ignore(NeverMatters.MESH_MACHINE)
     return _ACTIONS[action](said), where
@@ -143,8 +142,6 @@ def _folder(said: Part) -> str:
     return folder
 
 
-def _dns(said: Part) -> list[Fault]:
-    return [("dns_answer", {"names": said.text("dns-domain-name", default="*"), "addresses": said.text("dns-ip")})]
 
 
 _ACTIONS: Final[dict[str, Callable[[Part], list[Fault]]]] = {
@@ -164,7 +161,6 @@ _ACTIONS: Final[dict[str, Callable[[Part], list[Fault]]]] = {
         ("network_bandwidth", {**_where(said), "kilobytesPerSecond": rate(said), "direction": "outgoing"}),
     ],
     "network-down": lambda said: [("partition", _where(said))],
-    "network-dns": _dns,
     "process": _process,
 }
 
@@ -172,7 +168,8 @@ _NEAREST: Final = {
     "clock": "clock_offset, which starts a command with another clock",
     "http": "a proxy of the node with faults such as latency or http_abort",
     "network": "`load`, which sends requests",
+    "network-dns": "dns_failure, which makes every lookup fail",
     "redis": "a fault on a proxy to the server, such as connection_refused",
     "kafka": "a fault on a proxy to the brokers, such as kafka_error",
 }
-"""By the first word of an action."""
+"""Alternatives to unsupported actions, keyed by the action or by its first word."""

@@ -215,20 +215,17 @@ def _headers(part: Part) -> dict[str, str]:
 
 
 def _dns(spec: Part, _: str) -> list[Fault]:
+    """Translate a DNSChaos that fails every lookup. Any other is reported, because dns_failure would break more."""
     action = spec.choice("action", ("error", "random", "static"))
-    if action == "static":
-        pairs = [text.partition("=") for text in spec.texts("domainIpMapping")]
-        return [("dns_answer", {"names": name, "addresses": address}) for name, _, address in pairs]
     patterns = spec.texts("patterns", "domainNamePatterns") or ["*"]
-    names = [name for name in patterns if "*" not in name.lstrip("*") and "?" not in name]
-    if names != patterns:
-        spec.leave_out(f"names are whole, or *.example.com: without {', '.join(sorted({*patterns} - {*names}))}")
-    if not names:
+    if action != "error" or "*" not in patterns:
+        spec.leave_out(
+            "wrong addresses and errors for single names have no equivalent; "
+            "the nearest is dns_failure, which makes every lookup fail"
+        )
         return []
-    if action == "random":
-        spec.decide("names are answered with 203.0.113.1, an address that nobody has, not with random ones", "action")
-        return [("dns_answer", {"names": names, "addresses": "203.0.113.1"})]
-    return [("dns_answer", {"names": names, "error": "servfail"})]
+    spec.decide("lookups fail because the name server is unreachable, not with SERVFAIL", "action")
+    return [("dns_failure", {"mode": "refused"})]
 
 
 _NETWORK_ACTIONS: Final = ("netem", "delay", "loss", "duplicate", "corrupt", "reorder", "partition", "bandwidth")

@@ -12,7 +12,6 @@ from msgspec import Struct
 from raftchaos import limits
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.fitting import Tell, fitted
-from raftchaos.model.former_names import in_new_words
 from raftchaos.model.parameters import WHERE
 from raftchaos.model.part import words_of
 from raftchaos.model.problem_text import format_choices
@@ -54,8 +53,6 @@ def scenario_faults(use: Use, faults: Sequence[object], *, in_pods: bool = False
             continue  # told by the check of the document's form
         path = (*use.path, index)
         type_, parameters = fault["type"], fault.get("parameters", {})
-        if isinstance(parameters, Mapping):
-            type_, parameters = in_new_words(type_, parameters)
         if type_ not in FAULTS:
             use.problems.add(
                 use.origin,
@@ -83,8 +80,6 @@ def step_faults(use: Use, step: Mapping[str, Any], scenarios: Scenarios) -> tupl
     name, inline, parameters = step.get("scenario"), step.get("faults"), step.get("parameters", {})
     if not (isinstance(inline, list) or (isinstance(name, str) and name)) or not isinstance(parameters, Mapping):
         return None  # told by the check of the document's form
-    if name not in scenarios:
-        name, parameters = in_new_words(str(name), parameters)
     path = (*use.path, "parameters")
     before = len(use.problems.found)
     own = with_values(use, path, parameters)

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from raftchaos import limits
 from raftchaos.proxy.commands import Ending
 from raftchaos.proxy.http1 import Body, ChunkedBody
 
@@ -80,8 +79,6 @@ class Edit:
 
     reads_body = False
     """It has a `body`; else the body passes as it came, its framing too."""
-    wants_all = False
-    """It has a `rewrite`: the message is held until all of its body is there."""
 
     def __init__(self) -> None:
         self.ending: Ending | None = None
@@ -101,26 +98,21 @@ class Edit:
     def end(self) -> None:
         """All of the body has come."""
 
-    def rewrite(self, head: Head, body: bytes) -> bytes:
-        """Another body in place of this one; may change the head too, whose length is set afterwards."""
-        return body
 
 
 class EditedMessage:
-    """One message on its way through the edits of several faults. Those that want all of it come first."""
+    """One message on its way through the edits of several faults."""
 
-    __slots__ = ("_edits", "_head", "_held", "_in", "_over", "_rewriters", "_spans", "ending")
+    __slots__ = ("_edits", "_head", "_in", "_over", "_spans", "ending")
 
     def __init__(self, edits: Sequence[Edit], body: Body | None) -> None:
         """`body` finds the end of the received body; None if there is none. It is used up here."""
-        self._edits = [edit for edit in edits if not edit.wants_all]
-        self._rewriters = [edit for edit in edits if edit.wants_all and body is not None]
-        self._in = body if self._rewriters or any(edit.reads_body for edit in self._edits) else None
+        self._edits = edits
+        self._in = body if any(edit.reads_body for edit in self._edits) else None
         self._spans: list[tuple[int, int]] = []
         if isinstance(self._in, ChunkedBody):
             self._in.spans = self._spans
         self._head = Head(b"\r\n\r\n")
-        self._held = bytearray()  # the body, while it is unknown whether it will arrive completely
         self._over = False
         self.ending: Ending | None = None
         """The connection ends so, after what has come out."""
@@ -133,9 +125,6 @@ class EditedMessage:
     def start(self, raw: bytes) -> bytes:
         """The head to send on, and the part of the body that can follow at once."""
         self._head = Head(raw)
-        return b"" if self._rewriters else self._start()
-
-    def _start(self) -> bytes:
         for edit in self._edits:
             edit.head(self._head)
         if self._in is None:
@@ -155,29 +144,6 @@ class EditedMessage:
         if isinstance(self._in, ChunkedBody):
             data = b"".join(data[a:b] for a, b in self._spans)
             self._spans.clear()
-        if not self._rewriters:
-            return self._passed(data, end)
-        self._held += data
-        if len(self._held) > limits.EDITED_BODY:
-            return self.release(end=end)
-        return self._rewritten() if end else b""
-
-    def _rewritten(self) -> bytes:
-        body = bytes(self._held)
-        for edit in self._rewriters:
-            body = edit.rewrite(self._head, body)
-        self._head.set_length(len(body))
-        self._rewriters = []
-        return self._start() + self._passed(body, end=True)
-
-    def release(self, *, end: bool = False) -> bytes:
-        """Returns what is held, unchanged: it is too much, or no more will come."""
-        if not self._rewriters:
-            return b""
-        self._rewriters = []
-        return self._start() + self._passed(bytes(self._held), end)
-
-    def _passed(self, data: bytes, end: bool) -> bytes:
         for edit in self._edits:
             data = edit.body(data) if data else b""
             if end:

@@ -173,10 +173,6 @@ class HelperFault(CatalogueFault[P], Generic[P]):
         assert load.effect is not None
         return load.effect
 
-    def has_helper(self, key: str, target: str) -> bool:
-        """Whether the helper of one use runs."""
-        load = self._loads.get((key, target))
-        return load is not None and load.effect is None and load.process is not None and load.process.poll() is None
 
     async def renew(self, lease_end: float) -> None:
         """Send the new end of the lease to every helper."""

@@ -22,7 +22,7 @@ PER_REQUEST: Final = ("blackhole", "grpc", "http_abort", "http_error", "http_mod
 """The types that a ticket can name: they are injected into one request or call."""
 IN_TURNS: Final = (
     *PER_REQUEST,
-    *("bandwidth", "corrupt", "graphql", "kafka_error", "limit_data", "limit_time", "mysql_error"),
+    *("bandwidth", "corrupt", "kafka_error", "limit_data", "limit_time", "mysql_error"),
     *("postgresql_error", "rate_limit", "redis_error", "slicer", "slow_close", "websocket"),
 )
 """The types that everybody can get. Missing are those that act before a connection is there."""

@@ -205,12 +205,10 @@ def push(host: str, port: int, seconds: float) -> float:
         return statistics.median((b[1] - a[1]) / (b[0] - a[0]) for a, b in long)
 
 
-def ask_dns(
-    server: str, name: str, kind: int = 1, timeout: float = 0.5, tcp: bool = False, source_port: int = 0
-) -> dict[str, Any]:
+def ask_dns(server: str, name: str, timeout: float = 0.5, tcp: bool = False) -> dict[str, Any]:
     """One question; its code and the addresses that were answered."""
     words = b"".join(bytes([len(word)]) + word.encode() for word in name.split("."))
-    question = b"\x12\x34\x01\x00\x00\x01" + bytes(6) + words + b"\0" + struct.pack(">HH", kind, 1)
+    question = b"\x12\x34\x01\x00\x00\x01" + bytes(6) + words + b"\0" + struct.pack(">HH", 1, 1)
     try:
         if tcp:
             with socket.create_connection((server, 53), timeout) as connection:
@@ -219,8 +217,6 @@ def ask_dns(
         else:
             with socket.socket(family_of(server), socket.SOCK_DGRAM) as sock:
                 sock.settimeout(timeout)
-                if source_port:
-                    sock.bind(("", source_port))
                 sock.connect((server, 53))
                 sock.send(question)
                 answer = sock.recv(4096)
@@ -230,9 +226,9 @@ def ask_dns(
     at = len(question)
     addresses = []
     for _ in range(count):
-        kind_of, _, _, size = struct.unpack(">HHIH", answer[at + 2 : at + 12])
+        _, _, _, size = struct.unpack(">HHIH", answer[at + 2 : at + 12])
         data = answer[at + 12 : at + 12 + size]
-        addresses.append(socket.inet_ntop(socket.AF_INET if kind_of == 1 else socket.AF_INET6, data))
+        addresses.append(socket.inet_ntop(socket.AF_INET, data))
         at += 12 + size
     return {"code": answer[3] & 15, "addresses": addresses}
 

@@ -31,12 +31,11 @@ class Wire:
             "packet_reject": {"hosts": SIX, "ports": PORT},
             "network_bandwidth": {"hosts": FOUR, "ports": PORT + 2, "interface": "wire", "kilobytesPerSecond": 100},
             "dns_failure": {"servers": SIX},
-            "dns_answer": {"names": "*", "addresses": "203.0.113.1", "servers": FOUR},
         }
 
     def on(self) -> set[str]:
         """The faults that are on, as a stranger sees them."""
-        asked = {server: self.hosts.measure("ask_dns", server=server, name="a.test") for server in (FOUR, SIX)}
+        lookup = self.hosts.measure("ask_dns", server=SIX, name="a.test")
         rate = self.hosts.measure("push", host=FOUR, port=PORT, seconds=1.0)
         found = self.hosts.measure("datagrams", host=FOUR, port=PORT, count=40, timeout=0.2)
         seen = {
@@ -44,8 +43,7 @@ class Wire:
             "packet_loss": found["back"] < found["sent"],
             "packet_reject": self._says("ConnectionRefusedError", SIX),
             "network_bandwidth": rate < 1_000_000,
-            "dns_failure": asked[SIX].get("error") == "TimeoutError",
-            "dns_answer": asked[FOUR].get("addresses") == ["203.0.113.1"],
+            "dns_failure": lookup.get("error") == "TimeoutError",
         }
         return {name for name, on in seen.items() if on}
 

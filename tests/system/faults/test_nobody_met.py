@@ -21,7 +21,6 @@ from tests.unit.proxy.proxy_world import World
 
 FOUR = TwoHosts.THERE[0]
 ON_THE_WAY: dict[str, dict[str, Any]] = {
-    "dns_answer": {"names": "*", "error": "nxdomain", "servers": [FOUR]},
     "dns_failure": {"servers": [FOUR]},
     "network_bandwidth": {"hosts": FOUR},
     "network_delay": {"hosts": FOUR, "delayMs": 100},

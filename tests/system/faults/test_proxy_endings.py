@@ -36,7 +36,6 @@ FELT: dict[str, dict[str, Any]] = {
     "limit_time": {"limitMs": 0.0},
     "corrupt": {"rate": 0.1},
     "connection_limit": {"maxConnections": 0},
-    "graphql": {"nullField": "a"},
     "http_abort": {"afterBytes": 5},
     "http_modify": {"setHeaders": {"X-New": "1"}, "keepBytes": 5},
     "rate_limit": {"requestsPerSecond": 0.001, "burst": 1},

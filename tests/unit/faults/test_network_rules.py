@@ -13,9 +13,7 @@ import pytest
 from raftchaos import limits
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.network import guard, names, places, queues
-from raftchaos.faults.network.dns import Question, Replacement, matches, parse, replaced
 from raftchaos.faults.network.names import look_up_now
-from raftchaos.faults.network.redirect import redirect_text
 from raftchaos.faults.network.rules import (
     Deed,
     Traffic,
@@ -253,79 +251,18 @@ def test_the_ports_of_the_cluster_on_loopback_count() -> None:
 # ---- names
 
 
-def question(name: str, kind: int = 1, flags: int = 0x0100) -> bytes:
-    words = b"".join(bytes([len(word)]) + word.encode() for word in name.split(".") if word)
-    return struct.pack(">HHHHHH", 7, flags, 1, 0, 0, 0) + words + b"\0" + struct.pack(">HH", kind, 1)
 
 
-def asked(name: str, kind: int = 1) -> Question:
-    found = parse(question(name, kind))
-    assert found is not None
-    return found
 
 
-def test_questions_are_read() -> None:
-    found = asked("DB.Example.COM", 28)
-    assert (found.number, found.name, found.kind) == (7, "db.example.com", 28)
-    assert asked("").name == ""
 
 
-@pytest.mark.parametrize(
-    "message",
-    [
-        b"",
-        question("a.test")[:-3],
-        question("a.test", flags=0x8180),
-        question("a.test", flags=0x2800),
-        b"\0\7\1\0\0\1" + bytes(6) + b"\xc0\x0c\0\1\0\1",
-        b"\0\7\1\0\0\1" + bytes(6) + b"\x3fabc",
-        b"\0\7\1\0\0\2" + bytes(6) + b"\0\0\1\0\1",
-    ],
-)
-def test_what_is_no_question_is_passed_on(message: bytes) -> None:
-    assert parse(message) is None
 
 
-def test_patterns_of_names() -> None:
-    assert matches("DB.test.", ["db.test"])
-    assert matches("a.b.test", ["*.test"])
-    assert not matches("test", ["*.test"])
-    assert not matches("notest", ["*.test", "test"])
-    assert matches("", ["*"])
 
 
-def test_answers() -> None:
-    by = Replacement(("db.test",), ("203.0.113.1", "203.0.113.2", "2001:db8::1"), "", 5)
-    four = replaced(asked("db.test"), by)
-    assert four is not None
-    assert four[:12] == struct.pack(">HHHHHH", 7, 0x8180, 1, 2, 0, 0)
-    assert four.endswith(b"\xc0\x0c\0\1\0\1\0\0\0\5\0\4" + bytes([203, 0, 113, 2]))
-    six = replaced(asked("db.test", 28), by)
-    assert six is not None
-    assert six.endswith(ipaddress.ip_address("2001:db8::1").packed)
-    https = replaced(asked("db.test", 65), by)
-    assert https is not None
-    assert struct.unpack(">H", https[6:8]) == (0,)
-    assert replaced(asked("db.test", 15), by) is None, "its mail servers"
-    assert replaced(asked("other.test"), by) is None
-    for error, code in (("nxdomain", 3), ("servfail", 2), ("refused", 5)):
-        wrong = replaced(asked("db.test", 15), Replacement(("*",), (), error, 0))
-        assert wrong is not None
-        assert wrong[3] & 15 == code
-    assert replaced(asked("db.test"), Replacement(("*",), (), "timeout", 0)) == b""
 
 
-def test_questions_are_turned_without_connection_tracking() -> None:
-    said = redirect_text("t", "u", "c", [("10.0.0.53", 40_001), ("fe80::53%eth0", 40_002)], 3.0).splitlines()
-    lines = [line.split(maxsplit=5)[-1] for line in said if line.startswith("add rule")]
-    assert (
-        "meta nfproto @u.live ip daddr 10.0.0.53 udp dport 53 notrack ip daddr set 127.0.0.1 udp dport set 40001"
-        in lines
-    )
-    assert "ip6 saddr ::1 tcp sport 40002 notrack ip6 saddr set fe80::53 tcp sport set 53" in lines
-    turned = [line for line in lines if "dport set" in line or "sport set" in line]
-    assert len(turned) == 8
-    assert all("notrack" in line for line in turned)
 
 
 def test_a_name_that_no_resolver_answers_for_is_unknown_in_time(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from raftchaos.clock import SystemClock
 from raftchaos.errors import InjectionFailed
-from raftchaos.faults import dns_answer, pod_ports
+from raftchaos.faults import pod_ports
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.network import places, where
 from raftchaos.faults.network.places import CommandFailed, Place
@@ -129,27 +129,6 @@ def test_the_kubelets_probes_are_spared_unless_the_experiment_means_them(data_di
         assert (fault._pods.spared(target), fault.foretell(fault.decode({}), target)) == (spared, told)
 
 
-async def test_nor_from_its_answers_to_lookups(
-    data_dir: Path, monkeypatch: pytest.MonkeyPatch, reached: list[int]
-) -> None:
-    async def inject(*_: object) -> None:
-        pass
-
-    monkeypatch.setattr(HelperFault, "inject", inject)
-    monkeypatch.setattr(HelperFault, "has_helper", lambda *_: True)
-    host = Host(proxy=ProxyProcess(data_dir / "proxy", SystemClock()), data_dir=data_dir)
-    fault, said, now = (
-        dns_answer.make(host),
-        {"names": ["shop.example"], "addresses": ["192.0.2.1"]},
-        SystemClock().boot(),
-    )
-    for number in (1, 2):
-        (target,) = fault.resolve(fault.decode(said), NodeContext("node-1", (), pods=pods_of(number)))
-        fault.undo_steps("run#0", target)
-        await fault.inject("run#0", target, fault.decode(said), 1, now + 10)
-    with pytest.raises(InjectionFailed, match="no answer in time"):
-        await fault.renew(now + 20)
-    assert reached == [2]
 
 
 def test_pods_whose_names_are_cut_do_not_share_a_proxy(data_dir: Path, reached: list[int]) -> None:

@@ -47,8 +47,8 @@ def _lost(text: str) -> str:
         ("NetworkChaos", {"action": "partition", "direction": "from"}, [("partition", {"direction": "incoming"})]),
         (
             "DNSChaos",
-            {"action": "error", "patterns": ["db.shop"]},
-            [("dns_answer", {"names": ["db.shop"], "error": "servfail"})],
+            {"action": "error"},
+            [("dns_failure", {"mode": "refused"})],
         ),
         (
             "HTTPChaos",
@@ -211,6 +211,13 @@ def test_packets_that_arrive_are_not_late(direction: str, told: bool) -> None:
     target = {"mode": "all", "selector": {"namespaces": ["shop"], "labelSelectors": {"app": "db"}}}
     text = _mesh("NetworkChaos", action="delay", delay={"latency": "1s"}, direction=direction, target=target)
     assert ("not those that arrive" in _lost(text)) is told
+
+
+@pytest.mark.parametrize("spec", [{"action": "error", "patterns": ["db.shop"]}, {"action": "random"}])
+def test_a_narrower_dns_fault_does_not_become_a_failure_of_every_lookup(spec: dict[str, Any]) -> None:
+    text = _mesh("DNSChaos", **spec)
+    assert imported(text).documents == []
+    assert "the nearest is dns_failure" in _lost(text)
 
 
 def test_a_load_of_nothing_is_no_load() -> None:

@@ -12,7 +12,6 @@ LOADS: Final = {
     "memory_pressure": "raftchaos.faults.resources.loads.memory:MemoryLoad",
     "disk_fill": "raftchaos.faults.resources.loads.disk_space:DiskSpaceLoad",
     "disk_io_load": "raftchaos.faults.resources.loads.disk_io:DiskIoLoad",
-    "dns_answer": "raftchaos.faults.network.resolver:DnsAnswerLoad",
     "file_descriptors": "raftchaos.faults.resources.loads.descriptors:DescriptorLoad",
 }
 

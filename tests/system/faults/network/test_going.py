@@ -94,11 +94,11 @@ async def test_an_interface_that_was_renamed_meanwhile_loses_its_queue(hosts: Tw
     hosts.run("ip", "link", "set", "thread", "name", "wire")
 
 
-@pytest.mark.parametrize("name", ["partition", "network_bandwidth", "dns_answer"])
+@pytest.mark.parametrize("name", ["partition", "network_bandwidth"])
 async def test_a_namespace_has_one_name_in_targets_however_it_is_found(
     hosts: TwoHosts, make: Make, tmp_path: Path, name: str
 ) -> None:
-    wanted = {"names": "a.test", "error": "nxdomain"} if name == "dns_answer" else {"hosts": FOUR, "interface": "wire"}
+    wanted = {"hosts": FOUR, "interface": "wire"}
     by_process = make(name, namespace={"pid": hosts.inside().pid}, **wanted)
     assert make(name, **wanted).resolve() == by_process.resolve()
     wanted.pop("interface", None)
@@ -107,19 +107,17 @@ async def test_a_namespace_has_one_name_in_targets_however_it_is_found(
         assert len({OneFault(name, {**wanted, **one}, tmp_path).resolve() for one in own}) == 1
 
 
-@pytest.mark.parametrize("name", ["partition", "dns_answer"])
 async def test_the_network_of_each_pod_is_a_target(
-    hosts: TwoHosts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+    hosts: TwoHosts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    wanted = {"names": "a.test", "error": "nxdomain"} if name == "dns_answer" else {}
     pids = {"a": hosts.inside().pid, "b": hosts.inside(hosts.there).pid, "node": os.getpid()}
     monkeypatch.setattr(pods, "processes_of", lambda pod: frozenset({pids[pod.name]}))
     two = NodeContext("here", (), pods=tuple(Pod("shop", one, f"uid-{one}", "web", "here") for one in ("a", "b")))
-    found = OneFault(name, wanted, tmp_path, node=two).resolve()
+    found = OneFault("partition", {}, tmp_path, node=two).resolve()
     assert [target.partition(",")[0] for target in found] == ["network:pod=shop/a", "network:pod=shop/b"]
     own = NodeContext("here", (), pods=(Pod("shop", "node", "uid", "web", "here"),))
     with pytest.raises(Refused, match="the pod shop/node uses the network of its node"):
-        OneFault(name, wanted, tmp_path, node=own).resolve()
+        OneFault("partition", {}, tmp_path, node=own).resolve()
 
 
 # ---- bad input: nothing is changed

@@ -1,4 +1,4 @@
-"""The faults of HTTP, WebSocket and GraphQL, as clients and servers of others see them."""
+"""The faults of HTTP and WebSocket, as clients and servers of others see them."""
 
 from __future__ import annotations
 
@@ -111,7 +111,7 @@ async def test_the_same_users_are_in_the_sample_at_every_proxy(world: World) -> 
     assert 8 < sum(found[0]) < 35
 
 
-# ---- WebSocket and GraphQL, with a server and a client of others
+# ---- WebSocket, with a server and a client of others
 
 
 async def chat(asked: web.Request) -> web.StreamResponse:
@@ -124,12 +124,6 @@ async def chat(asked: web.Request) -> web.StreamResponse:
     return socket
 
 
-async def cart(asked: web.Request) -> web.StreamResponse:
-    """Answers a GraphQL operation, compressed if the client takes that."""
-    name = (await asked.json())["operationName"]
-    answer = web.json_response({"data": {"cart": {"total": 12, "of": name}}})
-    answer.enable_compression()
-    return answer
 
 
 async def tokens(asked: web.Request) -> web.StreamResponse:
@@ -152,7 +146,6 @@ async def app(world: World) -> AsyncIterator[tuple[web.Application, str]]:
     made[CODES] = []
     made.router.add_get("/chat", chat)
     made.router.add_get("/tokens", tokens)
-    made.router.add_post("/graphql", cart)
     async with TestServer(made) as server:
         with listen_on("127.0.0.1:0") as sock:
             address = format_address(*sock.getsockname())
@@ -227,20 +220,3 @@ async def test_both_ends_of_a_websocket_get_the_close_code(world: World, app: tu
     assert (await world.process.revert(run))["touched"] == 1
 
 
-async def test_graphql_by_operation(world: World, app: tuple[web.Application, str]) -> None:
-    async def ask(session: ClientSession, name: str) -> object:
-        question = {"operationName": name, "query": f"query {name} {{ cart {{ total }} }}"}
-        async with session.post(f"http://{app[1]}/graphql", json=question) as answer:
-            return await answer.json()
-
-    whole = {"data": {"cart": {"total": 12, "of": "Other"}}}
-    async with http_session() as session:
-        for parameters, expected in (
-            ({"message": "no"}, {"data": None, "errors": [{"message": "no"}]}),
-            ({"nullField": "cart.total"}, {"data": {"cart": {"total": None, "of": "Cart"}}}),
-        ):
-            run = await inject(world, "graphql", "app", operation="Cart", **parameters)
-            assert await ask(session, "Cart") == expected
-            assert await ask(session, "Other") == whole
-            assert (await world.process.revert(run))["touched"] == 1
-        assert await ask(session, "Other") == whole

@@ -123,14 +123,6 @@ def test_what_takes_the_place_of_a_deleted_pod_gets_its_fault(shop: PodShop, pod
     shop.wait_served("web", 2)
 
 
-def test_names_have_other_addresses_in_one_pod(shop: PodShop) -> None:
-    task = shop.submit(step("dns_answer", names="db.test", addresses="192.0.2.7", servers="192.0.2.53"))
-    chosen = shop.wait_on(task)
-    ask = ("busybox", "nslookup", "db.test", "192.0.2.53")
-    (pod,) = (one for name, one in shop.pods("web").items() if f"{NAMESPACE}/{name}" == chosen)
-    assert "192.0.2.7" in shop.run(pod, *ask)
-    shop.end(task)
-    assert "192.0.2.7" not in shop.run(pod, *ask)
 
 
 def test_a_killed_container_starts_again(shop: PodShop) -> None:

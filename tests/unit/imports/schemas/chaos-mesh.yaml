@@ -116,7 +116,7 @@ spec:
     headers: !or [[[a, b]], [[a, c]]]
 ---
 kind: DNSChaos
-spec: {action: !or [error, random], patterns: !or [[a.example], [b.example]]}
+spec: {action: !or [error, random], patterns: !or [["*"], [b.example]]}
 ---
 kind: IOChaos
 spec: {action: !or [latency, fault], delay: !or [1s, 2s], volumePath: !or [/a, /b]}
