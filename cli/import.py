@@ -23,9 +23,8 @@ _LOST: Final = 4
 def command(files: tuple[Path, ...], output: str) -> None:
     """Print the experiments of other tools as documents of raftchaos.
 
-    FILES are experiments of the Chaos Toolkit, resources of Chaos Mesh and Litmus, orchestrations of mockforge.io, or
-    configurations of toxiproxy. What cannot be carried over is listed on standard error, with its line and the nearest
-    equivalent; the exit code is then 4.
+    FILES are resources of Chaos Mesh, orchestrations of mockforge.io, or configurations of toxiproxy. What cannot be
+    carried over is listed on standard error, with its line and the nearest equivalent; the exit code is then 4.
 
     \b
     Example:

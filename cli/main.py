@@ -60,7 +60,7 @@ MORE: dict[str, str] = {
     "scenario": "List and show the experiments that come with raftchaos.",
     "freeze": "Add, list and remove times in which no experiment starts.",
     "template": "Print an example document to start from.",
-    "import": "Translate experiments of Chaos Toolkit, Chaos Mesh, Litmus and toxiproxy.",
+    "import": "Translate experiments of Chaos Mesh, mockforge.io and toxiproxy.",
     "analytics": "Show anomalies, trends, forecasts and health.",
     "mcp": "Serve the Model Context Protocol, for assistants.",
     "operator": "Run experiments that are defined as Kubernetes resources.",

@@ -142,8 +142,6 @@ def _folder(said: Part) -> str:
     return folder
 
 
-
-
 _ACTIONS: Final[dict[str, Callable[[Part], list[Fault]]]] = {
     "stress-cpu": busy,
     "stress-mem": lambda said: [("memory_pressure", held(said))],

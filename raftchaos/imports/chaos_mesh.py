@@ -8,12 +8,12 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from raftchaos.imports.chaos_machines import busy, held, independent, on_machines, rate
-from raftchaos.imports.commands import done_by
 from raftchaos.imports.experiment import DEFAULT_SECONDS, ONCE, Experiment, Fault, direction, often, patience
 from raftchaos.imports.foreign import Part
 from raftchaos.imports.http_requests import statuses
 from raftchaos.imports.never_matters import NeverMatters
 from raftchaos.imports.pods import chosen, named, on_port, other_ends
+from raftchaos.imports.stress_ng import translate_stressors
 from raftchaos.imports.units import seconds as interval_of
 from raftchaos.imports.units import whole
 
@@ -134,10 +134,7 @@ def _pods(spec: Part, _: str) -> list[Fault]:
 def _stress(spec: Part, _: str) -> list[Fault]:
     if free := spec.text("stressngStressors"):  # takes the place of the others
         spec.approximate("`stressngStressors` takes its place, there and here", "stressors")
-        done = done_by(["stress-ng", *free.split()])
-        if done is None:
-            spec.leave_out(f"{free!r} has no equivalent; the nearest are cpu_load, memory_pressure and disk_io_load")
-        return done.reported(spec).faults if done else []
+        return _stress_ng(spec, free)
     faults: list[Fault] = []
     stressors = spec.part("stressors")
     cpu, memory = stressors.part("cpu"), stressors.part("memory")
@@ -146,6 +143,15 @@ def _stress(spec: Part, _: str) -> list[Fault]:
     if "size" in memory or "workers" in memory:
         faults.append(("memory_pressure", held(memory)))
     memory.only("oomScoreAdj", 0, otherwise="which process the kernel kills first is not changed")
+    return faults
+
+
+def _stress_ng(spec: Part, arguments: str) -> list[Fault]:
+    faults, untranslated = translate_stressors(arguments)
+    if not faults:
+        spec.leave_out(f"{arguments!r} has no equivalent; the nearest are cpu_load, memory_pressure and disk_io_load")
+    elif untranslated:
+        spec.leave_out(f"of the command, {' '.join(untranslated)[:80]!r} is not carried over")
     return faults
 
 

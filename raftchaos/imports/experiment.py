@@ -29,7 +29,7 @@ _RECOVERS: Final = 60  # seconds that a service has for it, and at least one ans
 _IN_A_ROW: Final = 100  # answers that a probe may count at most
 _HICCUP: Final = 600  # seconds that a probe may tolerate at most
 _DIRECTIONS: Final = {"to": "outgoing", "from": "incoming", "both": "both"}
-_IN_LIST: Final = re.compile(r"spec\.(steps|steadyState|hooks|load|assertions)\[(\d+)\]")
+_IN_LIST: Final = re.compile(r"spec\.(steps|steadyState|hooks)\[(\d+)\]")
 
 ONCE: Final = [name for name, fault in FAULTS.items() if fault.kind == "oneShot"]
 
@@ -62,13 +62,9 @@ class Experiment:
     description: str = ""
     effects: list[Effect] = field(default_factory=list)
     steady_state: list[dict[str, Any]] = field(default_factory=list)
-    deadlines: list[tuple[dict[str, Any], float]] = field(default_factory=list)
-    """Probes of the steady state, each with the seconds after the last fault within which it must hold again."""
     hooks: list[dict[str, Any]] = field(default_factory=list)
     spec: dict[str, Any] = field(default_factory=dict)
     """Further fields."""
-    variables: dict[str, Any] = field(default_factory=dict)
-    """Those that expressions may name."""
 
     def add(self, name: str, faults: list[Fault], start: float, seconds: float, where: Mapping[str, Any]) -> None:
         """Faults from `start` on. A namespace and the values of labels may be lists: then once for each."""
@@ -125,10 +121,7 @@ class Experiment:
             return [self._literal(inner) for inner in value]
         if not isinstance(value, str):
             return value
-        value = value.replace("{{", "{{ '{' }}{")
-        for name in sorted(self.variables, key=len, reverse=True):
-            value = value.replace(stand_in(name), f"{{{{ {name} }}}}")
-        return value
+        return value.replace("{{", "{{ '{' }}{")
 
     def _document(self, source: Part, effects: list[Effect], number: int) -> dict[str, Any] | None:
         nodes = effects[0].where.get("targetNodes")
@@ -137,18 +130,11 @@ class Experiment:
         lasts = (max if "stepsInParallel" in steps else sum)(times) * self.spec.get("maxIterations", 1)
         late = {"deadlineSeconds": whole(min(lasts + _SPARE, limits.DEADLINE))} if lasts + _RECOVERS > _SPARE else {}
         probes = _named(_in_time(_without_empty(self.steady_state), sum(times), source))
-        claims = [
-            {"probe": named["name"], "recoversWithinSeconds": seconds}
-            for named, probe in zip(probes, self.steady_state, strict=True)
-            for which, seconds in self.deadlines
-            if which is probe
-        ]
         spec = {
             "description": self.description[: limits.REASON],
             "targetNodes": nodes,
             **self.spec,
             "steadyState": probes,
-            "assertions": claims,
             "hooks": _named(_without_empty(self.hooks)),
             "safety": late,
             **steps,
@@ -160,9 +146,6 @@ class Experiment:
             "metadata": {"name": name},
             "spec": {name: self._literal(value) for name, value in spec.items() if value not in ("", [], {}, None)},
         }
-        said = json.dumps(spec)
-        if variables := {name: value for name, value in self.variables.items() if stand_in(name) in said}:
-            document["spec"] = {"variables": variables, **document["spec"]}
         apart = json.loads(json.dumps(document))  # nothing in it is there twice, which YAML would write as an alias
         return _valid(apart, source)
 
@@ -221,11 +204,6 @@ def _in_time(probes: list[dict[str, Any]], lasts: float, source: Part) -> list[d
 
 def _once(effects: list[Effect]) -> bool:
     return all(effect.once for effect in effects)
-
-
-def stand_in(variable: str) -> str:
-    """A word for the value of a variable, which can be part of any name, until the document is written."""
-    return f"set-{name_of(variable)}"
 
 
 def name_of(text: str) -> str:

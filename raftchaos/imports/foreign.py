@@ -14,7 +14,6 @@ from typing import Any, Final, TypeVar
 import yaml
 
 from raftchaos import limits
-from raftchaos.errors import InvalidDocument
 from raftchaos.imports.never_matters import ALL, NeverMatters
 from raftchaos.imports.units import number, percentage, seconds, size
 from raftchaos.model.problems import WHOLE, Path, Problem, invalid, path_text, shown
@@ -60,9 +59,7 @@ class Place:
     file: str
     node: yaml.Node
     remarks: Remarks
-    above: int = 0
-    """Lines of the file above the text that the document is in."""
-    _found: dict[yaml.Node, dict[object, yaml.Node]] = field(default_factory=dict)
+    _found: dict[yaml.Node, dict[str | int, yaml.Node]] = field(default_factory=dict)
     """What is in a node, once it was looked for: a long list may have a remark for each item."""
 
     def lost(self, path: Path, text: str) -> None:
@@ -92,13 +89,12 @@ class Place:
         node = self.node
         for part in path:
             if node not in self._found:
-                inside = _inside(node)
-                self._found[node] = {**{_called(inner, name): inner for name, inner in inside}, **dict(inside)}
+                self._found[node] = dict(_inside(node))
             node = self._found[node].get(part, node)
         return node
 
     def _remark(self, path: Path, text: str) -> Remark:
-        return Remark(self.file, self.above + self.at(path).start_mark.line + 1, path_text(path), text)
+        return Remark(self.file, self.at(path).start_mark.line + 1, path_text(path), text)
 
 
 class Part:
@@ -192,36 +188,8 @@ class Part:
         path = (*self.path, name) if name else self.path
         return [self._part(item, (*path, index)) for index, item in enumerate(items)]
 
-    def groups(self, name: str) -> list[list[Part]]:
-        """The mappings of a list of lists."""
-        outer = self._read((name,), lambda value: value if isinstance(value, list) else None, "a list") or []
-        lists = [inner if isinstance(inner, list) else [inner] for inner in outer]
-        return [
-            [self._part(item, (*self.path, name, first, second)) for second, item in enumerate(inner)]
-            for first, inner in enumerate(lists)
-        ]
-
-    def pairs(self, name: str) -> Part:
-        """A list of `{name, value}` as a mapping; of two with one name the last counts."""
-        return self._part(
-            {one.text("name"): one.take("value", "default") for one in self.parts(name)}, (*self.path, name)
-        )
-
-    def inner(self, name: str) -> list[Part]:
-        """The documents that a text holds, as workflows carry others."""
-        node = self._place.at((*self.path, name))
-        block = isinstance(node, yaml.ScalarNode) and node.style in ("|", ">")  # which begins in the next line
-        try:
-            above = self._place.above + node.start_mark.line + block
-            found = read(self.text(name), self._place.file, self._place.remarks, above)
-        except InvalidDocument as error:
-            self.leave_out(error.message.splitlines()[-1].strip())
-            return []
-        self._inner += found
-        return found
-
-    def fill(self, change: Callable[[str, str], Any]) -> None:
-        """Puts another value in the place of each text; `change` gets it with the name of its field."""
+    def fill(self, change: Callable[[str], str]) -> None:
+        """Replace every text in the remaining fields with the result of `change`."""
         self._left = _each_text(self._left, change)
 
     def _part(self, data: object, path: Path) -> Part:
@@ -280,8 +248,8 @@ class Part:
         self._inner.clear()
 
 
-def read(text: str, file: str, remarks: Remarks, above: int = 0) -> list[Part]:
-    """The documents of a text, JSON or YAML, `above` being the lines of the file above it. Raises InvalidDocument."""
+def read(text: str, file: str, remarks: Remarks) -> list[Part]:
+    """The documents of a text, JSON or YAML. Raises InvalidDocument."""
     if text.lstrip()[:1] in ("{", "["):
         text = text.replace("\t", " ")  # JSON may be indented with tabs, YAML not; within texts it has none
     documents: list[Part] = []
@@ -294,7 +262,7 @@ def read(text: str, file: str, remarks: Remarks, above: int = 0) -> list[Part]:
                 node = loader.get_node()
                 data = budget.plain(loader.construct_document(node))
                 if data is not None:
-                    documents += _documents(data, Place(file, node, remarks, above))
+                    documents += _documents(data, Place(file, node, remarks))
         finally:
             loader.dispose()
     except yaml.YAMLError as error:
@@ -372,18 +340,12 @@ def _plain(value: object) -> str:
     return str(value if number(value) is None else number(value)).lower()
 
 
-def _called(node: yaml.Node, index: str | int) -> str | None:
-    """The `name` of an item of a list."""
-    named = dict(_inside(node)).get("name") if isinstance(index, int) else None
-    return named.value if isinstance(named, yaml.ScalarNode) else None
-
-
-def _each_text(value: Any, change: Callable[[str, str], Any], field_: str = "") -> Any:
+def _each_text(value: Any, change: Callable[[str], str]) -> Any:
     if isinstance(value, Mapping):
-        return {name: _each_text(inner, change, name) for name, inner in value.items()}
+        return {name: _each_text(inner, change) for name, inner in value.items()}
     if isinstance(value, list):
-        return [_each_text(inner, change, field_) for inner in value]
-    return change(value, field_) if isinstance(value, str) else value
+        return [_each_text(inner, change) for inner in value]
+    return change(value) if isinstance(value, str) else value
 
 
 def _name(key: object) -> str:

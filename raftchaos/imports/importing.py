@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Any, Final
 
-from raftchaos.imports import argo, chaos_mesh, chaos_toolkit, chaos_workflow, litmus, orchestrations, toxiproxy
+from raftchaos.imports import chaos_mesh, chaos_workflow, orchestrations, toxiproxy
 from raftchaos.imports.foreign import Part, Remarks, read
 from raftchaos.imports.never_matters import NeverMatters
 from raftchaos.model.documents import API_VERSION
 from raftchaos.model.problems import WHOLE, Problem, invalid
-from raftchaos.model.violations import InvalidValue
+from raftchaos.model.unsupported_formats import migration_advice, unsupported_tool
+from raftchaos.model.violations import InvalidValue, UnsupportedFormat
 
 Translate = Callable[[Part], list[dict[str, Any]]]
 
@@ -21,10 +21,7 @@ _CHAOS_MESH: Final[dict[str, Translate]] = {
     "Schedule": chaos_workflow.schedule,
     "StatusCheck": chaos_mesh.status_check_alone,
 }
-_LITMUS: Final = {"ChaosEngine": litmus.translate, "ChaosSchedule": litmus.schedule}
-_KNOWN: Final = (
-    "an experiment of the Chaos Toolkit, Chaos Mesh, Litmus or mockforge.io, or a configuration of toxiproxy"
-)
+_KNOWN: Final = "an experiment of Chaos Mesh or mockforge.io, or a configuration of toxiproxy"
 
 
 @dataclass(slots=True)
@@ -39,15 +36,18 @@ def import_text(text: str, file: str) -> Imported:
     """The documents of a file of another tool as ours. Raises InvalidDocument if it holds none that is known."""
     found = Imported()
     sources = read(text, file, found.remarks)
-    definitions: dict[str, Mapping[str, Any]] = {}
-    translators = [(source, _translator(source, definitions)) for source in sources]
+    translators = [(source, _translator(source)) for source in sources]
     if not any(translate for _, translate in translators):
+        for source in sources:
+            if tool := _unsupported_tool(source):
+                violation = UnsupportedFormat(f"{_KNOWN}; {migration_advice(tool)}")
+                raise invalid([Problem(file, WHOLE, 1, f"a document for {tool}", violation)])
         kind = sources[0].peek("kind") if sources else None
         said = f"the kind {kind}" if isinstance(kind, str) else ", ".join((sources[0].names if sources else [])[:8])
         raise invalid([Problem(file, WHOLE, 1, f"a document with {said or 'nothing'}", InvalidValue(_KNOWN))])
-    for source, translate in sorted(translators, key=lambda pair: pair[0].peek("kind") != "ChaosExperiment"):
-        if source.peek("kind") == "ChaosExperiment":
-            definitions |= litmus.define(source)
+    for source, translate in translators:
+        if tool := _unsupported_tool(source):
+            source.lose(migration_advice(tool))
         elif translate is None:
             source.lose(f"{source.text('kind') or 'this document'} is no experiment")
         else:
@@ -58,7 +58,13 @@ def import_text(text: str, file: str) -> Imported:
     return found
 
 
-def _translator(source: Part, definitions: litmus.Definitions) -> Translate | None:
+def _unsupported_tool(source: Part) -> str | None:
+    return unsupported_tool({name: source.peek(name) for name in source.names})
+
+
+def _translator(source: Part) -> Translate | None:
+    if _unsupported_tool(source):
+        return None
     version, kind = source.text("apiVersion"), str(source.peek("kind"))
     if version == API_VERSION:
         source.lose("this is a document of raftchaos already: `raftchaos run` takes it as it is")
@@ -66,14 +72,6 @@ def _translator(source: Part, definitions: litmus.Definitions) -> Translate | No
     if version.startswith(("chaos-mesh.org/", "pingcap.com/")) or (not version and kind in chaos_mesh.KINDS):
         translate: Translate = _CHAOS_MESH.get(kind, chaos_mesh.translate)
         return translate
-    if version.startswith("litmuschaos.io/"):
-        return partial(_LITMUS[kind], definitions=definitions) if kind in _LITMUS else None
-    if version.startswith("argoproj.io/"):
-        return argo.translate
     if version.startswith("mockforge.io/") or (not version and "steps" in source):
         return orchestrations.translate
-    if isinstance(said := source.peek("experiment"), Mapping) and "method" in said:  # a journal of a run
-        return chaos_toolkit.journal
-    if "method" in source.names or "steady-state-hypothesis" in source:
-        return chaos_toolkit.translate
     return toxiproxy.translate if not version and toxiproxy.is_configuration(source) else None

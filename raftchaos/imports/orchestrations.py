@@ -56,7 +56,7 @@ def _fill(spec: Part) -> None:
         variables.take(found[1])
         return str(values.get(found[1], found[0]))
 
-    spec.fill(lambda text, _: _VARIABLE.sub(value, text))
+    spec.fill(lambda text: _VARIABLE.sub(value, text))
     variables.ignore(NeverMatters.VARIABLE)
 
 
@@ -67,7 +67,6 @@ def _hooks(experiment: Experiment, spec: Part) -> None:
         at = {"pre": "start", "post": "end"}.get(when.removesuffix("_orchestration"))
         for action in hook.parts("actions"):
             if at and action.text("type") == "http":
-                action.put("arguments", action.take("body"))
                 experiment.hooks.append({"name": name, "at": [at], **request(action)})
             else:
                 action.lose("`hooks` send requests and run commands, before the first step and after the last one")

@@ -20,23 +20,20 @@ _NODE: Final = "kubernetes.io/hostname"
 """The label that every node of Kubernetes has."""
 
 
-def named(source: Part, default: str, around: str = "default") -> tuple[str, str]:
-    """Name and namespace of a resource; without them `default` and `around`."""
+def named(source: Part, default: str) -> tuple[str, str]:
+    """Return the name and the namespace of a resource. `default` stands in for a missing name."""
     metadata = source.part("metadata")
     name, namespace = metadata.text("name", "generateName", default=default), metadata.text("namespace")
     notes = metadata.part("annotations")
     notes.only(
         "experiment.chaos-mesh.org/pause", False, otherwise="it is paused there; here it runs when it is submitted"
     )
-    notes.lose(
-        "these probes are kept by a server of Litmus, not in this file: write them into `steadyState`", "probeRef"
-    )
     notes.ignore(NeverMatters.METADATA)
     metadata.ignore(NeverMatters.METADATA)
-    return name, namespace or around
+    return name, namespace or "default"
 
 
-def selected(part: Part | None, labels: object, spaces: str | list[str], **how_many: int) -> dict[str, Any]:
+def selected(part: Part, labels: object, spaces: str | list[str], **how_many: int) -> dict[str, Any]:
     """The fields of a step for pods with these labels, a mapping or text such as `app=shop,tier=web`. Without labels
     they select nothing. Of several namespaces, or values of a label, a share of the pods is taken of each, but a number
     of them only of the first."""
@@ -46,7 +43,7 @@ def selected(part: Part | None, labels: object, spaces: str | list[str], **how_m
         if isinstance(values[name], list) and "percent" not in how_many:
             first, *others = values[name]
             values[name] = first
-            if others and part:
+            if others:
                 part.leave_out(f"only pods with {name}={first}; a step of its own can do the same to {others[0]}")
     return {"targetPods": found}
 

@@ -82,11 +82,6 @@ def bandwidth(rate: str) -> float:
     return whole((size(rate.lower().removesuffix("bit")) or 0) / (1000 * bits))
 
 
-def beyond(bound: float, side: int) -> float:
-    """A bound that the value itself passes, too: ours are exclusive. `side`: 1 for the next larger one, -1."""
-    return bound + side * max(abs(bound), 1) * 1e-9
-
-
 def whole(value: float) -> float:
     """The same number, without a fraction that is zero or only comes from rounding: 9, not 9.000000000000002."""
     value = float(f"{value:.15g}")

@@ -39,11 +39,19 @@ from raftchaos.model.resolved import (
 from raftchaos.model.statuses import CoordinationMode
 from raftchaos.model.steps import entries
 from raftchaos.model.strengths import Strength, strengths
+from raftchaos.model.unsupported_formats import migration_advice, unsupported_tool
 from raftchaos.model.variables import rendered
-from raftchaos.model.violations import DuplicateName, FieldConflict, InvalidValue, MissingField, NotAChoice, WrongType
+from raftchaos.model.violations import (
+    DuplicateName,
+    FieldConflict,
+    InvalidValue,
+    MissingField,
+    NotAChoice,
+    UnsupportedFormat,
+    WrongType,
+)
 
-_OTHERS: Final = ("chaos-mesh.org/", "litmuschaos.io/")
-"""Whose documents people try first."""
+_CHAOS_MESH: Final = "chaos-mesh.org/"
 
 
 class Document(Struct, frozen=True):
@@ -65,6 +73,10 @@ def check_form(data: object, origin: Origin, problems: Problems, prefix: Path = 
     if not isinstance(data, Mapping):
         problems.add(origin, prefix, shown(data), WrongType("a mapping with apiVersion, kind, metadata and spec"))
         return None
+    if tool := unsupported_tool(data):
+        violation = UnsupportedFormat(f"one for raftchaos; {migration_advice(tool)}")
+        problems.add(origin, prefix, f"a document for {tool}", violation)
+        return None
     kind = data.get("kind")
     if not isinstance(kind, str) or kind not in DOCUMENT_KINDS:
         found = shown(kind) if "kind" in data else "nothing"
@@ -72,7 +84,9 @@ def check_form(data: object, origin: Origin, problems: Problems, prefix: Path = 
         problems.add(origin, (*prefix, "kind"), found, NotAChoice(tuple(DOCUMENT_KINDS)), word=word)
         if data.get("apiVersion") != API_VERSION:
             found = shown(data["apiVersion"]) if "apiVersion" in data else "nothing"
-            more = "; `raftchaos import FILE` translates it" if str(data.get("apiVersion")).startswith(_OTHERS) else ""
+            more = (
+                "; `raftchaos import FILE` translates it" if str(data.get("apiVersion")).startswith(_CHAOS_MESH) else ""
+            )
             problems.add(origin, (*prefix, "apiVersion"), found, InvalidValue(API_VERSION + more))
         return None
     model_class = DOCUMENT_KINDS[kind]

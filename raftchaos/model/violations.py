@@ -35,6 +35,10 @@ class InvalidSyntax(RuleViolation, frozen=True, tag="invalid-syntax"):
     """The text is not in the subset of YAML that documents use."""
 
 
+class UnsupportedFormat(RuleViolation, frozen=True, tag="unsupported-format"):
+    """The document belongs to another tool, and raftchaos cannot import it."""
+
+
 class InvalidExpression(RuleViolation, frozen=True, tag="invalid-expression"):
     """An expression cannot be parsed or evaluated."""
 

@@ -99,7 +99,6 @@ class Edit:
         """All of the body has come."""
 
 
-
 class EditedMessage:
     """One message on its way through the edits of several faults."""
 

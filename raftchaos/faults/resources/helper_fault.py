@@ -173,7 +173,6 @@ class HelperFault(CatalogueFault[P], Generic[P]):
         assert load.effect is not None
         return load.effect
 
-
     async def renew(self, lease_end: float) -> None:
         """Send the new end of the lease to every helper."""
         for load in self._loads.values():

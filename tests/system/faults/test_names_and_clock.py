@@ -3,20 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import shutil
-import signal
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from raftchaos.errors import InjectionFailed, NotFound, Refused
+from raftchaos.errors import InjectionFailed, Refused
 from raftchaos.faults import needs
 from raftchaos.faults.resources import marks
-from tests.system.faults.networks import TwoHosts, lacking
 from tests.system.faults.one_fault import OneFault, boot
 
 CLOCK = '#!/bin/sh\nwhile :; do date +%s > "$1.new"; mv "$1.new" "$1"; sleep 0.1; done\n'

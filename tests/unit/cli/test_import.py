@@ -37,3 +37,34 @@ def test_a_file_that_is_no_experiment_does_not_keep_others_back(raftchaos: Calla
     assert "scenario: pod_kill" in done.out
     assert "service.yaml" in done.err
     assert raftchaos("import", str(tmp_path / "service.yaml")).code == 2
+
+
+@pytest.mark.parametrize("command", ["import", "validate"])
+@pytest.mark.parametrize(
+    ("tool", "text"),
+    [
+        ("Litmus", "apiVersion: litmuschaos.io/v1alpha1\nkind: ChaosEngine\n"),
+        ("Argo", "apiVersion: argoproj.io/v1alpha1\nkind: Workflow\n"),
+        ("Chaos Toolkit", '{"title": "a", "method": []}'),
+        ("Chaos Toolkit", '{"status": "completed", "experiment": {"method": []}}'),
+    ],
+)
+def test_an_unsupported_format_is_refused_with_a_link_to_the_equivalents(
+    raftchaos: Callable[..., Done], tmp_path: Path, command: str, tool: str, text: str
+) -> None:
+    file = tmp_path / "foreign.yaml"
+    file.write_text(text)
+    result = raftchaos(command, str(file))
+    assert result.code == 2
+    message = " ".join(result.err.split())
+    assert f"{tool} files cannot be imported" in message
+    assert "docs/migrating.md" in message
+
+
+def test_an_unsupported_document_among_others_is_reported(raftchaos: Callable[..., Done], tmp_path: Path) -> None:
+    file = tmp_path / "mixed.yaml"
+    file.write_text(f"{PODS}---\napiVersion: litmuschaos.io/v1alpha1\nkind: ChaosEngine\n")
+    result = raftchaos("import", str(file))
+    assert result.code == 4
+    assert "scenario: pod_kill" in result.out
+    assert "docs/migrating.md" in result.err

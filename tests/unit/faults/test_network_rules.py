@@ -1,10 +1,9 @@
-"""The words for nftables and tc, the net against harm to the peer itself, and DNS messages: all without a kernel."""
+"""The words for nftables and tc, the net against harm to the peer itself, and name lookups: all without a kernel."""
 
 from __future__ import annotations
 
 import ipaddress
 import socket
-import struct
 import threading
 from pathlib import Path
 
@@ -249,20 +248,6 @@ def test_the_ports_of_the_cluster_on_loopback_count() -> None:
 
 
 # ---- names
-
-
-
-
-
-
-
-
-
-
-
-
-
-
 
 
 def test_a_name_that_no_resolver_answers_for_is_unknown_in_time(monkeypatch: pytest.MonkeyPatch) -> None:

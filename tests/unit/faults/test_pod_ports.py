@@ -20,7 +20,6 @@ from raftchaos.faults.network import places, where
 from raftchaos.faults.network.places import CommandFailed, Place
 from raftchaos.faults.pod_ports import PodPort, PodPorts
 from raftchaos.faults.proxy_fault import proxied
-from raftchaos.faults.resources.helper_fault import HelperFault
 from raftchaos.model.pod_probes import SPARED, PodProbe
 from raftchaos.model.resolved import Pod
 from raftchaos.proxy.process import ProxyProcess
@@ -127,8 +126,6 @@ def test_the_kubelets_probes_are_spared_unless_the_experiment_means_them(data_di
         pods = tuple(replace(pod, probes=probes) for pod in pods_of(2))
         (target,) = fault.resolve(fault.decode({}), NodeContext("node-1", (), disarmed, pods=pods))
         assert (fault._pods.spared(target), fault.foretell(fault.decode({}), target)) == (spared, told)
-
-
 
 
 def test_pods_whose_names_are_cut_do_not_share_a_proxy(data_dir: Path, reached: list[int]) -> None:

@@ -190,7 +190,11 @@ async def test_traffic_that_a_fault_left_alone_is_not_said_to_be_missing(
             {"afterMs": 60_000},
             "reset_peer changed nothing of what went through proxy web (connections: 1)",
         ),
-        ("http_modify", {"direction": "upstream", "corruptRate": 0.5}, "no request on which http_modify acts went through proxy web (connections: 1)",),
+        (
+            "http_modify",
+            {"direction": "upstream", "corruptRate": 0.5},
+            "no request on which http_modify acts went through proxy web (connections: 1)",
+        ),
         ("http_modify", {"removeHeaders": ["X-Absent"]}, "what reached proxy web was left alone: 1 let through"),
         (
             "http_modify",

@@ -28,7 +28,7 @@ def _summary(text: str) -> list[str]:
     return [*(lines or ["nothing"]), *([f"  lost: {lost}"] if lost else [])]
 
 
-@pytest.mark.parametrize("tool", ["chaos-mesh", "chaos-toolkit", "litmus", "mockforge", "toxiproxy"])
+@pytest.mark.parametrize("tool", ["chaos-mesh", "mockforge", "toxiproxy"])
 def test_published_documents(tool: str) -> None:
     documents = (_FOLDER / f"{tool}.yaml").read_text().split("\n---\n")
     summary = "\n".join(line for document in documents for line in _summary(document)) + "\n"

@@ -8,7 +8,7 @@ import time
 from collections.abc import AsyncIterator
 
 import pytest
-from aiohttp import ClientError, ClientSession, WSMsgType, web
+from aiohttp import ClientError, WSMsgType, web
 from aiohttp.test_utils import TestServer
 
 from raftchaos.address import format_address
@@ -124,8 +124,6 @@ async def chat(asked: web.Request) -> web.StreamResponse:
     return socket
 
 
-
-
 async def tokens(asked: web.Request) -> web.StreamResponse:
     """Nine events, one after the other, as a language model answers."""
     answer = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
@@ -218,5 +216,3 @@ async def test_both_ends_of_a_websocket_get_the_close_code(world: World, app: tu
         await asyncio.sleep(0.02)
     assert app[0][CODES] == [1012]
     assert (await world.process.revert(run))["touched"] == 1
-
-

@@ -123,8 +123,6 @@ def test_what_takes_the_place_of_a_deleted_pod_gets_its_fault(shop: PodShop, pod
     shop.wait_served("web", 2)
 
 
-
-
 def test_a_killed_container_starts_again(shop: PodShop) -> None:
     before = shop.restarts("web")
     ended = shop.wait_ended(shop.submit(step("process_kill")))

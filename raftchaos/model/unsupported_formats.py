@@ -1,0 +1,30 @@
+"""Recognition of experiments of other tools that raftchaos can neither run nor import.
+
+Both `validate` and `import` refuse such a file with a pointer to the table of equivalents.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+_TOOLS_BY_API_GROUP: Final = {"litmuschaos.io": "Litmus", "argoproj.io": "Argo"}
+_CHAOS_TOOLKIT_FIELDS: Final = ("method", "steady-state-hypothesis")
+
+
+def unsupported_tool(document: Mapping[str, Any]) -> str | None:
+    """Return the name of the tool that the document was written for, or None if it is not an unsupported tool."""
+    api_version = document.get("apiVersion")
+    if api_version is not None:
+        api_group = str(api_version).partition("/")[0]
+        return _TOOLS_BY_API_GROUP.get(api_group)
+    # The journal of a Chaos Toolkit run holds its experiment in a field.
+    for experiment in (document, document.get("experiment")):
+        if isinstance(experiment, Mapping) and any(field in experiment for field in _CHAOS_TOOLKIT_FIELDS):
+            return "Chaos Toolkit"
+    return None
+
+
+def migration_advice(tool: str) -> str:
+    """Return the sentence that tells users how to proceed with a file of this tool."""
+    return f"{tool} files cannot be imported, but docs/migrating.md lists the equivalents"
