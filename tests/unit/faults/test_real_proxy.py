@@ -190,11 +190,6 @@ async def test_traffic_that_a_fault_left_alone_is_not_said_to_be_missing(
             {"afterMs": 60_000},
             "reset_peer changed nothing of what went through proxy web (connections: 1)",
         ),
-        (
-            "http_modify",
-            {"direction": "upstream", "corruptRate": 0.5},
-            "no request on which http_modify acts went through proxy web (connections: 1)",
-        ),
         ("http_modify", {"removeHeaders": ["X-Absent"]}, "what reached proxy web was left alone: 1 let through"),
         (
             "http_modify",
@@ -210,6 +205,17 @@ async def test_traffic_that_a_fault_did_not_change_is_not_said_to_be_missing(
     assert (await stage.get())[0] == "200"
     await stage.executor.revert(RUN)
     assert stage.executor.untouched(RUN).startswith(why)
+
+
+async def test_a_connection_without_a_request_is_not_reported_as_missing_traffic(stage: Stage) -> None:
+    await stage.start("http_error")
+    reader, writer = await asyncio.open_connection(*stage.address)
+    writer.write_eof()
+    await asyncio.wait_for(reader.read(), 10)
+    writer.close()
+    await stage.executor.revert(RUN)
+    expected = "no request on which http_error acts went through proxy web (connections: 1)"
+    assert stage.executor.untouched(RUN).startswith(expected)
 
 
 async def test_requests_that_could_not_be_followed_are_told_also_by_a_fault_that_touched_others(stage: Stage) -> None:

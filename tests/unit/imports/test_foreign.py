@@ -96,8 +96,8 @@ def test_sizes(text: str, expected: int | None) -> None:
 _VOCABULARY = """
     apiVersion kind spec metadata name method type http url chaos-mesh.org/v1alpha1 mockforge.io/v1 NetworkChaos
     Workflow HTTPChaos StressChaos DNSChaos PhysicalMachineChaos selector labelSelectors mode value action delay loss
-    latency duration 30s steps scenario templates entry children Serial Parallel path stressors stressngStressors cpu load
-    stress-mem size hooks actions
+    latency duration 30s steps scenario templates entry children Serial Parallel path stressors stressngStressors
+    cpu load stress-mem size hooks actions
 """
 _WORDS = st.sampled_from(["", *_VOCABULARY.split()])
 _VALUES = st.recursive(
