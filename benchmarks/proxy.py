@@ -11,8 +11,7 @@ messages of the same sizes that are not HTTP, which it only relays: the differen
 the CPU time of the way's process for one request with its response. `times` divides ours by another way's of the same
 round. Injected latency is that of 256 connections that ask 2000 times a second together, few enough that none waits for
 a processor; the error is what comes on top of it and of an untouched round trip. `HTTPS` is TLS on both sides.
-`workers` is a proxy in one, two and four processes; for the rate each is held to a twentieth of a core (as root). At
-last three real peers are watched while 1000 connections ask through the proxy of their leader. Takes eight minutes;
+At last three real peers are watched while 1000 connections ask through the proxy of their leader. Takes eight minutes;
 `--only` measures what has these words in its name. `followed` is what the followers of Redis and Kafka take.
 """
 
@@ -37,7 +36,6 @@ from benchmarks.followed import by_protocol
 from benchmarks.load import weigh
 from benchmarks.proxied_cluster import beside_raft
 from benchmarks.proxies import BANDWIDTH, LATENCY, Way, encrypted, started, ways
-from benchmarks.proxy_workers import by_workers
 from benchmarks.report import cell, machine, show, spread, table
 from benchmarks.traffic import (
     CUT,
@@ -64,7 +62,6 @@ LATENCIES = (5, 50, 500)  # ms
 BANDWIDTHS = (100, 1000, 10_000)  # kB/s
 RAFT_SECONDS = 15.0
 FIRST = -20  # a niceness
-WORKERS = "workers"
 FOLLOWED = "followed"
 Figures = dict[str, float]
 Measurements = dict[str, tuple[list[Way], Callable[[Way], Awaitable[Figures]]]]
@@ -253,16 +250,9 @@ async def run(arguments: argparse.Namespace) -> None:
         async with encrypted([sys.executable, __file__, "--serve", "--certificate"]) as places:
             wanted = measurements_of_tls(places, arguments.seconds)
             found |= await measured(wanted, arguments.rounds, arguments.only)
-        workers: dict[str, list[Figures]] = {}
-        if not arguments.only or any(words in WORKERS for words in arguments.only):
-            workers = await by_workers(port, arguments.seconds, arguments.rounds)
         raft = None if arguments.only else await beside_raft(port, 1000, RAFT_SECONDS)
     others = [f"times {name}" for name in names if name != "raftchaos"]
     tables = [table(["", "", *names, *others], rows(found, names))] if found else []
-    if workers:
-        columns = [spread(rounds) for rounds in workers.values()]
-        tables.append(table([WORKERS, *workers], [[row, *(cell(one[row]) for one in columns)] for row in columns[0]]))
-        found[WORKERS] = workers
     if not arguments.only or any(words in FOLLOWED for words in arguments.only):
         found[FOLLOWED] = by_protocol(arguments.rounds)
         costs = [[name, *map(cell, spread(rounds).values())] for name, rounds in found[FOLLOWED].items()]

@@ -25,8 +25,6 @@ from raftchaos.config import (
 @click.option("--advertise", metavar="HOST", help="Host at which others reach it; default: the host of --listen.")
 @click.option("--data-dir", metavar="DIR", type=click.Path(), help="Data directory; default: a folder with the peer's "
               "name under ~/.local/state/raftchaos.")  # fmt: skip
-@click.option("--proxy-workers", metavar="N|auto", help="Serve each proxy with N processes, or as many as "
-              "there are CPUs; default 1.")  # fmt: skip
 @click.option("--plugins", metavar="DIR", type=click.Path(), help="Folder of executables that experiments may use as "
               "faults (see `raftchaos fault types custom`) and probes; default: none.")  # fmt: skip
 @click.option("--secrets", metavar="DIR", type=click.Path(), help="Folder with secrets that probes may send as "

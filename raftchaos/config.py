@@ -60,8 +60,6 @@ class PeerSettings:
     proxies: tuple[tuple[str, ...], ...] = ()
     """Name, address to listen on, that of the service, paths of `TlsFiles`, ports of a cluster; empty for none."""
     log_level: str = "info"
-    proxy_workers: int | None = 1
-    """At most this many processes relay the traffic of its proxies; None: as many as it has CPUs."""
     observer: bool = False
     """A new peer asks to receive the log, but not to vote."""
     token_file: Path | None = None
@@ -114,7 +112,6 @@ def peer_settings(flags: Mapping[str, Any], config: Mapping[str, Any] | None = N
         **{key: absolute for key, kind in _KINDS.items() if kind.startswith("Path")},
         "label": _labels,
         "proxies": _proxies,
-        "proxy-workers": _workers,
         "metrics-allow": tuple,
         "notifiers": notifier_settings,
     }
@@ -170,15 +167,6 @@ def _check_toxiproxy(settings: PeerSettings) -> None:
 
 def _proxies(said: list[dict[str, str]]) -> tuple[tuple[str, ...], ...]:
     return tuple((p["name"], p["listen"], p["upstream"], *(p.get(key, "") for key in _OPTIONAL)) for p in said)
-
-
-def _workers(said: object) -> int | None:
-    """A number, or the text of one; None for `auto`."""
-    if said == "auto":
-        return None
-    if isinstance(said, int | str) and re.fullmatch("[0-9]{1,3}", str(said)) and 1 <= int(said) <= limits.PROXY_WORKERS:
-        return int(said)
-    raise UsageError(f"found {said!r} for proxy-workers, expected a number from 1 to {limits.PROXY_WORKERS}, or auto")
 
 
 def _check_identity(settings: PeerSettings) -> None:

@@ -156,7 +156,6 @@ PROXY_LINGER: Final = 2.0  # after a last answer the client has this long to clo
 PROXY_TLS_END: Final = 60.0  # a client of TLS has this long to take what was sent before the end, and to confirm it
 PROXY_PINNED: Final = 60.0  # a client that has refused the certificate of a proxy is passed on unread this long
 PROXY_CALLERS: Final = 256  # kinds of clients of which a proxy remembers whether they trust its certificate
-PROXY_WORKERS: Final = 64  # processes of one peer that relay its proxies' traffic; each takes some 30 MiB
 PROXY_ORPHAN: Final = 600.0  # a proxy process that had no main this long ends
 PROXY_EFFECTS: Final = 1_000  # ended runs whose effect is kept until it is forgotten
 CONTROL_CALL: Final = 5.0  # one call over a control socket, and one frame once it has begun

@@ -208,7 +208,7 @@ class HasFileno(Protocol):
 
 
 class ProxyControl(Protocol):
-    """The data plane, as main commands it: a proxy process, or several.
+    """The data plane, as main commands it: the proxy process.
 
     The implementation keeps the wanted table (proxies and faults) and sends it again to a restarted process, each fault
     only while its lease runs. A `key` is that of one `FaultSpec`. Every method raises `RaftchaosError` with the reason
@@ -220,9 +220,9 @@ class ProxyControl(Protocol):
         """The process runs, answers, and has the whole wanted table."""
         ...
 
-    def sockets_of(self, proxy: str) -> list[str]:
-        """Paths of the control sockets of the processes that have this proxy; undo plans name them, so that the reaper
-        finds the processes without main."""
+    @property
+    def socket_path(self) -> str:
+        """The path of the control socket. Undo plans name it, so that the reaper finds the process without main."""
         ...
 
     def set_lease(self, end: float, lease: str = NODE_LEASE) -> None:

@@ -6,7 +6,6 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import Meta
 
-from raftchaos import limits
 from raftchaos.address import parse_address, parse_ports, parse_service
 from raftchaos.model.pod_probes import PodProbe
 from raftchaos.records.record import Record
@@ -96,10 +95,6 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
     calls_of: str = ""
     """With `through`: these connections are all that a pod opens to a port. This names the two; of all proxies with the
     same text, the one whose service a client names gets the connection."""
-    worker: Annotated[int, Meta(ge=0, lt=limits.PROXY_WORKERS)] = 0
-    """Which of the processes that serve it gets this."""
-    workers: Annotated[int, Meta(ge=1, le=limits.PROXY_WORKERS)] = 1
-    """How many they are."""
 
     def __post_init__(self) -> None:
         parse_address(self.listen, any_port=True)

@@ -134,8 +134,8 @@ def families(endpoint: str) -> list[str]:
 
 
 def together(parts: Sequence[Seen]) -> Seen:
-    """What several proxies or processes of a node have seen. They were all given the same turn, so one that has not had
-    it all the time means that not everybody has."""
+    """What several proxies of a node have seen. They were all given the same turn, so one that has not had it
+    all the time means that not everybody has."""
     turns = {part.turn for part in parts}
     endpoints: dict[str, AtEndpoint] = {}
     for one in (one for part in parts for one in part.endpoints):

@@ -230,7 +230,7 @@ class Assembly:
         """Bind the ports, start the processes. Raises MachineUnusable, DataCorrupt."""
         host, port = parse_address(self._settings.listen, what="--listen")
         await self.replica.start()
-        await self.data_plane.proxy.start(len({*self.proxies.names(), *(name for name, *_ in self._settings.proxies)}))
+        await self.data_plane.proxy.start()
         await self.proxies.open(self._settings.proxies)
         advertise = self._settings.advertise
         hosts = frozenset(name.lower() for name in (host, advertise, socket.gethostname()) if name)
@@ -322,8 +322,8 @@ class Assembly:
 
     @property
     def started_proxies(self) -> bool:
-        """Whether this start of the peer has started all proxy processes itself, instead of adopting a running one."""
-        pids = [each.pid for each in self.data_plane.proxy.processes.values() if each.pid is not None]
+        """Whether this start of the peer has started the proxy process itself, instead of adopting a running one."""
+        pid = self.data_plane.proxy.pid
         with contextlib.suppress(psutil.Error):
-            return bool(pids) and all(psutil.Process(pid).ppid() == os.getpid() for pid in pids)
+            return pid is not None and psutil.Process(pid).ppid() == os.getpid()
         return False

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import json
-import math
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from raftchaos import limits
 from raftchaos.agent.agent import Agent
 from raftchaos.agent.data_directory import Identity
 from raftchaos.agent.proxies import NodeProxies
@@ -19,10 +17,9 @@ from raftchaos.faults.base import Host
 from raftchaos.faults.caller_faults import OwnFaults
 from raftchaos.faults.executor import FaultExecutor
 from raftchaos.faults.reaper_process import ReaperProcess, reaper_command, reaper_lock_path
-from raftchaos.faults.resources.host_room import own_cpus
 from raftchaos.kubernetes import NODE_LABEL
 from raftchaos.peer.caller_proxies import PeerCallerProxies
-from raftchaos.proxy.workers import ProxyWorkers
+from raftchaos.proxy.process import ProxyProcess
 
 
 class DataPlane:
@@ -44,13 +41,7 @@ class DataPlane:
         """Raises DataCorrupt if the undo journal is damaged."""
         data = settings.data_dir
         reaper = "--reaper-command", json.dumps(reaper_command(data)), "--reaper-lock", str(reaper_lock_path(data))
-        self.proxy = ProxyWorkers(
-            data / "proxy",
-            clock,
-            most=settings.proxy_workers or min(math.ceil(own_cpus()), limits.PROXY_WORKERS),
-            arguments=reaper,
-            on_ready=lambda: agent().wake(),
-        )
+        self.proxy = ProxyProcess(data / "proxy", clock, arguments=reaper, on_ready=lambda ready: agent().wake())
         self.reaper = ReaperProcess(data, clock, on_change=lambda: agent().wake())
         host = Host(
             proxy=self.proxy,

@@ -21,7 +21,7 @@ from raftchaos.peer.task_files import TaskFiles
 from raftchaos.probes.asking import Allowed
 from raftchaos.probes.messages import ProbeResult
 from raftchaos.probes.process import LoadProcess, ProbeProcess
-from raftchaos.proxy.workers import ProxyWorkers
+from raftchaos.proxy.process import ProxyProcess
 from raftchaos.telemetry.counts import Counts
 from raftchaos.telemetry.live_events import LiveEvents
 
@@ -35,7 +35,7 @@ class Observation:
         peer: ThisPeer,
         clock: Clock,
         counts: Counts,
-        proxy: ProxyWorkers,
+        proxy: ProxyProcess,
         *,
         reverting: Callable[[], Sequence[str]],
         on_cell: Callable[[bytes], None],

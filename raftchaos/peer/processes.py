@@ -8,7 +8,7 @@ from typing import Protocol
 import psutil
 
 from raftchaos.core.measures.traffic import Traffic
-from raftchaos.proxy.workers import ProxyWorkers
+from raftchaos.proxy.process import ProxyProcess
 from raftchaos.telemetry.source import ProcessUse
 
 
@@ -25,19 +25,16 @@ class Child(Protocol):
 
 
 class Processes:
-    """Main, the proxy processes, and the others by their names."""
+    """Main, the proxy process, and the others by their names."""
 
-    def __init__(self, proxy: ProxyWorkers, **others: Child) -> None:
-        self._proxy, self._others = proxy, others
+    def __init__(self, proxy: ProxyProcess, **others: Child) -> None:
+        self._proxy = proxy
+        self._children: dict[str, Child] = {"proxy": proxy, **others}
         self._main = psutil.Process()
 
     @property
-    def _children(self) -> dict[str, Child]:
-        return {**self._proxy.processes, **self._others}
-
-    @property
     def traffic(self) -> Traffic:
-        """What the proxy processes have relayed."""
+        """What the proxy process has relayed."""
         return self._proxy.traffic
 
     def pids(self) -> frozenset[int]:

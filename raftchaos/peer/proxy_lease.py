@@ -1,4 +1,4 @@
-"""The lease, told to the proxy processes."""
+"""The lease, told to the proxy process."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from raftchaos.core.interfaces import ProxyControl
 
 
 class ProxyLease:
-    """The lease listener of the proxy processes, which know the end and act by themselves."""
+    """The lease listener of the proxy process, which knows the end and acts by itself."""
 
     def __init__(self, proxy: ProxyControl) -> None:
         self._proxy = proxy

@@ -15,7 +15,7 @@ from raftchaos.consensus.replica import Replica
 from raftchaos.core.service_records import Health
 from raftchaos.faults.reaper_process import ReaperProcess
 from raftchaos.peer.disk_health import DiskHealth
-from raftchaos.proxy.workers import ProxyWorkers
+from raftchaos.proxy.process import ProxyProcess
 
 _LOOP_PROBE: Final = 0.25  # how often the lateness of the event loop is measured
 _LOOP_LATE_WEIGHT: Final = 0.4  # of the newest probe; it counts as 2 * LOOP_LATE at most
@@ -47,7 +47,7 @@ class Vitals:
         agent: Agent,
         registration: Registration,
         reaper: ReaperProcess,
-        proxy: ProxyWorkers,
+        proxy: ProxyProcess,
         proxies: NodeProxies,
     ) -> None:
         self._disk, self._peer, self._replica = DiskHealth(data_dir), peer, replica

@@ -8,7 +8,6 @@ import contextlib
 import errno
 import logging
 import socket
-import struct
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, Protocol
 
@@ -19,8 +18,6 @@ from raftchaos.proxy.sides import RESET
 
 _COME: Final = (errno.ECONNABORTED, errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 _LISTEN_RETRY: Final = 0.5  # between two tries to listen again where somebody else has taken the port
-_REST: Final = 0.001  # between two looks at a connection that is left to another process
-_WAITING: Final = struct.Struct("24xI")  # of a listening socket, `tcpi_unacked` in TCP_INFO is the length of its queue
 
 log = logging.getLogger("raftchaos.proxy")
 
@@ -48,17 +45,9 @@ class _Watch:
 
     def __init__(self, sock: socket.socket, come: Callable[[], None]) -> None:
         self._sock, self._loop = sock, asyncio.get_running_loop()
-        self._come = come
-        self._resting: asyncio.TimerHandle | None = None
         self._loop.add_reader(sock, come)
 
-    def rest(self) -> None:
-        self.close()
-        self._resting = self._loop.call_later(_REST, self._loop.add_reader, self._sock, self._come)
-
     def close(self) -> None:
-        if self._resting is not None:
-            self._resting.cancel()
         self._loop.remove_reader(self._sock)
 
 
@@ -135,17 +124,6 @@ class Acceptor:
                 self._sock.listen(limits.PROXY_BACKLOG)
             self._opening = asyncio.get_running_loop().create_task(self._reopen())
 
-    def waiting(self) -> int:
-        """How many connections wait to be accepted, when `come` is called: at least 1."""
-        (count,) = _WAITING.unpack(self._sock.getsockopt(socket.SOL_TCP, socket.TCP_INFO, _WAITING.size))
-        return max(1, int(count))
-
-    def rest(self) -> None:
-        """Do not call `come` for a moment."""
-        for server in self._servers:
-            if isinstance(server, _Watch):
-                server.rest()
-
     def hurry(self) -> None:
         """Handshakes that wait begin now."""
         self._hurry.set()
@@ -164,15 +142,15 @@ class Acceptor:
             turned.append(accepted)
         return len(turned), turned
 
-    def greet(self, take: Callable[[socket.socket, str], Coroutine[None, None, object]], most: int) -> None:
-        """Accept at most this many connections that wait; `take` gets each, with its client's IP address."""
-        for _ in range(most):
+    def greet(self, take: Callable[[socket.socket, str], Coroutine[None, None, object]]) -> None:
+        """Accept the connections that wait; `take` gets each, with its client's IP address."""
+        for _ in range(limits.PROXY_BACKLOG):
             try:
                 accepted, address = self._sock.accept()
             except BlockingIOError:
                 return
             except OSError as error:
-                if error.errno != errno.ECONNABORTED:  # no descriptor, or another process has closed the port
+                if error.errno != errno.ECONNABORTED:  # out of file descriptors: pause accepting for a moment
                     self._close_servers()
                     self._opening = asyncio.get_running_loop().create_task(self._reopen(_LISTEN_RETRY))
                 return
@@ -201,22 +179,11 @@ class Acceptor:
 
     def _take_down(self) -> None:
         self._close_servers()
-        with contextlib.suppress(OSError):  # another program has taken the port
-            if self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
-                while not self._shut_down():
-                    self._share_port(True)
-                    self._sock.listen(0)
         self._share_port(False)
-
-    def _shut_down(self) -> bool:
-        """False if another process was faster. Linux refuses the call then, but remembers it: all connections that the
-        socket accepts later would be shut down from the start. Only shutting down while it listens clears that."""
-        self._share_port(False)
-        try:
+        # Linux refuses to shut down a socket that does not listen, but remembers the attempt: every connection that the
+        # socket accepts later would be shut down from the start.
+        if self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
             self._sock.shutdown(socket.SHUT_RDWR)
-        except OSError as error:
-            return error.errno != errno.ENOTCONN
-        return True
 
     def _close_servers(self) -> None:
         for server in self._servers:

@@ -134,10 +134,9 @@ class ProxyClient:
         """Extend a lease to `end` (CLOCK_BOOTTIME, seconds), if that is later."""
         await self.call("lease", Lease(end, lease))
 
-    async def add_proxy(self, spec: ProxySpec, listener: HasFileno, *shared: HasFileno) -> str:
-        """Hand over a listening socket (the caller keeps its own), and the memory that it shares with other processes,
-        if any; returns the address at which the proxy listens."""
-        answer, fds = await self.call_with_fds("add_proxy", spec, str, [one.fileno() for one in (listener, *shared)])
+    async def add_proxy(self, spec: ProxySpec, listener: HasFileno) -> str:
+        """Hand over a listening socket (the caller keeps its own); returns the address at which the proxy listens."""
+        answer, fds = await self.call_with_fds("add_proxy", spec, str, [listener.fileno()])
         close_all(fds)
         return answer
 
@@ -158,10 +157,9 @@ class ProxyClient:
         """Make these the only faults; returns the keys of those that cannot begin, each with the reason."""
         return await self.call("set_faults", wanted, dict[str, str])
 
-    async def inject(self, spec: FaultSpec, *shared: HasFileno) -> None:
-        """Begin a fault, or change its values; with the memory that it shares, if any. Idempotent."""
-        _, fds = await self.call_with_fds("inject", spec, object, [one.fileno() for one in shared])
-        close_all(fds)
+    async def inject(self, spec: FaultSpec) -> None:
+        """Begin a fault, or change its values. Idempotent."""
+        await self.call("inject", spec)
 
     async def revert(self, *keys: str) -> dict[str, Effects]:
         """End faults for good; returns what each did. Idempotent."""

@@ -47,7 +47,7 @@ class Dealt(Message, frozen=True):
     key_prefix: str
     deal: Deal | None
     at: Instant
-    """When main sent it; the same for all processes."""
+    """When main sent it. The deal expires relative to this instant, however late it is read."""
 
 
 class Greeting(Message, frozen=True):

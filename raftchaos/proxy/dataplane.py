@@ -8,8 +8,6 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from msgspec import structs
-
 from raftchaos import limits
 from raftchaos.address import format_address
 from raftchaos.clock import Clock
@@ -26,7 +24,6 @@ from raftchaos.proxy.outgoing import Unread
 from raftchaos.proxy.passing import Passed
 from raftchaos.proxy.refused import Resets
 from raftchaos.proxy.serving import Proxy
-from raftchaos.proxy.shared import Memory, SharedLedger
 from raftchaos.proxy.splice import Splices
 from raftchaos.proxy.table import FaultTable
 from raftchaos.proxy.timers import Timers
@@ -59,18 +56,16 @@ class DataPlane:
         self._lease_timer: asyncio.TimerHandle | None = None
         self._pulse_timers: dict[str, asyncio.TimerHandle] = {}
 
-    async def add_proxy(self, spec: ProxySpec, sock: socket.socket, shared: Memory | None = None) -> str:
+    async def add_proxy(self, spec: ProxySpec, sock: socket.socket) -> str:
         """Serve a proxy on a listening socket, which is ours from now on; returns the address at which it listens.
 
-        `shared` is what it has in common with the other processes that serve it. The same proxy again changes only
-        that, as the next main may have other processes. Raises UsageError.
+        Adding the same proxy again changes nothing. Raises UsageError.
         """
         present = self.proxies.get(spec.name)
         if present is not None:
             sock.close()
-            if structs.replace(present.spec, worker=spec.worker, workers=spec.workers) != spec:
+            if present.spec != spec:
                 raise UsageError(f"proxy {spec.name} exists with other values")
-            present.share(spec, shared)
             return format_address(*present.sock.getsockname()[:2])
         if len(self.proxies) >= limits.PROXIES:
             sock.close()
@@ -81,7 +76,7 @@ class DataPlane:
         except UnsupportedFormat:
             sock.close()
             raise
-        proxy = Proxy(spec, sock, self, cluster, shared)
+        proxy = Proxy(spec, sock, self, cluster)
         await proxy.start()
         self.proxies[spec.name] = proxy
         return format_address(*sock.getsockname()[:2])
@@ -100,14 +95,11 @@ class DataPlane:
         self.table.take_lease(end, self.clock.boot(), lease)
         self._watch_lease()
 
-    def inject(self, spec: FaultSpec, shared: Memory | None = None) -> None:
-        """Begin a fault, with the memory for its ledger if its proxy is in several processes; see `FaultTable.inject`.
-        Raises FaultRefused."""
+    def inject(self, spec: FaultSpec) -> None:
+        """Begin a fault; see `FaultTable.inject`. Raises FaultRefused."""
         self.folding.fault(spec.key, spec.fault)
-        seat = self.proxies[spec.proxy].seat if spec.proxy in self.proxies else None
-        ledger = SharedLedger(shared, seat) if shared and seat else None
         try:
-            self.table.inject(spec, self.proxies, self.clock.boot(), ledger)
+            self.table.inject(spec, self.proxies, self.clock.boot())
         finally:
             self._watch_lease()
 

@@ -19,7 +19,7 @@ from raftchaos.core.interfaces import HasFileno
 from raftchaos.core.measures.traffic import Traffic
 from raftchaos.core.proxied import LEASES, NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.core.tickets import Deal, Seen
-from raftchaos.errors import FaultRefused, ProxyUnavailable, RaftchaosError
+from raftchaos.errors import ProxyUnavailable, RaftchaosError
 from raftchaos.proxy.child import Child
 from raftchaos.proxy.client import ProxyClient
 from raftchaos.proxy.effects import Effects, merged
@@ -58,9 +58,8 @@ class ProxyProcess:
         self._on_ready = on_ready
         self._child: Child | None = None
         self._client: ProxyClient | None = None
-        self._proxies: dict[str, tuple[ProxySpec, tuple[HasFileno, ...]]] = {}
+        self._proxies: dict[str, tuple[ProxySpec, HasFileno]] = {}
         self._wanted: dict[str, FaultSpec] = {}
-        self._ledgers: dict[str, tuple[HasFileno, ...]] = {}  # of wanted faults that are in other processes too
         self._seen: dict[str, Effects] = {}  # of the present process, at its last ping
         self._before: dict[str, Effects] = {}  # of processes that are gone
         self._inherited: dict[str, HasFileno] = {}  # sockets of a process of another release
@@ -116,9 +115,10 @@ class ProxyProcess:
         """The process runs, answers, and has the whole wanted table."""
         return self._client is not None
 
-    def sockets_of(self, proxy: str) -> list[str]:
-        """Path of the control socket, the same for every proxy."""
-        return [str(self._path)]
+    @property
+    def socket_path(self) -> str:
+        """The path of the control socket."""
+        return str(self._path)
 
     @property
     def pid(self) -> int | None:
@@ -235,18 +235,11 @@ class ProxyProcess:
         return client
 
     async def _hand_over(self, client: ProxyClient) -> None:
-        for proxy, files in self._proxies.values():
-            await client.add_proxy(proxy, *files)
+        for proxy, sock in self._proxies.values():
+            await client.add_proxy(proxy, sock)
         self._expire()
         await self._tell_leases(client)
-        wanted = [self._with_lease(spec) for spec in self._wanted.values()]
-        ledgers = dict(self._ledgers)
-        refused = await client.set_faults([spec for spec in wanted if spec.key not in ledgers])
-        for spec in (spec for spec in wanted if spec.key in ledgers):
-            try:
-                await client.inject(spec, *ledgers[spec.key])
-            except FaultRefused as error:
-                refused[spec.key] = str(error)
+        refused = await client.set_faults([self._with_lease(spec) for spec in self._wanted.values()])
         for key, reason in refused.items():
             log.error("the fault %s is off after the restart of the proxy process: %s", key, reason)
             self._wanted.pop(key, None)
@@ -276,7 +269,6 @@ class ProxyProcess:
     def _expire(self) -> None:
         now = self._clock.boot()
         self._wanted = {key: spec for key, spec in self._wanted.items() if now < self._lease_ends[spec.lease]}
-        self._ledgers = {key: ledger for key, ledger in self._ledgers.items() if key in self._wanted}
 
     def _with_lease(self, spec: FaultSpec) -> FaultSpec:
         return structs.replace(spec, lease_end=max(spec.lease_end, self._lease_ends[spec.lease]))
@@ -296,7 +288,7 @@ class ProxyProcess:
 
     # ---- faults
 
-    async def inject(self, wanted: FaultSpec, *shared: HasFileno) -> None:
+    async def inject(self, wanted: FaultSpec) -> None:
         """Inject a fault into a proxy, or change its values; returns once that is done. Idempotent. Raises FaultRefused
         or ProxyUnavailable."""
         known = self._wanted.get(wanted.key)
@@ -307,12 +299,10 @@ class ProxyProcess:
             self._lease_news.set()
         self._injecting += 1
         try:
-            await client.inject(spec, *shared)
+            await client.inject(spec)
         finally:
             self._injecting -= 1
         self._wanted[wanted.key] = spec
-        if shared:
-            self._ledgers[wanted.key] = shared
         if self._client is not client:  # it was lost after its answer
             raise ProxyUnavailable("the proxy process went while the fault began")
 
@@ -378,26 +368,21 @@ class ProxyProcess:
         if self._client is not None:
             await self._client.forget(key)
 
-    async def exchange(self, key_prefix: str, deal: Deal | None, at: float = 0.0) -> Seen:
-        """Give a deal to the faults of a search; returns what they have seen. `at` is when it counts as dealt; 0:
-        now. Raises ProxyUnavailable."""
-        return await self._present().exchange(key_prefix, deal, at or self._clock.boot())
-
-    def bears(self, key_prefix: str) -> bool:
-        """Whether a fault is wanted whose key is `<key_prefix>@<proxy>`."""
-        return any(key == f"{key_prefix}@{spec.proxy}" for key, spec in self._wanted.items())
+    async def exchange(self, key_prefix: str, deal: Deal | None) -> Seen:
+        """Give a deal to the faults of a search and return what they have seen. Raises ProxyUnavailable."""
+        return await self._present().exchange(key_prefix, deal, self._clock.boot())
 
     # ---- proxies
 
-    async def add_proxy(self, proxy: ProxySpec, sock: HasFileno, *shared: HasFileno) -> None:
+    async def add_proxy(self, proxy: ProxySpec, sock: HasFileno) -> None:
         """Relay from this listening socket, which stays the caller's. Idempotent. Raises Refused."""
         if self._client is not None:
             try:
-                await self._client.add_proxy(proxy, sock, *shared)
+                await self._client.add_proxy(proxy, sock)
             except ProxyUnavailable:
-                self._proxies[proxy.name] = proxy, (sock, *shared)  # the next process will serve it
+                self._proxies[proxy.name] = proxy, sock  # the next process will serve it
                 raise
-        self._proxies[proxy.name] = proxy, (sock, *shared)
+        self._proxies[proxy.name] = proxy, sock
 
     async def remove_proxy(self, name: str) -> None:
         """Stop relaying and close the process's copy of the socket. Idempotent."""

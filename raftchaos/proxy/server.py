@@ -23,7 +23,6 @@ from raftchaos.files import socket_name
 from raftchaos.proxy.channel import Channel, close_all
 from raftchaos.proxy.control_messages import Answer, Dealt, Greeting, Lease, News, Request
 from raftchaos.proxy.dataplane import DataPlane
-from raftchaos.proxy.shared import Memory
 from raftchaos.records.record import from_plain
 from raftchaos.records.wire import BadFrame
 
@@ -151,12 +150,11 @@ class ControlServer:
         return None, []
 
     async def _do_add_proxy(self, what: ProxySpec, fds: list[int]) -> Told:
-        shared = Memory(fds.pop()) if what.workers > 1 and len(fds) == 2 else None
         if len(fds) != 1:
             raise UsageError(f"{len(fds)} file descriptors came, expected the listening socket")
         sock = listening_socket(fds[0])
         fds.clear()
-        return await self._plane.add_proxy(what, sock, shared), []
+        return await self._plane.add_proxy(what, sock), []
 
     async def _do_remove_proxy(self, what: str, fds: list[int]) -> Told:
         await self._plane.remove_proxy(what)
@@ -170,7 +168,7 @@ class ControlServer:
         return self._plane.set_faults(what), []
 
     async def _do_inject(self, what: FaultSpec, fds: list[int]) -> Told:
-        self._plane.inject(what, Memory(fds.pop()) if fds else None)
+        self._plane.inject(what)
         return None, []
 
     async def _do_revert(self, what: list[str], fds: list[int]) -> Told:

@@ -34,7 +34,6 @@ from raftchaos.proxy.pinned import Caller, Pinned
 from raftchaos.proxy.readdressed import Readdressed
 from raftchaos.proxy.refused import Refused, Resets
 from raftchaos.proxy.relay import Relay
-from raftchaos.proxy.shared import Memory, Seat
 from raftchaos.proxy.sides import Side, reset_on_close
 from raftchaos.proxy.splice import Splices
 from raftchaos.proxy.stats import Stats
@@ -66,12 +65,8 @@ class Plane(Protocol):
 class Proxy:
     """One proxy: an acceptor, an upstream, and the connections between them."""
 
-    def __init__(
-        self, spec: ProxySpec, sock: socket.socket, plane: Plane, cluster: Cluster | None, shared: Memory | None
-    ) -> None:
+    def __init__(self, spec: ProxySpec, sock: socket.socket, plane: Plane, cluster: Cluster | None) -> None:
         self.spec = spec
-        self.seat = Seat(shared, spec.worker, spec.workers) if shared else None
-        """Its place among the processes that serve this proxy; None if it is the only one."""
         self.cluster = cluster
         self.sock = sock
         self.stats = Stats(plane.folding.proxy(spec.name))
@@ -100,21 +95,13 @@ class Proxy:
         self._pinned = Pinned() if spec.learns_pinning else None
         self._unread: set[asyncio.Task[None]] = set()  # the connections of those who refuse our certificate
         self._sorts = bool(spec.calls_of or self._pinned)
-        come = self._greet if self._sorts or self.seat else None
+        come = self._greet if self._sorts else None
         self._acceptor = Acceptor(sock, self._accept, None if spec.tls else tls, come)
         self._greetings: dict[TlsHandshake, Greeting] = {}
 
     async def start(self) -> None:
         """Accept connections."""
         await self._acceptor.start()
-
-    def share(self, spec: ProxySpec, shared: Memory | None) -> None:
-        """From now on it is served by the processes that `spec` says, which have this memory."""
-        self.spec, self.seat = spec, Seat(shared, spec.worker, spec.workers) if shared else None
-        if self.seat is not None:
-            for relay in self._relays:
-                self.seat.opened(relay, self.now())
-        self._set_door()
 
     async def stop(self) -> None:
         """Accept nothing more and close all connections."""
@@ -155,8 +142,6 @@ class Proxy:
         """Apply these faults from now on, to open connections too."""
         new = [fault for fault in faults if fault not in self.faults]
         self._count_unread(new, len(self._unread))
-        for fault in new:
-            fault.begin()
         self.faults = faults = [*self._named, *faults]
         now = self.now()
         ends_tls = bool(self.spec.certificate) and not self.spec.tls
@@ -176,7 +161,7 @@ class Proxy:
         """Close the port if a fault refuses all who come, as soon as each such fault has met somebody."""
         refusing = self._refusing()
         self._closed = bool(refusing) and all(fault.met for fault in refusing)
-        come = self._refuse_first if refusing else self._greet if self._greetings or self._sorts or self.seat else None
+        come = self._refuse_first if refusing else self._greet if self._greetings or self._sorts else None
         self._acceptor.set_open(not self._closed, None if self._closed else come)
 
     def _distrusted(self) -> None:
@@ -198,18 +183,9 @@ class Proxy:
         return 0.0, Termination(file, file, refused)
 
     def _greet(self) -> None:
-        """Somebody comes, and a fault is on handshakes, the handshake tells which proxy is meant, or other processes
-        accept too."""
-        now, seat = self.now(), self.seat
-        self.check_lease(now)
-        if seat is None:
-            self._acceptor.greet(self._sort if self._sorts else self._admit, limits.PROXY_BACKLOG)
-        elif most := seat.take_turn(now, self._acceptor.waiting()):
-            self._acceptor.greet(self._admit, most)
-            soon = asyncio.get_running_loop().call_soon
-            soon(soon, soon, lambda: seat.end_turn(self.now()))  # the loop opens them in two of its turns
-        elif not seat.accepting:
-            self._acceptor.rest()
+        """Accept waiting connections by hand: a fault is on handshakes, or the handshake tells which proxy is meant."""
+        self.check_lease(self.now())
+        self._acceptor.greet(self._sort if self._sorts else self._admit)
 
     async def _sort(self, accepted: socket.socket, address: str) -> None:
         hello = await greeting_of(accepted)
@@ -268,7 +244,6 @@ class Proxy:
             self._unserved(count)
             for fault in refusing:
                 fault.meet(count)
-        if refusing:  # also if another process has met somebody
             self._set_door()
         for one in turned:  # last: who is told of it finds the port closed
             one.close()
@@ -286,10 +261,8 @@ class Proxy:
         return [waited for relay in self._relays if (waited := relay.look(now))]
 
     def _count_refused(self, resets: int) -> None:
-        total = self.seat.came(self.stats.connections) if self.seat else self.stats.connections
-        came, self._known = max(0, total - self._known), total
-        if self.spec.worker:  # all see the same resets, so the first counts for all
-            return
+        came = self.stats.connections - self._known
+        self._known = self.stats.connections
         if self._closed:
             self._unserved(self._refused.refused(came, resets))
         else:
@@ -318,8 +291,6 @@ class Proxy:
         now = self.now()
         self.check_lease(now)
         self._relays[relay] = False
-        if self.seat is not None:
-            self.seat.opened(relay, now)
         self.stats.connections += 1
         self.stats.active += 1
         return relay.engine.open(self.faults, now, relay.client.address, relay.client.host)
@@ -327,8 +298,6 @@ class Proxy:
     def closed(self, relay: Relay) -> None:
         if relay in self._relays:
             del self._relays[relay]
-            if self.seat is not None:
-                self.seat.closed(relay)
             self.stats.active -= 1
             if relay.caller and relay.spoke is not None:
                 self._learn(relay.caller, trusts=relay.spoke)

@@ -17,8 +17,7 @@ from raftchaos import limits
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.core.proxied import LEASES, NODE_LEASE, FaultSpec
 from raftchaos.errors import FaultRefused
-from raftchaos.proxy.effects import SEEN, Effects, merged
-from raftchaos.proxy.ledger import Ledger
+from raftchaos.proxy.effects import Effects, merged
 from raftchaos.proxy.schedule import Schedule, schedule_of
 from raftchaos.proxy.toxic import Fault
 
@@ -123,12 +122,14 @@ class FaultTable:
 
     # ---- changing
 
-    def inject(self, spec: FaultSpec, proxies: Iterable[str], now: float, ledger: Ledger | None = None) -> None:
-        """Begin a fault, or replace the one with its key if the values differ; `ledger` is what it shares with other
-        processes. Raises FaultRefused; then the old one stays."""
+    def inject(self, spec: FaultSpec, proxies: Iterable[str], now: float) -> None:
+        """Begin a fault, or replace the one with its key if the values differ.
+
+        Raises FaultRefused; then the old one stays.
+        """
         self._check_lease(spec, now)
         self.take_lease(spec.lease_end, now, spec.lease)
-        self._begin(spec, set(proxies), now, ledger)
+        self._begin(spec, set(proxies), now)
 
     def replace(self, wanted: Sequence[FaultSpec], proxies: Iterable[str], now: float) -> dict[str, str]:
         """Make these the only faults; those that are active already continue unchanged.
@@ -170,7 +171,7 @@ class FaultTable:
         if spec.lease_end <= now:
             raise FaultRefused(f"{spec.key}: its lease ended {now - spec.lease_end:.3f} s ago")
 
-    def _begin(self, spec: FaultSpec, proxies: set[str], now: float, ledger: Ledger | None = None) -> None:
+    def _begin(self, spec: FaultSpec, proxies: set[str], now: float) -> None:
         key = spec.key
         before = self._active.get(key)
         if before is not None and before.spec.same_fault(spec):
@@ -185,8 +186,6 @@ class FaultTable:
             raise FaultRefused(f"{spec.fault!r} is no fault of the proxy, expected one of {known}")
         try:
             fault = kind.read(spec.parameters, spec.seed)
-            if ledger is not None:
-                fault.ledger, fault.effect.seen_as = ledger, SEEN
             self._place(fault, spec.proxy)
         except ValueError as error:
             raise FaultRefused(f"{spec.fault}: {error}") from None

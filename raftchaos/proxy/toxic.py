@@ -27,7 +27,6 @@ from raftchaos.proxy.delayline import NEVER, DelayLine
 from raftchaos.proxy.editing import Edit
 from raftchaos.proxy.frames import FramePiece
 from raftchaos.proxy.http1_messages import Exchange
-from raftchaos.proxy.ledger import Ledger
 from raftchaos.proxy.matching import Match, Sample
 
 Directed = list[tuple[int, bytes]]
@@ -64,14 +63,12 @@ class Answer(NamedTuple):
 class Effect:
     """What a fault did, counted where it happened. Every fault has `touched`: how much it really changed."""
 
-    __slots__ = ("_counts", "delays", "seen", "seen_as")
+    __slots__ = ("_counts", "delays", "seen")
 
     def __init__(self) -> None:
         self._counts: defaultdict[str, float] = defaultdict(int, touched=0)
         self.seen = 0
         """How many connections there were. Reported where nothing else was counted: else they seem to be missing."""
-        self.seen_as = "connections"
-        """The name under which they are reported."""
         self.delays = LogHistogram()
         """The delays that were given, in milliseconds; whoever exports them gives one for all faults."""
 
@@ -96,7 +93,7 @@ class Effect:
     def report(self) -> dict[str, int]:
         """All counts, rounded to whole numbers."""
         counts = {name: round(amount) for name, amount in self._counts.items()}
-        return {**counts, self.seen_as: self.seen} if self.seen and not any(counts.values()) else counts
+        return {**counts, "connections": self.seen} if self.seen and not any(counts.values()) else counts
 
 
 class Toxic:
@@ -240,8 +237,7 @@ class Fault(ABC):
     def __init__(self, parameters: ProxyParameters, seed: int) -> None:
         self.seed = seed
         self.effect = Effect()
-        self.ledger = Ledger()
-        """Whatever one connection leaves for others must be kept here: they may be in other processes."""
+        self._next_position = 0
         self.pulse = parameters.pulse
         self.probability = parameters.probability
         self.order = parameters.order
@@ -264,13 +260,10 @@ class Fault(ABC):
     def replaced(self) -> None:  # noqa: B027 - most faults do not need it
         """It ends because another replaces it: the connections that it touched must not be cut."""
 
-    def begin(self) -> None:
-        """It begins, or its next pulse does: the open connections are attached next."""
-        self.ledger.line_up()
-
     def attach(self, client: Client, now: float) -> Toxic | None:
         """The toxic for one more connection, oldest first; None if it does not touch it."""
-        position = self.ledger.position()
+        position = self._next_position
+        self._next_position += 1
         self.effect.seen += 1
         if not self.match.connection(client.address, client.host):
             self.unmatched()

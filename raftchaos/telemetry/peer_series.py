@@ -79,7 +79,7 @@ def reporting_families(source: MetricsSource, counts: Counts) -> Iterator[Family
 def process_families(source: MetricsSource, counts: Counts) -> Iterator[Family]:
     """The processes of this peer."""
     found = source.processes()
-    uses = {name: found.get(name) or ProcessUse(0.0, 0, 0, 0.0) for name in (*COMPONENTS, *found)}
+    uses = {name: found.get(name) or ProcessUse(0.0, 0, 0, 0.0) for name in COMPONENTS}
     yield by_label("raftchaos_process_cpu_seconds_total", {name: use.cpu_seconds for name, use in uses.items()})
     yield by_label("raftchaos_process_resident_memory_bytes", {name: use.resident_bytes for name, use in uses.items()})
     yield by_label("raftchaos_process_open_fds", {name: use.open_fds for name, use in uses.items()})

@@ -32,9 +32,10 @@ class InMemoryProxy:
         """It always is."""
         return True
 
-    def sockets_of(self, proxy: str) -> list[str]:
+    @property
+    def socket_path(self) -> str:
         """Nobody listens there: to a reaper this process is gone."""
-        return [self._socket_path]
+        return self._socket_path
 
     @property
     def faults(self) -> dict[str, tuple[str, str]]:

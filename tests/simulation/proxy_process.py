@@ -112,9 +112,10 @@ class ProxyLink:
         """The process that was given everything is still there."""
         return self._present is not None and self._present is self._machine.proxy
 
-    def sockets_of(self, proxy: str) -> list[str]:
+    @property
+    def socket_path(self) -> str:
         """By which the reaper finds the process."""
-        return [self._machine.proxy_socket]
+        return self._machine.proxy_socket
 
     async def run(self, on_ready: Callable[[], None]) -> None:
         """Keep a process there, and give a new one everything that is wanted while the lease runs."""

@@ -14,7 +14,7 @@ from msgspec import Meta, Raw, Struct, field
 
 from raftchaos import limits
 from raftchaos.core.measures.histogram import COUNT_MOST, LogHistogram
-from raftchaos.core.measures.operations import Operation, Operations, together
+from raftchaos.core.measures.operations import Operation, Operations
 from raftchaos.errors import UsageError
 
 _EVENT_FAULTS: Final = 63
@@ -98,15 +98,6 @@ class Totals(NamedTuple):
         """Whether nobody was answered, though somebody had waited for a second or longer."""
         return not self.requests and self.waiting.oldest >= HUNG
 
-    def plus(self, other: Self) -> Self:
-        """Both together, of the same span."""
-        latencies = LogHistogram(self.latencies.counts)
-        latencies.merge(other.latencies)
-        sums = self.requests + other.requests, self.errors + other.errors
-        return self._replace(
-            requests=sums[0], errors=sums[1], latencies=latencies, waiting=self.waiting.plus(other.waiting)
-        )
-
 
 class Group(NamedTuple):
     """Requests that faults with a sample have checked."""
@@ -150,36 +141,6 @@ class Cell(Struct):
     def events(self) -> int:
         """All events."""
         return sum(events for events, _ in self.counts.get("type", {}).values())
-
-    def add(self, other: Cell) -> None:
-        """Add what happened elsewhere in the same span. Names and samples beyond the bounds of a cell are only
-        counted."""
-        for dimension, counts in other.counts.items():
-            mine = self.counts.setdefault(dimension, {})
-            for name, (events, errors) in counts.items():
-                kept = name if name in mine or len(mine) < DIMENSIONS[dimension] else OTHER
-                before = mine.get(kept, (0, 0))
-                mine[kept] = (before[0] + events, before[1] + errors)
-        for endpoint, latencies in other.latencies.items():
-            kept = endpoint if endpoint == ALL or endpoint in self.counts.get("endpoint", {}) else OTHER
-            self.latencies.setdefault(kept, LogHistogram()).merge(latencies)
-        for name, group in other.groups.items():
-            own = self.groups.get(name, Group(0, 0, LogHistogram()))
-            own.latencies.merge(group.latencies)
-            self.groups[name] = Group(own.requests + group.requests, own.errors + group.errors, own.latencies)
-        room = limits.CELL_SAMPLES - len(self.samples)
-        self.samples += other.samples[:room]
-        self.unsampled += other.unsampled + len(other.samples[room:])
-        for proxy, (requests, connections) in other.arrivals.items():
-            if proxy in self.arrivals or len(self.arrivals) < limits.PROXIES:
-                known = self.arrivals.get(proxy, (0, 0))
-                self.arrivals[proxy] = (known[0] + requests, known[1] + connections)
-        self.waiting = self.waiting.plus(other.waiting)
-        self.kept += other.kept
-        self.operations = together(self.operations, other.operations)
-        for name, served in other.proxies.items():
-            if name in self.proxies or len(self.proxies) < limits.PROXIES:
-                self.proxies[name] = self.proxies[name].plus(served) if name in self.proxies else served
 
     def encode(self) -> bytes:
         """As bytes, for another process."""

@@ -9,7 +9,7 @@ import msgspec
 from msgspec import Struct, field
 
 from raftchaos.core.measures.histogram import LogHistogram
-from raftchaos.core.measures.operations import Operations, together
+from raftchaos.core.measures.operations import Operations
 
 PROTOCOLS: Final = ("http", "tls", "http2", "websocket", "tcp")
 BROKEN: Final = "broken"
@@ -40,21 +40,6 @@ class Traffic(Struct):
     """Delays added by faults."""
     operations: Operations = field(default_factory=list)
     """Commands and queries, by proxy and name."""
-
-    def add(self, other: Traffic) -> None:
-        """Add what another process has relayed."""
-        for mine, its in (
-            (self.requests, other.requests),
-            (self.protocols, other.protocols),
-            (self.affected, other.affected),
-        ):
-            for name, count in its.items():
-                mine[name] = mine.get(name, 0) + count
-        self.rate_limited += other.rate_limited
-        self.oldest = max(self.oldest, other.oldest)
-        self.observed.merge(other.observed)
-        self.injected.merge(other.injected)
-        self.operations = together(self.operations, other.operations)
 
     def packed(self) -> dict[str, Any]:
         """Plain values, for another process."""

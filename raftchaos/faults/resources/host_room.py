@@ -69,11 +69,6 @@ def cpus() -> tuple[float, bool]:
     return (least, True) if least < count else (count, False)
 
 
-def own_cpus() -> float:
-    """How many CPUs' worth of time this process and its children may use, by affinity and by control groups."""
-    return min(float(len(os.sched_getaffinity(0))), _least_quota())
-
-
 def _least_quota() -> float:
     return min((quota for folder in own_groups.above("cpu") if (quota := _quota(folder)) is not None), default=math.inf)
 

@@ -18,7 +18,6 @@ from raftchaos.proxy.exploring.choosing import Choosing
 from raftchaos.proxy.exploring.member import Member
 from raftchaos.proxy.heads import RequestHead
 from raftchaos.proxy.http1_messages import Exchange, Watcher
-from raftchaos.proxy.ledger import Ledger
 from raftchaos.proxy.matching import path_of
 from raftchaos.proxy.toxic import Answer, Client, Fault, Toxic
 from raftchaos.records.record import INTEGER
@@ -85,10 +84,10 @@ class _Participant(Watcher):
 class Entry(Fault):
     """The part of `explore` on the proxy in front of the service."""
 
-    def __init__(self, exploration: Exploration, member: Member, seed: int, ledger: Ledger) -> None:
+    def __init__(self, exploration: Exploration, member: Member, seed: int) -> None:
         super().__init__(ProxyParameters(), seed)
         self._member = member
-        self._choosing = Choosing(exploration.customers_share, seed, ledger)
+        self._choosing = Choosing(exploration.customers_share, seed)
         self._until = 0.0  # when the tickets expire
         self._patience = (exploration.late_ms or 1000 * limits.EXPLORE_PATIENCE) / 1000 + limits.EXPLORE_PATIENCE
         self.late = math.inf if exploration.late_ms is None else exploration.late_ms / 1000
@@ -103,10 +102,10 @@ class Entry(Fault):
         """See `Explore.exchange`."""
         unused: list[int] = []
         if deal is not None:
-            unused = self._choosing.replace(deal.hands, dealt)
+            unused = self._choosing.replace(deal.hands)
             self._until = dealt + limits.EXPLORE_TICKET_LIFE
         elif now >= self._until:
-            unused = self._choosing.replace((), dealt)
+            unused = self._choosing.replace(())
         for one in [one for one in self.open.values() if now - one.began > self._patience]:
             del self.open[one.number]
             self.ended.append(Ended(one.number, Result.LATE, (now - one.began) * 1000))

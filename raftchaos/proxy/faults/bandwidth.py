@@ -24,7 +24,7 @@ class BandwidthToxic(ConnectionToxic["Bandwidth"]):
 
     def __init__(self, fault: Bandwidth, position: int) -> None:
         super().__init__(fault, position)
-        self._free = fault.ledger.numbers if fault.shared else [0.0, 0.0]  # by direction: when the link is free again
+        self._free = fault.shared_link_free_at or [0.0, 0.0]  # by direction: when the link is free again
 
     def window(self, direction: int) -> int:
         return int(min(max(limits.PROXY_SHAPED / 4, self.fault.rate * _WINDOW_SECONDS), limits.PROXY_DELAYED))
@@ -34,19 +34,13 @@ class BandwidthToxic(ConnectionToxic["Bandwidth"]):
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
         fault = self.fault
-        if fault.shared:
-            with fault.ledger.lock:
-                free = max(self._free[direction], at)
-                self._free[direction] = free + len(data) / fault.rate
-        else:
-            free = max(self._free[direction], at)
+        free = max(self._free[direction], at)
         chunks: Chunks = []
         for start in range(0, len(data), fault.slice):
             piece = data[start : start + fault.slice] if len(data) > fault.slice else data
             free += len(piece) / fault.rate  # when its last byte arrives
             chunks.append((free, piece))
-        if not fault.shared:
-            self._free[direction] = free
+        self._free[direction] = free
         if free - at >= _FELT:
             fault.effect.touch("bytes", len(data))
         return chunks
@@ -63,7 +57,8 @@ class Bandwidth(ConnectionFault):
         super().__init__(parameters, seed)
         self.rate = 1000 * parameters.kilobytes_per_second
         self.slice = max(_SLICE_LEAST, int(self.rate * _SLICE_SECONDS))
-        self.shared = parameters.shared_by == "proxy"
+        self.shared_link_free_at = [0.0, 0.0] if parameters.shared_by == "proxy" else None
+        """By direction, when the link that all connections share is free again; None if each has its own."""
         self.directions = DIRECTIONS[parameters.direction]
 
     def touch(self, position: int, client: Client, now: float) -> BandwidthToxic:

@@ -19,7 +19,7 @@ class ConnectionLimitToxic(ConnectionToxic["ConnectionLimit"]):
 
     def closed(self) -> None:
         if self.ending is None:
-            self.fault.ledger.hold(-1)
+            self.fault.open_connections -= 1
 
 
 class ConnectionLimit(ConnectionFault):
@@ -30,13 +30,13 @@ class ConnectionLimit(ConnectionFault):
     def __init__(self, parameters: ConnectionLimitParameters, seed: int) -> None:
         super().__init__(parameters, seed)
         self._most = parameters.max_connections
+        self.open_connections = 0
 
     def touch(self, position: int, client: Client, now: float) -> ConnectionLimitToxic:
         toxic = ConnectionLimitToxic(self, position)
-        with self.ledger.lock:
-            if client.fresh and self.ledger.held() >= self._most:
-                self.effect.touch("connections")
-                toxic.ending = Ending.RESET
-            else:
-                self.ledger.hold(1)
+        if client.fresh and self.open_connections >= self._most:
+            self.effect.touch("connections")
+            toxic.ending = Ending.RESET
+        else:
+            self.open_connections += 1
         return toxic

@@ -37,16 +37,12 @@ class ConnectionRefused(ConnectionFault):
         super().__init__(parameters, seed)
         self.refuses = self.probability == 1 and self.sample is None and parameters.match is None
         """Whether it is for all connections."""
-        self._unseen = parameters.unseen
-
-    @property
-    def met(self) -> bool:
-        """Whether somebody has come, or nobody asks."""
-        return self._unseen or bool(self.ledger.numbers[0])
+        self.met = parameters.unseen
+        """Whether the port may be closed: a client has been refused, or no evidence of one is needed."""
 
     def meet(self, count: int) -> None:
         """This many connections were reset."""
-        self.ledger.numbers[0] = 1
+        self.met = True
         self.effect.touch("connections", count)
 
     def touch(self, position: int, client: Client, now: float) -> ConnectionRefusedToxic | None:

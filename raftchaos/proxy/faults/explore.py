@@ -43,7 +43,7 @@ class Explore(Fault):
         name = proxy.name if proxy.cluster is None else proxy.cluster.name
         member = Member(exploration.header, self.seed)
         if name == exploration.entry:
-            self._entry = self._part(Entry(exploration, member, self.seed, self.ledger))
+            self._entry = self._part(Entry(exploration, member, self.seed))
         own = {place: one for place, one in enumerate(exploration.candidates) if one.proxy == name}
         if not own:
             return
@@ -60,7 +60,7 @@ class Explore(Fault):
                 self._part(fault, one.tally)
 
     def _part(self, fault: F, tally: Tally | None = None) -> F:
-        fault.effect, fault.ledger = tally or self.effect, self.ledger
+        fault.effect = tally or self.effect
         return fault
 
     def parts(self, now: float) -> Sequence[Fault]:
@@ -72,7 +72,7 @@ class Explore(Fault):
 
     def exchange(self, deal: Deal | None, now: float, dealt: float) -> Seen:
         """Take a new deal, if there is one; returns what was seen since the last call. Its `parts` may change. `dealt`
-        is when main sent the deal, to all processes: one that was frozen since does not use it any longer for that."""
+        is when main sent the deal: it expires relative to that instant, even if this process was frozen since."""
         had = self._turn if now < self._until else None
         if deal is not None:
             self._take_turn(deal.turn, had)

@@ -11,6 +11,7 @@ from raftchaos.proxy.chance import draw
 from raftchaos.proxy.heads import RequestHead
 from raftchaos.proxy.http1_messages import Exchange
 from raftchaos.proxy.http_fault import TEXT, HttpFault, HttpToxic
+from raftchaos.proxy.lru import LruTable
 from raftchaos.proxy.matching import Key
 from raftchaos.proxy.toxic import Answer, Client, Toxic
 
@@ -49,6 +50,8 @@ class HttpError(HttpFault):
         self._errors = parameters.errors_in_row
         self._passes = parameters.passes_in_row or 0
         self._per = Key(parameters.per)
+        self._errors_left_in_burst = 0
+        self._requests_by_client = LruTable[int]()
         self._errors_made: dict[tuple[int, bool, bool], bytes] = {}
 
     def error(self, status: int, request: RequestHead) -> bytes:
@@ -69,8 +72,7 @@ class HttpError(HttpFault):
     def picks_request(self, position: int, count: int, client: Client, exchange: Exchange | Call) -> bool:
         """Of the matching requests in the sample, those that the pattern picks."""
         if self._pattern == "burst":
-            with self.ledger.lock:
-                return self._in_burst(position, count, client, exchange)
+            return self._in_burst(position, count, client, exchange)
         if not super().picks_request(position, count, client, exchange):
             return False
         if self._pattern == "sequential":
@@ -78,25 +80,23 @@ class HttpError(HttpFault):
         return True
 
     def _in_burst(self, position: int, count: int, client: Client, exchange: Exchange | Call) -> bool:
-        left = self.ledger.numbers  # the first: errors of the present burst
-        if left[0] and self.match.request(exchange.head):
+        if self._errors_left_in_burst and self.match.request(exchange.head):
             if not self.takes_in(position, client, exchange):
                 return False
-            left[0] -= 1
+            self._errors_left_in_burst -= 1
             return True
         if not super().picks_request(position, count, client, exchange):
             return False
-        left[0] = self._errors - 1
+        self._errors_left_in_burst = self._errors - 1
         return True
 
     def _turn(self, client: str) -> bool:
         """Whether the pattern has an error for this client's next request."""
-        with self.ledger.lock:
-            counts = self.ledger.of(client, 0)
-            number_, counts[0] = counts[0], counts[0] + 1
+        request_number = self._requests_by_client.get(client, 0)
+        self._requests_by_client.put(client, request_number + 1)
         if self._passes:
-            number_ %= self._errors + self._passes
-        return number_ < self._errors
+            request_number %= self._errors + self._passes
+        return request_number < self._errors
 
     def toxic(self, position: int, client: Client, now: float) -> Toxic | None:
         return HttpErrorToxic(self, position, client)

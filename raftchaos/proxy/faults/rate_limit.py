@@ -9,6 +9,7 @@ from raftchaos.core.measures.cells import RATE_LIMITED
 from raftchaos.model.proxy_faults.rate_limit import RateLimitParameters
 from raftchaos.proxy.http1_messages import Exchange
 from raftchaos.proxy.http_fault import HttpFault, HttpToxic
+from raftchaos.proxy.lru import LruTable
 from raftchaos.proxy.matching import Key, path_of
 from raftchaos.proxy.toxic import Answer, Client, Toxic
 
@@ -44,17 +45,16 @@ class RateLimit(HttpFault):
         self._burst = parameters.burst
         self._whole = parameters.per if parameters.per in ("route", "proxy") else ""
         self._key = None if self._whole else Key(parameters.per)
+        self._full_at = LruTable[float]()
 
     def wait(self, client: Client, position: int, exchange: Exchange, now: float) -> float:
         """Take a token for this request; returns 0, or the seconds until there is one."""
         bucket = self._bucket(client, position, exchange)
-        with self.ledger.lock:
-            full = self.ledger.of(bucket, now)
-            begin = max(full[0], now)
-            wait = begin + self._interval - now - self._burst * self._interval
-            if wait > 1e-9:
-                return wait
-            full[0] = begin + self._interval
+        begin = max(self._full_at.get(bucket, now), now)
+        wait = begin + self._interval - now - self._burst * self._interval
+        if wait > 1e-9:
+            return wait
+        self._full_at.put(bucket, begin + self._interval)
         return 0.0
 
     def _bucket(self, client: Client, position: int, exchange: Exchange) -> str:

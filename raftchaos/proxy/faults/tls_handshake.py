@@ -27,9 +27,6 @@ class TlsHandshake(ConnectionFault):
         """Whether it is done to the next client, which has this IP address."""
         return super().attach(Client(address), 0.0) is not None
 
-    def begin(self) -> None:
-        """Open connections get no positions."""
-
     def attach(self, client: Client, now: float) -> None:
         """Nothing: the handshake is over."""
 

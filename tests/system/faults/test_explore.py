@@ -24,7 +24,7 @@ from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.core.tickets import Deal, Result, Seen
 from raftchaos.errors import ProxyUnavailable
 from raftchaos.http_client import http_session
-from raftchaos.proxy.workers import ProxyWorkers
+from raftchaos.proxy.process import ProxyProcess
 from tests.system.faults.test_grpc import Shop
 from tests.unit.proxy.certificates import write_certificate
 from tests.unit.proxy.explored import SEED, candidate, deal, member, parameters
@@ -41,9 +41,9 @@ SEARCH = parameters(
 
 @dataclass
 class World:
-    """Three proxies, each in two processes; the entry ends TLS."""
+    """Three proxies, in one process; the entry ends TLS."""
 
-    proxies: ProxyWorkers
+    proxies: ProxyProcess
     addresses: dict[str, str]
     session: aiohttp.ClientSession
     stock: Shop
@@ -95,7 +95,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
         stack.push_async_callback(runner.cleanup)
         await web.TCPSite(runner, "127.0.0.1", 0).start()
         ports |= {"shop": runner.addresses[0][1], "cache": cache.sockets[0].getsockname()[1]}
-        proxies = ProxyWorkers(tmp_path / "proxy", SystemClock(), most=2)
+        proxies = ProxyProcess(tmp_path / "proxy", SystemClock())
         await proxies.start()
         stack.push_async_callback(proxies.stop)
         for name, sock in sockets.items():
@@ -127,18 +127,17 @@ async def test_a_ticket_harms_one_customer_while_others_share_the_channel(world:
     assert await world.proxies.exchange("another#0", deal([DOWN])) == Seen()
 
 
-async def test_a_turn_ends_by_itself_and_new_processes_go_on(world: World) -> None:
+async def test_a_turn_ends_by_itself_and_a_new_process_goes_on(world: World) -> None:
     assert await world.cache_answers()
     dealt = time.monotonic()
     await world.proxies.exchange(RUN, Deal(turn=CACHE))
     while not await world.cache_answers():  # noqa: ASYNC110 - nobody tells
         await asyncio.sleep(0.1)
     assert time.monotonic() - dealt >= limits.EXPLORE_TICKET_LIFE - 0.01
-    entry = world.proxies.processes["proxy"]
-    assert entry.pid is not None
-    os.kill(entry.pid, signal.SIGKILL)
+    assert world.proxies.pid is not None
+    os.kill(world.proxies.pid, signal.SIGKILL)
     with pytest.raises(ProxyUnavailable):
         await world.proxies.exchange(RUN, None)
-    while not entry.restarts:  # noqa: ASYNC110 - the same
+    while not world.proxies.restarts:  # noqa: ASYNC110 - the same
         await asyncio.sleep(0.05)
     assert await world.get_with(3, DOWN) == (502, "UNAVAILABLE")

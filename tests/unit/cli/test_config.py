@@ -51,16 +51,6 @@ def test_a_flag_wins_over_the_file_and_the_file_over_the_default(tmp_path: Path)
     assert settings.proxies == (("payments", "127.0.0.1:9101", "127.0.0.1:9001", "", "", "", "", "", ""),)
 
 
-def test_proxy_workers(tmp_path: Path) -> None:
-    assert peer_settings({}).proxy_workers == 1
-    assert peer_settings({"proxy-workers": "4"}).proxy_workers == 4
-    assert peer_settings({}, read_config(written(tmp_path, "proxy-workers: 2\n"))).proxy_workers == 2
-    assert peer_settings({}, read_config(written(tmp_path, "proxy-workers: auto\n"))).proxy_workers is None
-    for wrong in ("0", "65", "-1", "all", True, 1.5, [1]):
-        with pytest.raises(UsageError, match="for proxy-workers, expected a number from 1 to 64, or auto"):
-            peer_settings({}, {"proxy-workers": wrong})
-
-
 def test_labels_as_words() -> None:
     assert peer_settings({"label": ("zone=eu-1", "rack=7")}).label == {"zone": "eu-1", "rack": "7"}
     with pytest.raises(UsageError, match="KEY=VALUE"):

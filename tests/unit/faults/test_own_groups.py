@@ -84,7 +84,6 @@ def test_processes_and_cpu_time_have_limits_too(tmp_path: Path, monkeypatch: pyt
     monkeypatch.setattr(own_groups, "above", lambda controller: (tmp_path,))
     assert host_room.processes() == 70
     assert host_room.cpus() == (0.4, True)
-    assert host_room.own_cpus() == 0.5
     fault = cpu_load.make(Host(InMemoryProxy(SystemClock()), tmp_path))
     assert fault.resolve(fault.decode({}), NodeContext("here", ())) == ("cpu",)
     (tmp_path / "pids.current").write_text("35")

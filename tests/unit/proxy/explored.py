@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Sequence
 from typing import Any
 
@@ -14,7 +13,6 @@ from raftchaos.proxy.faults.explore import Explore
 from raftchaos.records.record import to_plain
 from tests.unit.proxy.engine_driver import Driver, complete
 
-_DEALS = itertools.count()
 SEED = 7
 NOW = 1000.0
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -37,8 +35,8 @@ def explore(proxy: str, *candidates: Candidate, upstream: str = "127.0.0.1:2", *
 
 
 def exchange(fault: Explore, dealt: Deal | None, now: float) -> Seen:
-    """Each deal has an instant of its own."""
-    return fault.exchange(dealt, now, now - 1e-9 * next(_DEALS))
+    """Give the fault a deal that main has sent just now."""
+    return fault.exchange(dealt, now, now)
 
 
 def connection(fault: Explore) -> Driver:

@@ -218,7 +218,7 @@ async def test_who_comes_under_a_fault_while_file_descriptors_are_lacking_is_ser
     def come() -> None:
         nonlocal tries
         tries += 1
-        acceptor.greet(lambda accepted, _: acceptor.admit(accepted, (0.0, None)), 10)
+        acceptor.greet(lambda accepted, _: acceptor.admit(accepted, (0.0, None)))
 
     with listen_on("127.0.0.1:0") as sock, socket.create_connection(sock.getsockname(), 10) as waits:
         acceptor = Acceptor(sock, accept)

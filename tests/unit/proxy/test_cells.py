@@ -268,9 +268,8 @@ def test_a_cell_names_no_more_proxies_than_main_reads() -> None:
         folding.remove(f"p{number}")
     cell = folding.close(1, {})
     cell.arrivals = {f"p{number}": (1, 1) for number in range(limits.PROXIES)}
-    cell.add(Cell(1, arrivals={"p1": (1, 1), "another": (1, 1)}))  # of another worker
     read = Cell.decode(cell.encode())
-    assert (len(read.proxies), len(read.arrivals), read.arrivals["p1"]) == (limits.PROXIES, limits.PROXIES, (2, 2))
+    assert (len(read.proxies), len(read.arrivals)) == (limits.PROXIES, limits.PROXIES)
 
 
 def test_what_faults_touched_is_counted_by_endpoint() -> None:

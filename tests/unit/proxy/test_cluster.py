@@ -18,7 +18,7 @@ from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import Announced, ClusterSpec
 from raftchaos.errors import Conflict, MachineUnusable, Refused, UsageError
 from raftchaos.proxy.cluster import Cluster
-from raftchaos.proxy.workers import ProxyWorkers
+from raftchaos.proxy.process import ProxyProcess
 from raftchaos.records.files import read_record
 from raftchaos.records.formats import CLUSTER_SERVERS
 from tests.in_memory.proxy import InMemoryProxy
@@ -43,7 +43,7 @@ async def test_a_server_keeps_its_port(tmp_path: Path) -> None:
     """Over the end of the process, and of the peer. One that gets no port is named, and the others go on."""
     cluster, ports = spare_ports(2)
     first, second = (f"127.0.0.1:{port}" for port in ports)
-    plane = ProxyWorkers(tmp_path / "proxy", SystemClock(), most=4)
+    plane = ProxyProcess(tmp_path / "proxy", SystemClock())
     proxies = NodeProxies(tmp_path, control=plane)
     async with await asyncio.start_server(redirects, "127.0.0.1", 0) as server, contextlib.AsyncExitStack() as stack:
         true = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
@@ -59,15 +59,14 @@ async def test_a_server_keeps_its_port(tmp_path: Path) -> None:
         assert "the server a:1 got no proxy" in records[0].problems[0]
         assert [(one.name, one.upstream) for one in records] == [("db", true), ("db-1", "z:1"), ("db-2", true)]
 
-        (process,) = plane.processes.values()
-        assert process.pid is not None
-        os.kill(process.pid, signal.SIGKILL)
-        await until(lambda: process.restarts == 1, 60)
+        assert plane.pid is not None
+        os.kill(plane.pid, signal.SIGKILL)
+        await until(lambda: plane.restarts == 1, 60)
         assert await sent_to(second, true) == second
 
         await plane.stop()
         proxies.close()
-        plane = ProxyWorkers(tmp_path / "proxy", SystemClock())
+        plane = ProxyProcess(tmp_path / "proxy", SystemClock())
         proxies = NodeProxies(tmp_path, control=plane)
         await plane.start()
         stack.push_async_callback(plane.stop)
@@ -110,7 +109,7 @@ async def test_which_address_a_client_gets(tmp_path: Path) -> None:
 
 async def test_a_client_is_not_led_to_the_peer_by_what_it_lets_a_server_announce(tmp_path: Path) -> None:
     cluster, _ = spare_ports(2)
-    plane = ProxyWorkers(tmp_path / "proxy", SystemClock())
+    plane = ProxyProcess(tmp_path / "proxy", SystemClock())
     async with contextlib.AsyncExitStack() as stack:
         server = await stack.enter_async_context(await asyncio.start_server(redirects, "127.0.0.1", 0))
         own = stack.enter_context(listen_on("127.0.0.1:0"))

@@ -1,4 +1,4 @@
-"""What `core.interfaces.ProxyControl` promises, asked of the twin in memory, of a real process, and of two."""
+"""What `core.interfaces.ProxyControl` promises, asked of the twin in memory and of a real process."""
 
 from __future__ import annotations
 
@@ -13,7 +13,6 @@ from raftchaos.core.interfaces import ProxyControl
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.errors import RaftchaosError
 from raftchaos.proxy.process import ProxyProcess
-from raftchaos.proxy.workers import ProxyWorkers
 from tests.in_memory.proxy import InMemoryProxy
 from tests.unit.proxy.proxy_world import World, boot, listener
 
@@ -25,7 +24,7 @@ class Subject:
     """Sends one request through the proxy `web`, on which this fault is."""
 
 
-@pytest.fixture(params=["twin", "process", "workers"])
+@pytest.fixture(params=["twin", "process"])
 async def subject(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Subject]:
     if request.param == "twin":
         twin = InMemoryProxy(SystemClock())
@@ -38,8 +37,7 @@ async def subject(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterat
         yield Subject(twin, touch)
         sock.close()
         return
-    path, clock = tmp_path / "proxy.sock", SystemClock()
-    process = ProxyProcess(path, clock) if request.param == "process" else ProxyWorkers(path, clock, most=2)
+    process = ProxyProcess(tmp_path / "proxy.sock", SystemClock())
     await process.start()
     async with World.open(process) as world:
 

@@ -123,7 +123,7 @@ GARBAGE = {
 
 @pytest.mark.parametrize("garbage", GARBAGE.values(), ids=GARBAGE)
 async def test_garbage_on_the_control_socket_closes_that_connection_only(process: ProxyProcess, garbage: bytes) -> None:
-    reader, writer = await asyncio.open_unix_connection(process.sockets_of("web")[0])
+    reader, writer = await asyncio.open_unix_connection(process.socket_path)
     writer.write(garbage)
     writer.write_eof()
     assert await asyncio.wait_for(reader.read(), limits.CONTROL_CALL + 5) == b""

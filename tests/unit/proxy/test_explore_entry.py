@@ -18,7 +18,6 @@ from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.exploring.choosing import Choosing
 from raftchaos.proxy.exploring.member import REWRITTEN, Member
 from raftchaos.proxy.heads import parse_request
-from raftchaos.proxy.ledger import Ledger
 from tests.unit.proxy.explored import NOW, OK, SEED, connection, deal, exchange, explore, get, member
 from tests.unit.proxy.grpc_wire import Wire, is_whole
 
@@ -115,12 +114,12 @@ def test_what_propagators_make_of_a_member_is_intact_and_all_else_rewritten() ->
 def test_no_deal_makes_more_take_part_than_the_document_allows(seed: int) -> None:
     chance = random.Random(seed)
     share = chance.choice([0.01, 0.05, 0.3])
-    choosing, came, took = Choosing(share, seed, Ledger()), Counter[str](), Counter[str]()
+    choosing, came, took = Choosing(share, seed), Counter[str](), Counter[str]()
     history = []
     for number in range(3000):
         if number % 100 == 0:
             tickets = (Ticket(0, ()),) * chance.choice([0, 100, 100])
-            choosing.replace([Hand(name, chance.choice([0.1, 1.0]), tickets) for name in "abc"], number)
+            choosing.replace([Hand(name, chance.choice([0.1, 1.0]), tickets) for name in "abc"])
         name = chance.choices("abcd", [10, 3, 1, 3])[0]
         came[name] += 1
         took[name] += choosing.ticket(name) is not None
@@ -133,10 +132,10 @@ def test_no_deal_makes_more_take_part_than_the_document_allows(seed: int) -> Non
 
 def test_the_share_of_a_hand_is_reached_at_uneven_distances_whatever_the_faults() -> None:
     def chosen(faults: tuple[int, ...]) -> list[int]:
-        choosing, found = Choosing(0.05, 1, Ledger()), []
+        choosing, found = Choosing(0.05, 1), []
         for number in range(4000):
             if number % 7 == 0:
-                choosing.replace([Hand("a", 0.05, (Ticket(number, faults),) * 2)], number)
+                choosing.replace([Hand("a", 0.05, (Ticket(number, faults),) * 2)])
             found += [number] * (choosing.ticket("a") is not None)
         return found
 
@@ -287,8 +286,8 @@ def test_calls_of_grpc_take_part() -> None:
 
 
 def test_the_hand_of_a_family_is_for_its_endpoints_that_have_none() -> None:
-    choosing = Choosing(1.0, SEED, Ledger())
+    choosing = Choosing(1.0, SEED)
     hands = [Hand("GET /p/{any}", 1.0, (Ticket(1, ()), Ticket(2, ()))), Hand("GET /p/all", 1.0, (Ticket(3, ()),))]
-    choosing.replace(hands, NOW)
+    choosing.replace(hands)
     names = "POST /p/hat", "GET /q/hat", "", "GET /p/all", "GET /p/all", "GET /p/hat", "GET /p/shoe"
     assert [one and one.number for one in map(choosing.ticket, names)] == [None, None, None, 3, None, 1, 2]

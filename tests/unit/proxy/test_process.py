@@ -173,7 +173,7 @@ async def test_a_frozen_main_does_not_matter(world: World) -> None:
         "print('ready', flush=True); time.sleep(60)\n"
     )
     child = await asyncio.create_subprocess_exec(
-        sys.executable, "-c", code, world.process.sockets_of("web")[0], stdout=subprocess.PIPE
+        sys.executable, "-c", code, world.process.socket_path, stdout=subprocess.PIPE
     )
     assert child.stdout is not None
     assert await asyncio.wait_for(child.stdout.readline(), 10) == b"ready\n"
@@ -184,7 +184,7 @@ async def test_a_frozen_main_does_not_matter(world: World) -> None:
         while (await world.get())[0] == 503:
             assert boot() < begin + 3
             await asyncio.sleep(0.02)
-        effect = await asyncio.to_thread(revert, world.process.sockets_of("web")[0], "r")
+        effect = await asyncio.to_thread(revert, world.process.socket_path, "r")
         assert isinstance(effect, dict)
         assert effect["touched"] >= 1
     finally:
@@ -218,7 +218,7 @@ async def test_a_process_without_main_ends_after_its_time(socket_path: Path) -> 
 async def test_what_the_process_says_its_main_says(world: World, caplog: pytest.LogCaptureFixture) -> None:
     """It outlives its main, so it must never wait for somebody who reads its lines."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as stranger:
-        stranger.connect(world.process.sockets_of("web")[0])
+        stranger.connect(world.process.socket_path)
         stranger.sendall(b"\xff" * 64)
         await until(lambda: any("a control connection was closed" in record.message for record in caplog.records))
     (said,) = (record for record in caplog.records if "a control connection was closed" in record.message)
