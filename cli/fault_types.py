@@ -22,7 +22,7 @@ def list_types(output: str) -> None:
     for name, parts in BUILT_IN.items():
         scenarios.add_row(name, ", ".join(part.type for part in parts), plain(SUMMARIES.get(name)))
     data = {
-        "faults": [{**as_data(fault), "whyNot": lacking[fault.type]} for fault in FAULTS.values()],
+        "faults": [{**as_data(fault), "whyNot": lacking[fault.type] or ""} for fault in FAULTS.values()],
         "scenarios": [
             {"name": name, "summary": SUMMARIES.get(name), "faults": [to_plain(part) for part in parts]}
             for name, parts in BUILT_IN.items()
@@ -35,7 +35,7 @@ def list_types(output: str) -> None:
 def show_type(name: str, output: str) -> None:
     """One fault with its parameters and needs."""
     fault = FAULTS[name]
-    data = {**as_data(fault), "whyNot": needs.why_not(fault.needs)}
+    data = {**as_data(fault), "whyNot": needs.why_not(fault.needs) or ""}
     rows = table("parameter", "default", "meaning")
     for parameter in data["parameters"]:
         default = "required" if parameter["required"] else value_words(parameter["default"])

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos import limits
@@ -28,12 +28,12 @@ _QUESTIONS: Final = 64  # submits of others whose question to this node waits fo
 class Word(NamedTuple):
     """A node's answer about a step."""
 
-    problem: Text = ""
-    """Why it cannot run it, "" if it can."""
+    problem: Text | None = None
+    """Why it cannot run the step; None if it can."""
     deeds: Text = ""
     """What it would do beyond the step's own text, if anything."""
-    hint: Text = ""
-    """Advice on the problem, if there is any that is specific to it."""
+    hint: Text | None = None
+    """What to do about the problem."""
 
 
 class CanYou(Message, frozen=True):
@@ -52,6 +52,22 @@ class WhatICan(Message, frozen=True):
     id: str
     to: str
     words: tuple[Word, ...]
+
+
+def _step_refused(
+    step: ResolvedStep, refusals: Mapping[str, Word], *, needs_every_target: bool, target_count: int
+) -> Refused:
+    """Build the error for a step that too few targets can run, from the answers of those that cannot."""
+    if target_count == 1:
+        ((node, refusal),) = refusals.items()
+        subject = f"{node} cannot"
+        problems = refusal.problem
+    else:
+        subject = "not every target can" if needs_every_target else "no target can"
+        problems = listing([f"{node}: {refusal.problem}" for node, refusal in refusals.items()])
+    hints = (refusal.hint for refusal in refusals.values() if refusal.hint)
+    hint = next(hints, "choose other targets, or add what is missing on those nodes")
+    return Refused(f"{subject} run the step {step.name!r}: {problems}", hint=hint)
 
 
 class Abilities:
@@ -80,19 +96,9 @@ class Abilities:
         every = orchestration.mode not in ASSIGNED
         for place, step in enumerate(orchestration.steps):
             said_by = {node: words[node][place] for node in sorted(step.nodes or words) if node in words}
-            lacking = {node: word for node, word in said_by.items() if word.problem}
-            if lacking and (every or len(lacking) == len(nodes)):
-                shown = listing([f"{node}: {word.problem}" for node, word in lacking.items()])
-                what = "not every target can" if every else "no target can"
-                if len(nodes) == 1:
-                    ((node, word),) = lacking.items()
-                    shown = word.problem
-                    what = f"{node} cannot"
-                hints = [word.hint for word in lacking.values() if word.hint]
-                raise Refused(
-                    f"{what} run the step {step.name!r}: {shown}",
-                    hint=hints[0] if hints else "choose other targets, or add what is missing on those nodes",
-                )
+            refusals = {node: word for node, word in said_by.items() if word.problem is not None}
+            if refusals and (every or len(refusals) == len(nodes)):
+                raise _step_refused(step, refusals, needs_every_target=every, target_count=len(nodes))
         told = [
             [(node, found[place].deeds) for node, found in sorted(words.items())]
             for place in range(len(orchestration.steps))
@@ -140,8 +146,8 @@ class Abilities:
         try:
             deeds = await self._executor.foretell(step)
         except RaftchaosError as error:
-            hint = str(error.hint) if error.has_specific_hint else ""
-            return Word(clip(" ".join(str(error).split("\n")), limits.REASON), hint=clip(hint, limits.REASON))
+            problem = clip(str(error).replace("\n", " "), limits.REASON)
+            return Word(problem, hint=clip(str(error.hint), limits.REASON) if error.has_specific_hint else None)
         return Word(deeds=clip("; ".join(deeds), limits.REASON))
 
     def _send(self, node: str, message: CanYou | WhatICan) -> bool:

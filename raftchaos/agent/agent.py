@@ -308,7 +308,8 @@ class Agent:
             self._end(local, RunStatus.FAILED, local.problem)
         else:
             good = local.status in (RunStatus.SUCCEEDED, RunStatus.DONE)
-            self._end(local, local.status, self._executor.untouched(str(local.id)) if good else local.reason)
+            reason = self._executor.untouched(str(local.id)) if good else local.reason
+            self._end(local, local.status, reason or "")
         self.wake()
 
     async def _try_to_revert(self, local: LocalRun, began: float) -> Revert:

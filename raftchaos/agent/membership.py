@@ -92,12 +92,12 @@ class Membership:
 
     # ---- the peer that is asked ---------------------------------------------------------------------------------
 
-    async def join(self, body: JoinBody, key: str) -> None:
+    async def join(self, body: JoinBody, key: str | None) -> None:
         """Have the leader add this peer, whose public key has the hash `key`. Raises Conflict if another data directory
         has its name, NoQuorum."""
         what: Literal["observe", "join"] = "observe" if body.observer else "join"
         places = body.directory, body.raft_address, body.api_address
-        await self._ask(Wish(self._peer.request_ids.next(), what, body.name, *places, key, CALLER.get()))
+        await self._ask(Wish(self._peer.request_ids.next(), what, body.name, *places, key or "", CALLER.get()))
 
     async def promote(self, name: str) -> None:
         """Have the leader let this observer vote. Raises NotFound, Refused, NoQuorum."""

@@ -65,14 +65,14 @@ class PeerTls(Protocol):
     def client(self) -> ssl.SSLContext:
         """The context for outgoing connections."""
 
-    def misnamed(self, certificate: Mapping[str, Any] | None, cluster: str, name: str, directory: str | None) -> str:
-        """Return why a verified certificate does not belong to the given peer, or an empty string if it does."""
+    def misnamed(self, certificate: Mapping[str, Any] | None, cluster: str, name: str, directory: str | None) -> str | None:
+        """Return why a verified certificate does not belong to the given peer, or None if it does."""
 
     def revoked(self, directory: str) -> bool:
         """Return whether the peer with this data directory id was removed from the cluster."""
 
-    def explain(self, error: BaseException) -> str:
-        """Describe a TLS failure for the user, or return an empty string if TLS did not cause the error."""
+    def explain(self, error: BaseException) -> str | None:
+        """Describe a TLS failure for the user, or return None if TLS did not cause the error."""
 
 
 @dataclass(frozen=True, slots=True)

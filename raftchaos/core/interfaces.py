@@ -357,8 +357,8 @@ class RunExecutor(Protocol):
         between the act and its record."""
         ...
 
-    def untouched(self, run: str) -> str:
-        """In a sentence, which faults of a reverted run had no effect; "" if all had one."""
+    def untouched(self, run: str) -> str | None:
+        """In a sentence, which faults of a reverted run had no effect; None if all had one."""
         ...
 
     def reverted(self) -> dict[str, tuple[dict[str, int], ...]]:

@@ -121,8 +121,8 @@ class Fault(Protocol):
         later ones from `renew`."""
         ...
 
-    def why_not(self) -> str:
-        """Why this machine cannot inject it, and what to do about that; "" if it can. Probed, not guessed: may block
+    def why_not(self) -> str | None:
+        """Why this machine cannot inject it, and what to do about that; None if it can. Probed, not guessed: may block
         for some tenths of a second. Called once, when the peer starts."""
         ...
 
@@ -137,8 +137,8 @@ class Fault(Protocol):
         parameters that do not suit this machine, `Refused` for what must not be done."""
         ...
 
-    def foretell(self, parameters: Any, target: str) -> str:
-        """What it would do to a resolved target, beyond its type and parameters: how much of what, verb first. "" if
+    def foretell(self, parameters: Any, target: str) -> str | None:
+        """What it would do to a resolved target, beyond its type and parameters: how much of what, verb first. None if
         nothing."""
         ...
 
@@ -220,8 +220,8 @@ class CatalogueFault(Generic[P]):
         """How long a revert takes at most."""
         return self._catalogue.revert_seconds
 
-    def why_not(self) -> str:
-        """What this machine lacks of the entry's needs; "" if nothing."""
+    def why_not(self) -> str | None:
+        """What this machine lacks of the entry's needs; None if nothing."""
         return needs.why_not(self._catalogue.needs)
 
     def decode(self, parameters: Mapping[str, Any]) -> P:
@@ -236,9 +236,9 @@ class CatalogueFault(Generic[P]):
                 hint="this node may run another release than the one that took the task",
             ) from None
 
-    def foretell(self, parameters: P, target: str) -> str:
+    def foretell(self, parameters: P, target: str) -> str | None:
         """Type and parameters say it, unless a subclass says more."""
-        return ""
+        return None
 
     async def forget(self, key: str, target: str) -> None:
         """Nothing is kept, unless a subclass says so."""

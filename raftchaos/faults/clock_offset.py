@@ -16,11 +16,11 @@ from raftchaos.subprocesses.plugin_files import program
 class ClockOffset(HelperFault[ClockOffsetParameters]):
     """The target is `command:<file name>`."""
 
-    def why_not(self) -> str:
+    def why_not(self) -> str | None:
         """It needs libfaketime, and a folder of commands that the operator allows."""
         lacking = super().why_not()
-        folder = "" if self._host.plugins is not None else "this peer runs no commands (start it with --plugins DIR)"
-        return "; ".join(problem for problem in (lacking, folder) if problem)
+        folder = None if self._host.plugins is not None else "this peer runs no commands (start it with --plugins DIR)"
+        return "; ".join(problem for problem in (lacking, folder) if problem) or None
 
     def resolve(self, parameters: ClockOffsetParameters, node: NodeContext) -> tuple[str, ...]:
         """The command, if this peer has it and nobody else can change it."""

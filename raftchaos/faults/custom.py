@@ -29,11 +29,11 @@ class CustomFault(CatalogueFault[CustomParameters]):
         self._steps: dict[tuple[str, str], Step] = {}
         self._counted: dict[tuple[str, str], dict[str, int]] = {}
 
-    def why_not(self) -> str:
+    def why_not(self) -> str | None:
         """Without a folder of plug-ins nothing is allowed."""
         if self._host.plugins is None:
             return "this peer allows no plug-ins (start it with --plugins DIR)"
-        return "" if self._host.plugins.is_dir() else f"there is no folder {self._host.plugins} (see --plugins)"
+        return None if self._host.plugins.is_dir() else f"there is no folder {self._host.plugins} (see --plugins)"
 
     def resolve(self, parameters: CustomParameters, node: NodeContext) -> tuple[str, ...]:
         """The plug-in, if this peer has it and nobody else can change it."""

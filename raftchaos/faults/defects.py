@@ -38,7 +38,7 @@ def usable(names: Iterable[str], make: Callable[[str], Fault]) -> tuple[dict[str
             with told_as(MachineUnusable, name):
                 fault = make(name)
                 lacking = fault.why_not()
-                problem = f"{lacking}; the peer looks again when it is restarted" if lacking else ""
+                problem = f"{lacking}; the peer looks again when it is restarted" if lacking else None
         except RaftchaosError as error:
             problem = str(error)
         if problem:

@@ -153,9 +153,9 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
         return on
 
 
-def unified(text: str) -> str:
+def unified(text: str | None) -> str:
     """The path of a process's group in cgroup v2, from the text of /proc/PID/cgroup; "/" if it has none."""
-    for line in text.splitlines():
+    for line in text.splitlines() if text else ():
         number, _, path = line.split(":", 2)
         if number == "0":
             return path

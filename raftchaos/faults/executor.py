@@ -152,8 +152,8 @@ class FaultExecutor:
         """The fault types and targets of a run that was started and is not forgotten."""
         return tuple((use.fault.type, use.target) for use in self._uses.get(run, ()))
 
-    def untouched(self, run: str) -> str:
-        """Which faults of a reverted run had no effect, as a sentence."""
+    def untouched(self, run: str) -> str | None:
+        """Which faults of a reverted run had no effect, as a sentence; None if all had one."""
         return idle(self._uses.get(run, ()), self._told.get(run, ()))
 
     def reverted(self) -> dict[str, Effects]:
@@ -306,7 +306,7 @@ class FaultExecutor:
         if self._journal.epoch != epoch:
             raise Refused("the lease has ended meanwhile: the reaper has reverted what was open")
 
-    async def _inject(self, uses: Sequence[Use], lease_end: float, permit: Callable[[], float]) -> str:
+    async def _inject(self, uses: Sequence[Use], lease_end: float, permit: Callable[[], float]) -> str | None:
         timeout = min(limits.INJECT_TIMEOUT, max(lease_end - self._clock.boot(), 0.0))
         return await inject_all(uses, lease_end, timeout, permit)
 
@@ -331,7 +331,7 @@ class FaultExecutor:
         beat, due = use.first, self._clock.boot() + use.first.wait
         while True:
             await self._until(due)
-            problem = "" if use.on else await self._on_again(run, use, permit)
+            problem = None if use.on else await self._on_again(run, use, permit)
             due = max(due, self._clock.boot()) + beat.lasts
             await self._until(due)
             problem = problem or await revert_all([use])
@@ -342,21 +342,21 @@ class FaultExecutor:
             beat = next(use.beats)
             due += beat.wait
 
-    async def _on_again(self, run: str, use: Use, permit: Callable[[], float]) -> str:
+    async def _on_again(self, run: str, use: Use, permit: Callable[[], float]) -> str | None:
         """Under the lock and the lease, like the first time. A beat that is not permitted now is left out."""
         try:
             if use.check is not None:
                 await use.check(use.target, use.parameters)
         except RaftchaosError as error:
             log.info("left out a beat of run=%s: %s", run, error)
-            return ""
+            return None
         try:
             async with self._journal.locked():
                 if run not in self.unfinished() or not self.ready:
-                    return ""
+                    return None
                 return await self._inject([use], permit(), permit)
         except Refused:
-            return ""
+            return None
 
     async def _until(self, due: float) -> None:
         """Wait until `due`. Compared with the clock often, since timers do not count the time of a suspend."""
@@ -384,7 +384,7 @@ class FaultExecutor:
         pods = self._pods.end(run)
         self._told[run] = effects.larger(self._told.get(run, (pods,)), total_of(uses))
         problem = problem or await self._mark_done(run)
-        return Revert(not problem, self._told[run], problem)
+        return Revert(problem is None, self._told[run], problem or "")
 
     def _told_by_journal(self, run: str) -> Revert:
         record = self._journal.seen.records.get(run)
@@ -392,13 +392,13 @@ class FaultExecutor:
             return Revert(True, () if record is None else record.effects)
         return Revert(False, (), "it was started by an earlier incarnation, whose faults the reaper reverts")
 
-    async def _mark_done(self, run: str) -> str:
+    async def _mark_done(self, run: str) -> str | None:
         try:
             told = await self._journal.mark_done(run, self._told[run])
         except RaftchaosError as error:
             return f"its revert could not be written down: {error}"
         self._told[run] = effects.larger(self._told[run], told)  # the reaper may have reverted it first
-        return ""
+        return None
 
     async def forget(self, run: str) -> None:
         """Drop what is kept about a run whose end the cluster knows."""

@@ -68,9 +68,9 @@ class FileDescriptors(HelperFault[FileDescriptorsParameters]):
             _limits_of(each)
         return tuple(sorted(f"process:{each.pid}" for each in found))
 
-    def foretell(self, parameters: FileDescriptorsParameters, target: str) -> str:
+    def foretell(self, parameters: FileDescriptorsParameters, target: str) -> str | None:
         """Which process: a pattern may match more than was meant."""
-        return "" if target == _HOST else f"limits {selecting.named(target)}"
+        return None if target == _HOST else f"limits {selecting.named(target)}"
 
     def order(self, wanted: FileDescriptorsParameters, target: str, files: list[str]) -> dict[str, Any]:
         """How many the helper holds."""

@@ -1,6 +1,6 @@
 """What faults need from a machine: a name for each need, its meaning, how to get it, and a probe for it.
 
-A probe returns "" or what is missing, in words. Where that changes nothing it tries the thing itself, since an
+A probe returns None or what is missing, in words. Where that changes nothing it tries the thing itself, since an
 installed package proves nothing about the kernel or the permissions. Answers are kept for the life of the process.
 """
 
@@ -30,22 +30,22 @@ class Need:
     meaning: str
     how: str
     """What an operator does to get it."""
-    probe: Callable[[], str]
-    """"" if this machine has it, else what was found."""
+    probe: Callable[[], str | None]
+    """Returns what is missing, or None if this machine has it."""
     serves: str = ""
     """What is impossible without it, beside the faults that name it."""
 
 
-def why_not(names: Sequence[str]) -> str:
-    """Which of the named needs this machine lacks, and what to do about each; "" if none. Raises KeyError for a name
+def why_not(names: Sequence[str]) -> str | None:
+    """Which of the named needs this machine lacks, and what to do about each; None if none. Raises KeyError for a name
     that is not in `NEEDS`."""
     lacking = [(NEEDS[name], problem) for name in names if (problem := lacks(name))]
-    return "; ".join(f"{problem} ({need.how})" for need, problem in lacking)
+    return "; ".join(f"{problem} ({need.how})" for need, problem in lacking) or None
 
 
 @functools.cache
-def lacks(name: str) -> str:
-    """What is missing for one need, in words; "" if nothing is."""
+def lacks(name: str) -> str | None:
+    """What is missing for one need, in words; None if nothing is."""
     return NEEDS[name].probe()
 
 
@@ -57,8 +57,8 @@ def has_capability(name: str) -> bool:
     return False
 
 
-def tried(*command: str) -> str:
-    """ "" if a command ends with exit code 0, else the last line that it said."""
+def tried(*command: str) -> str | None:
+    """Run a command; return None if it exits with code 0, else its last line of output."""
     try:
         done = starting.run(command, timeout=PROBE_TIMEOUT)
     except FileNotFoundError:
@@ -66,29 +66,29 @@ def tried(*command: str) -> str:
     except (OSError, subprocess.TimeoutExpired) as error:
         return f"{command[0]} does not run: {error}"
     said = (done.stderr.strip() or done.stdout.strip() or f"it ended with exit code {done.returncode}").splitlines()
-    return "" if done.returncode == 0 else f"{' '.join(command)}: {said[-1]}"
+    return None if done.returncode == 0 else f"{' '.join(command)}: {said[-1]}"
 
 
-def _nothing() -> str:
-    return ""
+def _nothing() -> None:
+    return None
 
 
-def _capability(name: str) -> Callable[[], str]:
-    return lambda: "" if has_capability(name) else f"the peer lacks the capability {name}"
+def _capability(name: str) -> Callable[[], str | None]:
+    return lambda: None if has_capability(name) else f"the peer lacks the capability {name}"
 
 
-def _program(*names: str) -> Callable[[], str]:
+def _program(*names: str) -> Callable[[], str | None]:
     """One of these programs is installed."""
-    return lambda: "" if any(starting.find(name) for name in names) else f"{' or '.join(names)} is not installed"
+    return lambda: None if any(starting.find(name) for name in names) else f"{' or '.join(names)} is not installed"
 
 
-def _nftables() -> str:
+def _nftables() -> str | None:
     if not has_capability("CAP_NET_ADMIN"):  # another need reports this already
         return _program("nft")()
     return tried("nft", "--check", "add", "table", "inet", "raftchaos")
 
 
-def _in_own_network(*command: str) -> str:
+def _in_own_network(*command: str) -> str | None:
     """Try a command in a network namespace of its own, so that nothing of the host's is touched. Without permission for
     that the answer is unknown, and the injection will show it."""
     if not (has_capability("CAP_SYS_ADMIN") and has_capability("CAP_NET_ADMIN")):
@@ -96,53 +96,53 @@ def _in_own_network(*command: str) -> str:
     return tried("unshare", "--net", *command)
 
 
-def _netem() -> str:
+def _netem() -> str | None:
     missing = _traffic_control()
     if missing:
         return missing
     failed = _in_own_network("tc", "qdisc", "add", "dev", "lo", "root", "netem", "delay", "1ms")
-    return "this kernel cannot delay packets; use the proxy" if failed else ""
+    return "this kernel cannot delay packets; use the proxy" if failed else None
 
 
-def _traffic_control() -> str:
+def _traffic_control() -> str | None:
     return _in_own_network("tc", "qdisc", "add", "dev", "lo", "root", "tbf", "rate", "1mbit", "burst", "32k", "latency", "1s")  # fmt: skip # noqa: E501
 
 
-def _cgroup2() -> str:
+def _cgroup2() -> str | None:
     if not Path("/sys/fs/cgroup/cgroup.controllers").exists():
         return "cgroup v2 is not mounted at /sys/fs/cgroup"
-    return "" if os.access("/sys/fs/cgroup/cgroup.procs", os.W_OK) else "the peer may not write to /sys/fs/cgroup"
+    return None if os.access("/sys/fs/cgroup/cgroup.procs", os.W_OK) else "the peer may not write to /sys/fs/cgroup"
 
 
-def _io_controller() -> str:
+def _io_controller() -> str | None:
     missing = _cgroup2()
     if missing:
         return missing
     controllers = Path("/sys/fs/cgroup/cgroup.controllers").read_text().split()
-    return "" if "io" in controllers else "the io controller of cgroup v2 is not there"
+    return None if "io" in controllers else "the io controller of cgroup v2 is not there"
 
 
-def _systemd() -> str:
+def _systemd() -> str | None:
     if not Path("/run/systemd/system").is_dir():
         return "systemd does not run this machine"
     return _program("systemctl")()
 
 
-def _kubernetes() -> str:
-    return "" if (SERVICE_ACCOUNT / "token").exists() else "this is no pod with a service account"
+def _kubernetes() -> str | None:
+    return None if (SERVICE_ACCOUNT / "token").exists() else "this is no pod with a service account"
 
 
-def faketime_library(places: Sequence[str] = ("/usr/lib", "/usr/lib64", "/usr/local/lib")) -> str:
-    """The path of libfaketime; "" if it is not installed. Main waits, so only the usual places are searched."""
+def faketime_library(places: Sequence[str] = ("/usr/lib", "/usr/lib64", "/usr/local/lib")) -> str | None:
+    """The path of libfaketime; None if it is not installed. Main waits, so only the usual places are searched."""
     for place in places:
         for where in ("faketime", "*/faketime"):  # the second with the name of the architecture, as Debian has it
             for found in Path(place).glob(f"{where}/libfaketime.so.1"):
                 return str(found)
-    return ""
+    return None
 
 
-def _faketime() -> str:
-    return "" if faketime_library() else "libfaketime is not installed"
+def _faketime() -> str | None:
+    return None if faketime_library() else "libfaketime is not installed"
 
 
 _ROOT: Final = (

@@ -36,9 +36,9 @@ class PodKill(CatalogueFault[PodKillParameters]):
         self._killed: dict[tuple[str, str], tuple[int, int]] = {}
         """By use: how often it was done, and how many pods were deleted the last time."""
 
-    def why_not(self) -> str:
+    def why_not(self) -> str | None:
         """Only peers on nodes of Kubernetes have an account that may do it."""
-        return super().why_not() or ("" if self._host.kubernetes_node else NOWHERE)
+        return super().why_not() or (None if self._host.kubernetes_node else NOWHERE)
 
     def resolve(self, parameters: PodKillParameters, node: NodeContext) -> tuple[str, ...]:
         """The pods, if they are still there."""

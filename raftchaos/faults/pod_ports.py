@@ -135,12 +135,12 @@ class PodPorts:
         """The probes at a target that its faults leave alone."""
         return self._found[target].spares if self.has(target) else ()
 
-    def foretell(self, target: str) -> str:
-        """What else its faults hit; "" if nothing."""
+    def foretell(self, target: str) -> str | None:
+        """What else its faults hit; None if nothing."""
         if self.has(target) and (calls := self._found[target].calls):
             return f"closes idle connections to {calls.host} first, and all new ones to its port at the end"
         if not (self.has(target) and self._found[target].blind):
-            return ""
+            return None
         return f"also hits the kubelet's probes at {target.removeprefix(ON_PROXY)}, as they are over TLS"
 
     def undo_steps(self, key: str, target: str) -> list[Step]:
@@ -205,7 +205,7 @@ class PodPorts:
             parts.chain("turn", [words], base("filter", "prerouting", _MANGLE))
         older = await pod_calls.older(port.place, port.port) if port.calls else []
         (problem,) = await blocking(put_rules, [(port.place, parts.text())], self._host.inherited)
-        if problem:
+        if problem is not None:
             raise InjectionFailed(f"the connections of {target} cannot be turned to a proxy: {problem}")
         rule.until = lease_end
         port.turning.add(key)
@@ -256,7 +256,7 @@ class PodPorts:
 
     async def renew(self, lease_end: float) -> None:
         """Extend the rules. Those that are gone stay so. Raises `InjectionFailed` once the others are extended."""
-        problem = ""
+        problem = None
         for rule in list(self._rules.values()):
             left = lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
             if rule.until and left > 0 and rules.to_renew(rule.until, lease_end):
@@ -269,7 +269,7 @@ class PodPorts:
                     continue
                 if rule.until:
                     rule.until = lease_end
-        if problem:
+        if problem is not None:
             raise InjectionFailed(f"the lease of the rules cannot be extended: {problem}")
 
     def lost(self) -> dict[tuple[str, str], str]:

@@ -52,13 +52,12 @@ class ProcessRestart(CatalogueFault[ProcessRestartParameters]):
         super().__init__(FAULT, ProcessRestartParameters, host)
         self._restarts: dict[tuple[str, str], _Restart] = {}
 
-    def why_not(self) -> str:
+    def why_not(self) -> str | None:
         """It needs systemd, or a folder of commands that the operator allows."""
-        systemd = needs.why_not(["systemd"])
-        return f"{systemd}; and the peer has no folder of plug-ins with commands" if self._no_commands(systemd) else ""
-
-    def _no_commands(self, systemd: str) -> bool:
-        return bool(systemd) and self._host.plugins is None
+        systemd_problem = needs.why_not(["systemd"])
+        if systemd_problem is None or self._host.plugins is not None:
+            return None
+        return f"{systemd_problem}; and the peer has no folder of plug-ins with commands"
 
     def resolve(self, parameters: ProcessRestartParameters, node: NodeContext) -> tuple[str, ...]:
         """The unit or the command. Raises if it does not exist, or is the peer's own."""

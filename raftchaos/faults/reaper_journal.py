@@ -31,14 +31,15 @@ class ReaperJournal:
         self._known: list[UndoRecord] = []
         self._reading: Future[list[UndoRecord]] | None = None
         self._writing: Future[None] | None = None
-        self.problem = ""
+        self.problem: str | None = None
         """Why what is open is known only as it was last read, or not at all."""
         self.damaged = False
         """The journal cannot be read: a person must look."""
 
     def open_records(self) -> list[UndoRecord]:
         """What is to be reverted, oldest first: from the file as it is now, or as it was last read."""
-        problem, late = "", self._reading is not None
+        problem = None
+        late = self._reading is not None
         if self._reading is None:
             self._reading = self._thread.submit(self._journal.open_records)
         try:
@@ -62,8 +63,8 @@ class ReaperJournal:
         """The thread still writes, and holds the journal's lock until it has finished."""
         return self._writing is not None and not self._writing.done()
 
-    def write_down(self) -> str:
-        """Have the thread raise the epoch, mark what is off, and release the lock. Returns why not yet, or ""."""
+    def write_down(self) -> str | None:
+        """Have the thread raise the epoch, mark what is off, and release the lock. Returns why not yet, or None."""
         patience = 0.0 if self.writing else PATIENCE
         if self._writing is None or self._writing.done():
             self._writing = self._thread.submit(self._write)
@@ -73,7 +74,7 @@ class ReaperJournal:
             return "it is reverted, and that is not recorded: the disk does not answer"
         except RaftchaosError as error:
             return f"it is reverted, and that is not recorded: {error}"
-        return ""
+        return None
 
     def _write(self) -> None:
         if not (self._journal.held or self._journal.try_lock()):

@@ -159,7 +159,7 @@ def _of(found: Iterable[int]) -> Touched:
     """Processes by their numbers, and those below them, which may end with them: the containers of a pod are below a
     process of the container runtime, which is in no pod."""
     uids = {pods.pod_of(groups) for pid in with_descendants(found) if (groups := groups_of(pid))}  # else it has ended
-    return Touched(node="" in uids, pods=frozenset(uids - {""}))
+    return Touched(node=None in uids, pods=frozenset(filter(None, uids)))
 
 
 def _selection(parameters: Parameters, node: NodeContext) -> list[int]:
@@ -173,7 +173,8 @@ def _everybody() -> list[int]:
 
 def _unified(pid: int) -> str:
     """The path of its group in cgroup v2."""
-    return next((line[3:] for line in groups_of(pid).splitlines() if line.startswith("0::")), "/")
+    lines = (groups_of(pid) or "").splitlines()
+    return next((line[3:] for line in lines if line.startswith("0::")), "/")
 
 
 def _networks(pids: Iterable[int]) -> set[int]:

@@ -122,17 +122,17 @@ def total_of(uses: Sequence[Use]) -> Effects:
     return tuple(totals)
 
 
-def idle(uses: Sequence[Use], told: Effects) -> str:
-    """A sentence on a fault that had no effect, or did not see all; else "". `told` is what each fault of the step
+def idle(uses: Sequence[Use], told: Effects) -> str | None:
+    """A sentence on a fault that had no effect, or did not see all; else None. `told` is what each fault of the step
     did."""
     for use in uses:
         if use.index < len(told) and not told[use.index].get("touched"):
             return nothing_touched(FAULTS.get(use.fault.type), use.target, told[use.index])
-    return next(filter(None, map(unfollowed, told)), "")
+    return next(filter(None, map(unfollowed, told)), None)
 
 
-async def inject_all(uses: Sequence[Use], lease_end: float, timeout: float, permit: Callable[[], float]) -> str:
-    """Inject all; returns why not all are active, "" if they are. A halt does not wait for a fault that hangs."""
+async def inject_all(uses: Sequence[Use], lease_end: float, timeout: float, permit: Callable[[], float]) -> str | None:
+    """Inject all; returns why not all are active, None if they are. A halt does not wait for a fault that hangs."""
     work = asyncio.gather(*(use.inject(lease_end) for use in uses), return_exceptions=True)
     watch = asyncio.ensure_future(_until_forbidden(permit))
     both: list[asyncio.Future[Any]] = [work, watch]
@@ -147,8 +147,8 @@ async def inject_all(uses: Sequence[Use], lease_end: float, timeout: float, perm
         await asyncio.gather(*both, return_exceptions=True)
 
 
-async def revert_all(uses: Sequence[Use]) -> str:
-    """Revert all; returns why not all are off, "" if they are."""
+async def revert_all(uses: Sequence[Use]) -> str | None:
+    """Revert all; returns why not all are off, None if they are."""
     try:
         async with asyncio.timeout(limits.REVERT):
             return problems_of(uses, await asyncio.gather(*(use.revert() for use in uses), return_exceptions=True))
@@ -156,7 +156,7 @@ async def revert_all(uses: Sequence[Use]) -> str:
         return f"the faults were not off within {limits.REVERT:g} s"
 
 
-def problems_of(uses: Sequence[Use], results: Sequence[Any]) -> str:
+def problems_of(uses: Sequence[Use], results: Sequence[Any]) -> str | None:
     """What went wrong, in words. Raises a cancellation again."""
     texts = []
     for use, result in zip(uses, results, strict=True):
@@ -164,7 +164,7 @@ def problems_of(uses: Sequence[Use], results: Sequence[Any]) -> str:
             texts.append(f"{use.fault.type} on {use.target}: {result}")
         elif isinstance(result, BaseException):
             raise result
-    return "; ".join(texts)
+    return "; ".join(texts) or None
 
 
 async def _until_forbidden(permit: Callable[[], float]) -> str:

@@ -126,11 +126,11 @@ def fingerprint_of(certificate: x509.Certificate) -> str:
     return fingerprint(certificate.public_bytes(serialization.Encoding.DER))
 
 
-def cluster_of(certificate: x509.Certificate) -> str:
-    """Id of the cluster that this CA was made for; empty for a user's own CA."""
+def cluster_of(certificate: x509.Certificate) -> str | None:
+    """Id of the cluster that this CA was made for; None for a user's own CA."""
     made_by = certificate.subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)
     found = certificate.subject.get_attributes_for_oid(NameOID.ORGANIZATIONAL_UNIT_NAME)
-    return str(found[0].value) if found and [one.value for one in made_by] == [ORGANIZATION] else ""
+    return str(found[0].value) if found and [one.value for one in made_by] == [ORGANIZATION] else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,10 +144,10 @@ class Validity:
         """Whether half of its life is over, or it is not valid yet: a clock was wrong when it was made, or is now."""
         return not self.begins <= now < self.begins + BACKDATED + (self.ends - self.begins - BACKDATED) * RENEW_AFTER
 
-    def problem(self, now: float, whose: str) -> str:
-        """Why it is not valid at this time by this machine's clock; empty if it is."""
+    def problem(self, now: float, whose: str) -> str | None:
+        """Why it is not valid at this time by this machine's clock; None if it is."""
         if self.begins <= now < self.ends:
-            return ""
+            return None
         state = "not valid yet" if now < self.begins else "expired"
         return (
             f"the certificate of {whose} is {state}: it is valid from {_time(self.begins)} to {_time(self.ends)}, "
@@ -228,7 +228,7 @@ class Authority:
         return pem_of(builder.sign(self.key, hashes.SHA256())) + pem_of(self.certificate)
 
     @property
-    def cluster(self) -> str:
+    def cluster(self) -> str | None:
         """Id of the cluster that it was made for."""
         return cluster_of(self.certificate)
 

@@ -45,11 +45,11 @@ class KeyFolder:
         data = self._read(PEER)
         return None if data is None else split(data, str(self.peer))[0]
 
-    def issuer(self) -> str:
-        """Fingerprint of the CA that signed the peer's certificate; empty if it has none."""
+    def issuer(self) -> str | None:
+        """Fingerprint of the CA that signed the peer's certificate; None if it has none."""
         data = self._read(PEER)
         found = [] if data is None else split(data, str(self.peer))
-        return fingerprint_of(found[1]) if len(found) > 1 else ""
+        return fingerprint_of(found[1]) if len(found) > 1 else None
 
     def key(self) -> ec.EllipticCurvePrivateKey:
         """The peer's key: one for the life of the data directory, made at the first call."""

@@ -59,8 +59,8 @@ def subject_of(certificate: Mapping[str, Any] | None) -> Subject | None:
     return Subject("", PEER, hosts) if hosts else None
 
 
-def misnamed(subject: Subject | None, *, cluster: str, name: str, directory: str | None) -> str:
-    """Why this holder of a certificate may not speak as that peer; empty if it may. Without a `directory`: with any."""
+def misnamed(subject: Subject | None, *, cluster: str, name: str, directory: str | None) -> str | None:
+    """Why this holder of a certificate may not speak as that peer; None if it may. Without a `directory`: with any."""
     if subject is None or subject.kind != PEER:
         return "its certificate is not a peer's"
     if name not in subject.names:
@@ -69,4 +69,4 @@ def misnamed(subject: Subject | None, *, cluster: str, name: str, directory: str
         return "its certificate is for another cluster"
     if subject.id and directory not in (None, subject.id):
         return f"its certificate is for another data directory of {name}"
-    return ""
+    return None

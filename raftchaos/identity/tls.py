@@ -121,12 +121,12 @@ class Contexts:
         _ignore_dates(context)
         return context
 
-    def misnamed(self, certificate: Mapping[str, Any] | None, cluster: str, name: str, directory: str | None) -> str:
-        """Why the holder of this verified certificate may not speak as that peer; empty if it may. See `misnamed`."""
+    def misnamed(self, certificate: Mapping[str, Any] | None, cluster: str, name: str, directory: str | None) -> str | None:
+        """Why the holder of this verified certificate may not speak as that peer; None if it may. See `misnamed`."""
         return misnamed(subject_of(certificate), cluster=cluster, name=name, directory=directory)
 
-    def explain(self, error: BaseException) -> str:
-        """Why a connection failed, in words; empty if TLS was not the cause."""
+    def explain(self, error: BaseException) -> str | None:
+        """Why a connection failed, in words; None if TLS was not the cause."""
         return explain(error, self._wall())
 
     def _entrance(self, *, required: bool) -> ssl.SSLContext:
@@ -145,10 +145,10 @@ def _leaf(pem: str) -> str:
     return pem[begin : pem.index(end, begin) + len(end)] + "\n"
 
 
-def explain(error: BaseException | None, now: float) -> str:
-    """Why a connection failed, in words; empty if TLS was not the cause. `now` is this machine's wall clock."""
+def explain(error: BaseException | None, now: float) -> str | None:
+    """Why a connection failed, in words; None if TLS was not the cause. `now` is this machine's wall clock."""
     if not isinstance(error, ssl.SSLError):
-        return ""
+        return None
     code = getattr(error, "verify_code", 0)
     clock = datetime.fromtimestamp(now, UTC).strftime("%Y-%m-%dT%H:%MZ")
     reason = str(getattr(error, "reason", "") or error)

@@ -135,10 +135,10 @@ class Registration:
         return b"".join(map(pem_of, valid[: _KEPT - 1]))
 
 
-def _key(config: Json) -> str:
-    """The key that a webhook shows; empty if it has none."""
+def _key(config: Json) -> str | None:
+    """The key that a webhook shows; None if it has none."""
     found = _KEY.search((config.get("service") or {}).get("path") or config.get("url") or "")
-    return found[1] if found else ""
+    return found[1] if found else None
 
 
 def _with_key(config: Json, key: str) -> Json:

@@ -32,7 +32,7 @@ class Schedules:
     async def keep(self, one: Resource, now: float) -> Status:
         """Have the cluster know it as it is now; returns its status. A cluster that was created anew is told again."""
         generation, status = one.metadata["generation"], one.status
-        why = "its schedule was taken away, and has ended; `kubectl replace --force -f FILE` runs it once"
+        why: str | None = "its schedule was taken away, and has ended; `kubectl replace --force -f FILE` runs it once"
         if one.data["spec"].get("schedule") is not None:
             why = await self._may_not(one)
         if why:
@@ -71,13 +71,13 @@ class Schedules:
             verdict=Verdict(ended.outcome) if ended else None,
         )
 
-    async def _may_not(self, one: Resource) -> str:
-        """Why its schedule has to end, since its user has lost a right; empty if it may continue."""
+    async def _may_not(self, one: Resource) -> str | None:
+        """Why its schedule has to end, since its user has lost a right; None if it may continue."""
         try:
             await self._rights.still(one.data)
         except Refused as error:
             return f"{why_refused(error)}; its schedule has ended"
-        return ""
+        return None
 
     async def drop(self, one: Resource, unfinished: Mapping[str, TaskRow]) -> bool:
         """End its tasks, then forget it. Returns whether that is done."""

@@ -74,8 +74,8 @@ class Access:
         """Use the token that the joiner has proved to have. Raises Unauthenticated if it is not valid."""
         await self.peer.write(SpendJoinToken(body.token, body.name, body.directory))
 
-    def check(self, body: JoinBody) -> str:
-        """The hash of the joiner's public key, empty if it asks for no certificate; before anything is written for it.
+    def check(self, body: JoinBody) -> str | None:
+        """The hash of the joiner's public key, None if it asks for no certificate; before anything is written for it.
         Raises Refused for a removed peer, for one that cannot speak to this cluster, and if this peer cannot sign for
         it; UsageError for names that a certificate cannot contain."""
         if body.directory in self.peer.state.access.revoked:
@@ -91,7 +91,7 @@ class Access:
                 hint="start it with the same options --insecure, --tls-cert, --tls-key and --tls-ca as the others",
             )
         if not asks:
-            return ""
+            return None
         self.signer()
         host_names(body.hosts)
         return digest_of_key(key_of_request(body.request.encode()))
@@ -113,10 +113,10 @@ class Access:
             )
         return authority
 
-    def sign(self, body: JoinBody) -> tuple[str, str]:
-        """The joiner's certificate and the CAs to trust, both PEM; empty if it asks for none."""
+    def sign(self, body: JoinBody) -> tuple[str, str] | None:
+        """The joiner's certificate and the CAs to trust, both PEM; None if it asks for none."""
         if self.identity is None or not body.request:
-            return "", ""
+            return None
         chain = self.identity.sign(self.signer(), body.request, body.name, body.directory, body.hosts)
         return chain, self.identity.contexts.authorities.decode()
 

@@ -113,7 +113,7 @@ class PeerIdentity:
         if not self.own_ca:
             self._check_member()
         self.reload()
-        wrong = self.valid.problem(self.now(), self.name) if self.own_ca else ""
+        wrong = self.valid.problem(self.now(), self.name) if self.own_ca else None
         if wrong:
             raise MachineUnusable(wrong, hint="correct the clock, or replace the certificate if the clock is right")
 
@@ -185,12 +185,12 @@ class PeerIdentity:
     def _find_fingerprint(self) -> str:
         if self.own_ca:
             return fingerprint_of(split(self._trusted(), str(self._settings.tls_ca))[-1])
-        return self.folder.issuer()
+        return self.folder.issuer() or ""
 
-    def signer(self, fingerprint: str = "") -> Authority | None:
+    def signer(self, fingerprint: str | None = None) -> Authority | None:
         """The CA with this fingerprint (default: the newest whose key is here); None if its key is not here."""
         for certificate in reversed(self.folder.authorities()):
-            if fingerprint in ("", fingerprint_of(certificate)):
+            if not fingerprint or fingerprint == fingerprint_of(certificate):
                 authority = self.folder.authority(certificate)
                 if authority is not None or fingerprint:
                     return authority

@@ -47,7 +47,7 @@ class Certificate(Message, frozen=True):
 
 
 @functools.lru_cache(maxsize=8)  # it is asked every second
-def _cluster_of(certificate: str) -> str:
+def _cluster_of(certificate: str) -> str | None:
     return cluster_of(split(certificate.encode())[0])
 
 
@@ -59,7 +59,7 @@ class IdentityKeeper:
         self._wake = asyncio.Event()
         self._asks = False
         self._answered = ""
-        self._problem = ""
+        self._problem: str | None = None
         self._tidied = False
         identity.contexts.revoked = lambda directory: directory in peer.state.access.revoked
         peer.mailbox.register(AskKey, self._on_ask_key)
@@ -77,12 +77,12 @@ class IdentityKeeper:
             except Exception as error:  # noqa: BLE001 - certificates last for days: no reason to end a peer now
                 self._tell(str(error) or type(error).__name__, None if _usual(error) else error)
             else:
-                self._tell("")
+                self._tell(None)
             rested = self._peer.clock.boot() + TICK / 10
             await woken(self._wake, TICK)
             await asyncio.sleep(max(0.0, rested - self._peer.clock.boot()))  # one check for many commands
 
-    def _tell(self, problem: str, unusual: BaseException | None = None) -> None:
+    def _tell(self, problem: str | None, unusual: BaseException | None = None) -> None:
         """Log a problem, once."""
         if problem and problem != self._problem:
             told = "a problem with this peer's certificates: %s"

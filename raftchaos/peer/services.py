@@ -201,7 +201,7 @@ class Services:
         if body.token:
             await self.access.spend(body)
         await self.membership.join(body, key)
-        certificate, authorities = self.access.sign(body)
+        certificate, authorities = self.access.sign(body) or ("", "")
         members = {**self.replica.members, body.name: body.raft_address}
         return JoinAnswer(self.cluster, members, certificate, authorities)
 

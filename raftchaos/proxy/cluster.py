@@ -134,6 +134,6 @@ class Cluster:
                 log.error("the ports of the cluster %s may change at a restart: %s", self.spec.name, error)
 
 
-def _scope(host: str) -> str:
-    """The kind of an IP address that other machines do not reach; else empty."""
-    return "loopback" if is_loopback(host) or is_wildcard(host) else "link-local" if is_link_local(host) else ""
+def _scope(host: str) -> str | None:
+    """The kind of an IP address that other machines do not reach; else None."""
+    return "loopback" if is_loopback(host) or is_wildcard(host) else "link-local" if is_link_local(host) else None

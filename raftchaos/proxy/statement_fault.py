@@ -37,19 +37,19 @@ class StatementFault(RefusingFault):
         self.chooses = bool(texts)
         """A matcher chooses its statements, so the server as a whole is in no other state."""
 
-    def command(self, statement: str, *, reads: bool = False) -> str:
-        """What the statement does, such as UPDATE, if it is to be refused; else "". `reads`: also one that reads."""
+    def command(self, statement: str, *, reads: bool = False) -> str | None:
+        """What the statement does, such as UPDATE, if it is to be refused; else None. `reads`: also one that reads."""
         text = " ".join(_COMMENT.sub(" ", statement).lower().split())
         parts = [part.strip() for part in _LITERAL.sub("''", text).split(";", _PARTS)]
         if self._commits and parts[0] == "commit":
             return "COMMIT"
         parts = [part for part in parts if part and not _CONTROLS.match(part)]
         if not parts:
-            return ""
+            return None
         found = next(filter(None, map(_WRITES.match, parts)), None)
         if not (any(one.matches(text) for one in self._wanted) if self._wanted else found or reads):
             self.unmatched()
-            return ""
+            return None
         return (found[1] or f"select {found[2]}" if found else parts[0].split()[0]).upper()
 
     def kind(self, request: Any) -> str:

@@ -44,8 +44,8 @@ def owner_of(path: Path) -> tuple[dict[str, Any], dict[str, str]]:
     return options, {"HOME": known.pw_dir, "USER": name, "LOGNAME": name}
 
 
-def problem_of(path: Path, *, for_owner: bool = False) -> str:
-    """Why an executable must not be run; "" if it may: it is a file that only root and this user can change, or with
+def problem_of(path: Path, *, for_owner: bool = False) -> str | None:
+    """Why an executable must not be run; None if it may: it is a file that only root and this user can change, or with
     `for_owner` its own."""
     trusted = (0, os.geteuid())
     for place in (path, path.parent, path.parent.parent):
@@ -61,4 +61,4 @@ def problem_of(path: Path, *, for_owner: bool = False) -> str:
             return f"{place} can be changed by other users"
     if starting.changeable(path.parent):
         return f"another user can put something else in the place of a folder above {path.parent.parent}"
-    return "" if os.access(path, os.X_OK) and path.is_file() else f"{path} is no executable file"
+    return None if os.access(path, os.X_OK) and path.is_file() else f"{path} is no executable file"

@@ -60,9 +60,9 @@ class BurnFault:
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
 
-    def why_not(self) -> str:
+    def why_not(self) -> str | None:
         """Every simulated machine can."""
-        return ""
+        return None
 
     def decode(self, parameters: Mapping[str, Any]) -> BurnParameters:
         """Convert the parameters of a log entry."""
@@ -72,9 +72,9 @@ class BurnFault:
         """The whole machine, or the part of it that the parameters name."""
         return (f"burn:{parameters.part}",)
 
-    def foretell(self, parameters: BurnParameters, target: str) -> str:
+    def foretell(self, parameters: BurnParameters, target: str) -> str | None:
         """Nobody asks a simulated machine."""
-        return ""
+        return None
 
     def undo_steps(self, key: str, target: str) -> list[Step]:
         """What the reaper does."""

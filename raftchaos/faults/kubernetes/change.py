@@ -64,9 +64,9 @@ class ChangeFault(CatalogueFault[P], Generic[P]):
     def find(self, server: Kubernetes, wanted: P, node: NodeContext) -> Iterator[tuple[str, Change]]:
         """Each target and what is changed there. Raises `Refused` and ApiServerFailed."""
 
-    def why_not(self) -> str:
+    def why_not(self) -> str | None:
         """Only peers on nodes of Kubernetes have an account that may do it."""
-        return super().why_not() or ("" if self._host.kubernetes_node else NOWHERE)
+        return super().why_not() or (None if self._host.kubernetes_node else NOWHERE)
 
     def resolve(self, parameters: P, node: NodeContext) -> tuple[str, ...]:
         """The resources, as Kubernetes has them now."""

@@ -72,7 +72,7 @@ class RulesFault(CatalogueFault[P], Generic[P]):
         super().__init__(catalogue, parameters, host)
         self._owner = host.owner
         self._table = rules.table_of(host.owner)
-        self._putting: Together[Said, str] = Together(lambda some: put_rules(some, host.inherited))
+        self._putting: Together[Said, None] = Together(lambda some: put_rules(some, host.inherited))
         self._deleting = Together(_delete)
         self._resolved: Recent[Spot] = Recent()
         self._uses: dict[tuple[str, str], Use] = {}
@@ -212,7 +212,7 @@ class RulesFault(CatalogueFault[P], Generic[P]):
         for use in self._uses.values():
             if use.put and not use.lost and rules.to_renew(use.until, lease_end):
                 together.setdefault(use.spot.place, {})[use.name] = use
-        problem = ""
+        problem = None
         for place, uses in together.items():
             try:
                 renewal = partial(nftables.renew, self._table, list(uses), _left(lease_end))

@@ -18,10 +18,10 @@ Said = tuple[Place, str]
 """Where rules belong, and the input of `nft -f` that makes them."""
 
 
-def put_rules(rules: Sequence[Said], fds: Sequence[int] = ()) -> list[str | Exception]:
-    """Add rules; `nft` inherits `fds`. Returns for each "", or what went wrong: `PlaceGone` or `CommandFailed`. One
+def put_rules(rules: Sequence[Said], fds: Sequence[int] = ()) -> list[Exception | None]:
+    """Add rules; `nft` inherits `fds`. Returns for each None, or what went wrong: `PlaceGone` or `CommandFailed`. One
     that fails does not affect the others."""
-    problems: list[str | Exception] = [""] * len(rules)
+    problems: list[Exception | None] = [None] * len(rules)
     for place in dict.fromkeys(place for place, _ in rules):
         some = [index for index, (where, _) in enumerate(rules) if where == place]
         try:
@@ -40,14 +40,14 @@ def _put(place: Place, text: str, fds: Sequence[int]) -> None:
     places.run(place, ["nft", "-f", "-"], text, fds)  # if no namespace may be made, or for a better error
 
 
-def refill_sets(place: Place, text: str, fds: Sequence[int] = ()) -> str:
+def refill_sets(place: Place, text: str, fds: Sequence[int] = ()) -> None:
     """Replace the elements of existing sets. `text` creates just these sets. Raises `PlaceGone`, `CommandFailed`."""
     with contextlib.suppress(CommandFailed):
         said = places.in_an_empty_one(partial(_said, text, fds))
         places.inside(place, partial(nftables.refill, said))
-        return ""
+        return
     lines = [line for line in text.splitlines() if not line.startswith(("add table ", "add set "))]
-    return places.run(place, ["nft", "-f", "-"], "\n".join([*lines, ""]), fds)
+    places.run(place, ["nft", "-f", "-"], "\n".join([*lines, ""]), fds)
 
 
 def _said(text: str, fds: Sequence[int]) -> list[Message]:

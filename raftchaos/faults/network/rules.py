@@ -263,12 +263,12 @@ def _finding(parts: Parts, traffic: Traffic, direction: str, do: str) -> list[st
     return [" ".join([*words, f"{family} {end} {hosts}", do]) for family, hosts in ends if hosts]
 
 
-def _hosts(parts: Parts, version: int, traffic: Traffic) -> str:
-    """The hosts of an address family, as written in a rule; "" if there are none."""
+def _hosts(parts: Parts, version: int, traffic: Traffic) -> str | None:
+    """The hosts of an address family, as written in a rule; None if there are none."""
     hosts = [network for network in traffic.hosts or () if network.version == version]
     if traffic.named or len(hosts) > 1 or any(network.num_addresses > 1 for network in hosts):
         return _hosts_set(parts, version, hosts)
-    return str(hosts[0].network_address) if hosts else ""
+    return str(hosts[0].network_address) if hosts else None
 
 
 def _hosts_set(parts: Parts, version: int, hosts: Iterable[Network]) -> str:

@@ -45,7 +45,7 @@ def place_of(namespace: Namespace | None) -> Place:
             f"{namespace.container} is in the same network as this peer",
             hint="leave `namespace` out if you mean the whole node",
         )
-    lacking = "" if place.own else needs.why_not(["sysAdmin"])
+    lacking = None if place.own else needs.why_not(["sysAdmin"])
     if lacking:
         raise Refused(f"the network namespace {namespace.text()} cannot be entered: {lacking}")
     return place

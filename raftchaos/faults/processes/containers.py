@@ -23,7 +23,7 @@ _FULL_ID: Final = re.compile(r"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
 
 def processes_in(name: str, among: Iterable[Process]) -> frozenset[int]:
     """The processes of a container. Raises `NotFound` and `Refused`."""
-    groups = {each.pid: groups_of(each.pid) for each in among if not each.kernel}
+    groups = {each.pid: paths for each in among if not each.kernel and (paths := groups_of(each.pid))}
     found: set[int] = set()
     if _ID.fullmatch(name):
         found = {pid for pid, paths in groups.items() if any(id_.startswith(name) for id_ in ids_in(paths))}
@@ -35,12 +35,12 @@ def processes_in(name: str, among: Iterable[Process]) -> frozenset[int]:
     return frozenset(found)
 
 
-def groups_of(pid: int) -> str:
-    """The control groups of a process, as the text in /proc; "" if it is gone."""
+def groups_of(pid: int) -> str | None:
+    """The control groups of a process, as the text in /proc; None if it is gone."""
     try:
         return Path(f"/proc/{pid}/cgroup").read_text(errors="replace")
     except OSError:
-        return ""
+        return None
 
 
 def ids_in(groups: str) -> set[str]:

@@ -37,7 +37,7 @@ async def send(handle: Handle, number: int) -> bool | None:
     status = _status(handle.pid)
     if not handle.send(number):
         return None
-    if ignored(status, number):
+    if status is not None and ignored(status, number):
         return False
     until = time.monotonic() + _TAKEN_WITHIN
     while handle.look() is not None and _waits(_status(handle.pid), number):
@@ -47,15 +47,17 @@ async def send(handle: Handle, number: int) -> bool | None:
     return True
 
 
-def _waits(status: str, number: int) -> bool:
+def _waits(status: str | None, number: int) -> bool:
+    if status is None:
+        return False
     if "VmSize:" not in status:  # it is ending: the signal may stay pending until its memory is released
         return False
     pending = [line.split()[1] for line in status.splitlines() if line.startswith(("SigPnd:", "ShdPnd:"))]
     return any(int(mask, 16) >> (number - 1) & 1 for mask in pending)
 
 
-def _status(pid: int) -> str:
+def _status(pid: int) -> str | None:
     try:
         return Path(f"/proc/{pid}/status").read_text(errors="replace")
     except OSError:
-        return ""
+        return None

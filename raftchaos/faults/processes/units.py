@@ -37,8 +37,10 @@ def processes_of(unit: str, own: Collection[int]) -> list[Process]:
     return inside
 
 
-def within(groups: str, group: str) -> bool:
-    """Whether one of the control groups (the text in /proc) is `group` or below it."""
+def within(groups: str | None, group: str) -> bool:
+    """Whether one of the control groups (the text in /proc) is `group` or below it. None: the process is gone."""
+    if groups is None:
+        return False
     paths = (line.split(":", 2)[-1] for line in groups.splitlines())
     return any(path == group or path.startswith(f"{group}/") for path in paths)
 

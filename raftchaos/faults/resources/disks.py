@@ -66,14 +66,14 @@ def free(path: str) -> int:
     return min(room, max(free(image) - 2 * limits.DISK_FREE, 0)) if image else room
 
 
-def _growing_image(path: str) -> str:
-    """The file that holds the file system of a path and takes room as that is filled; "" if there is none."""
+def _growing_image(path: str) -> str | None:
+    """The file that holds the file system of a path and takes room as that is filled; None if there is none."""
     device = os.stat(path).st_dev
     with contextlib.suppress(OSError):  # it is not on a loop device, or its file is not visible from here
         image = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/loop/backing_file").read_text().strip()
         found = os.stat(image)
-        return image if found.st_blocks * _SECTOR < found.st_size else ""
-    return ""
+        return image if found.st_blocks * _SECTOR < found.st_size else None
+    return None
 
 
 def size(path: str) -> int:
@@ -106,19 +106,19 @@ def _room(path: str) -> tuple[int, ...]:
     return found.f_blocks, found.f_bfree, found.f_files, found.f_ffree
 
 
-def hidden(path: str) -> str:
+def hidden(path: str) -> str | None:
     """A mount point of the machine on the way to a path that this peer, in a mount namespace of its own, does not see;
-    "" if it sees all. The machine's mounts are those of its first process, or of the processes that started us. In a
+    None if it sees all. The machine's mounts are those of its first process, or of the processes that started us. In a
     container, which has another tree, there is nothing to compare."""
     here = _mounts("self")
     for pid in _started_us():
         with contextlib.suppress(OSError):
             there = _mounts(str(pid))
             if here.get("/") is None or here["/"] != there.get("/"):
-                return ""
+                return None
             outside, inside = _nearest(there, path), _nearest(here, path)
-            return outside if len(outside) > len(inside) else ""
-    return ""
+            return outside if len(outside) > len(inside) else None
+    return None
 
 
 def _mounts(pid: str) -> dict[str, tuple[str, str]]:

@@ -25,10 +25,10 @@ def mount() -> Path | None:
     return None
 
 
-def planned(token: str) -> str:
-    """The path for a load's group, below the peer's own so that its limits apply too; "" if this peer may make none."""
+def planned(token: str) -> str | None:
+    """The path for a load's group, below the peer's own so that its limits apply too; None if it may make none."""
     own = own_groups.above(own_groups.UNIFIED)
-    return str(own[0] / f"{_NAME}{token}") if own and os.access(own[0], os.W_OK) else ""
+    return str(own[0] / f"{_NAME}{token}") if own and os.access(own[0], os.W_OK) else None
 
 
 def make(path: str) -> None:

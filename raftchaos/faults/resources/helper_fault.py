@@ -104,10 +104,11 @@ class HelperFault(CatalogueFault[P], Generic[P]):
     def undo_steps(self, key: str, target: str) -> list[Step]:
         """One step, with names still unused: ends the processes with the mark, and removes their files."""
         token, beside = marks.token_of(self._host.owner, key, target), self._beside.get(target)
+        cgroup = groups.planned(token) if beside is None else None
         step = {
             "do": "resources.end",
             "token": token,
-            "cgroup": groups.planned(token) if beside is None else "",
+            "cgroup": cgroup or "",
             "folder": str(self._root / token),
             "files": self.files_of(target, token),
         }

@@ -30,15 +30,15 @@ def token_of(owner: str, key: str, target: str) -> str:
     return hashlib.sha256(f"{owner} {key}@{target}".encode()).hexdigest()[:24]
 
 
-def token_in(pid: int) -> str:
-    """The token of the load that a process belongs to; "" if it belongs to none, is a zombie or gone."""
+def token_in(pid: int) -> str | None:
+    """The token of the load that a process belongs to; None if it belongs to none, is a zombie or gone."""
     try:
         environment = Path(f"/proc/{pid}/environ").read_bytes()
     except OSError:
-        return ""
+        return None
     mark = f"{MARK}=".encode()
     found = next((each for each in environment.split(b"\0") if each.startswith(mark)), mark)
-    return found.removeprefix(mark).decode(errors="replace")
+    return found.removeprefix(mark).decode(errors="replace") or None
 
 
 def _all_loads() -> dict[str, list[int]]:

@@ -50,7 +50,7 @@ class PostgreSqlError(StatementFault):
         code, (words, of) = self._code, self._failure
         if request.begins or request.rests:
             return error("FATAL", code, words) if of == ("logins" if request.begins else "sessions") else None
-        command = "" if of == "logins" else self.command(request.statement, reads=of == "sessions")
+        command = None if of == "logins" else self.command(request.statement, reads=of == "sessions")
         return error("FATAL" if of == "sessions" else "ERROR", code, words.format(command)) if command else None
 
     def amend(self, request: Asked) -> bytes | None:

@@ -40,8 +40,7 @@ def test_every_need_of_the_catalogue_is_explained() -> None:
 def test_every_probe_answers_in_words() -> None:
     for name in NEEDS:
         answer = needs.lacks(name)
-        assert isinstance(answer, str)
-        assert "\n" not in answer
+        assert answer is None or (answer and "\n" not in answer)
 
 
 def test_a_lack_is_told_with_what_to_do_about_it(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -179,4 +178,4 @@ def test_libfaketime_is_looked_for_where_packages_put_it(folder: str, found: boo
     library = tmp_path / folder / "faketime" / "libfaketime.so.1"
     library.parent.mkdir(parents=True)
     library.touch()
-    assert needs.faketime_library([str(tmp_path)]) == (str(library) if found else "")
+    assert needs.faketime_library([str(tmp_path)]) == (str(library) if found else None)

@@ -69,9 +69,9 @@ class Watched:
     def resolve(self, *_: object) -> tuple[str, ...]:
         return ("process:1",)
 
-    def foretell(self, *_: object) -> str:
+    def foretell(self, *_: object) -> str | None:
         self._did.append("foretold")
-        return ""
+        return None
 
     def undo_steps(self, *_: object) -> list[Any]:
         return []
@@ -90,7 +90,7 @@ async def test_no_fault_of_the_catalogue_does_without(tmp_path: Path, monkeypatc
     clock, did = SteppedClock(), list[str]()
     host = Host(InMemoryProxy(clock), tmp_path, kubernetes_node="worker")
     faults: dict[str, Any] = {name: Watched(build_fault(host, name), did) for name in (*FAULTS, *INTERNAL_FAULTS)}
-    monkeypatch.setattr(Watched, "why_not", lambda _: "", raising=False)
+    monkeypatch.setattr(Watched, "why_not", lambda _: None, raising=False)
     monkeypatch.setattr("raftchaos.faults.executor.permission", lambda _: no)
     executor = FaultExecutor(host, node="a", clock=clock, reaper=Reaper(), proxies=lambda: (), faults=faults)
     assert set(executor.types) == {*FAULTS, *INTERNAL_FAULTS}

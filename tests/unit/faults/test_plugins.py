@@ -66,7 +66,7 @@ def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Stage:
 
 
 async def test_the_example_goes_on_and_off(stage: Stage) -> None:
-    assert stage.fault.why_not() == ""
+    assert stage.fault.why_not() is None
     assert stage.fault.resolve(stage.parameters, NODE) == (TARGET,)
     await stage.inject()
     assert stage.flag.read_text() == KEY

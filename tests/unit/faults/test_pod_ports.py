@@ -99,7 +99,7 @@ async def test_a_fault_that_is_given_up_leaves_no_socket(data_dir: Path, monkeyp
 async def test_a_pod_that_cannot_be_reached_keeps_no_other_from_its_lease(
     data_dir: Path, monkeypatch: pytest.MonkeyPatch, reached: list[int]
 ) -> None:
-    monkeypatch.setattr(pod_ports, "put_rules", lambda _said, _fds: [""])
+    monkeypatch.setattr(pod_ports, "put_rules", lambda _said, _fds: [None])
     host = Host(proxy=ProxyProcess(data_dir / "proxy", SystemClock()), data_dir=data_dir)
     ports, now = PodPorts(host, "latency"), SystemClock().boot()
     with socket.create_server(("127.0.0.1", 0)) as listener:
@@ -119,9 +119,9 @@ def test_the_kubelets_probes_are_spared_unless_the_experiment_means_them(data_di
     fault = proxied("latency", host)
     known, elsewhere, sealed = PodProbe(80, "/up"), PodProbe(81, "/up"), PodProbe(80, "/up", tls=True)
     for disarmed, probes, spared, told in (
-        ((), (known, elsewhere), (known,), ""),
+        ((), (known, elsewhere), (known,), None),
         ((), (known, sealed), (known,), "also hits the kubelet's probes at web-2.shop:80, as they are over TLS"),
-        ((SPARED,), (known, sealed), (), ""),
+        ((SPARED,), (known, sealed), (), None),
     ):
         pods = tuple(replace(pod, probes=probes) for pod in pods_of(2))
         (target,) = fault.resolve(fault.decode({}), NodeContext("node-1", (), disarmed, pods=pods))

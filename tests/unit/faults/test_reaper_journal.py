@@ -86,7 +86,7 @@ def test_what_was_opened_while_it_could_not_be_read_is_seen_at_once_when_it_can(
     hand.go_on()
     hand.thread.submit(int).result(HANGS)
     assert hand.open() == ["a", "b", "c"]
-    assert hand.files.problem == ""
+    assert hand.files.problem is None
 
 
 def test_a_disk_that_fails_is_no_disk_without_faults(hand: Hand, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -104,7 +104,7 @@ def test_a_disk_that_fails_is_no_disk_without_faults(hand: Hand, monkeypatch: py
         assert hand.undoer.undo(hand.files.open_records()) == {}
         assert "Input/output error" in hand.files.write_down()
     assert hand.open() == []
-    assert hand.files.write_down() == ""
+    assert hand.files.write_down() is None
     assert hand.other.open_records() == []
 
 
@@ -114,6 +114,6 @@ def test_what_was_undone_without_the_lock_is_undone_once_more(hand: Hand) -> Non
     hand.undoer.doubt()
     assert hand.open() == ["a", "b"]
     assert hand.undoer.undo(records) == {}
-    assert hand.files.write_down() == ""
+    assert hand.files.write_down() is None
     assert hand.open() == []
     assert hand.other.open_records() == []

@@ -55,8 +55,8 @@ class Recording:
         self.observed: list[tuple[str, str]] | None = None
         self.journal: UndoJournal | None = None
 
-    def why_not(self) -> str:
-        return ""
+    def why_not(self) -> str | None:
+        return None
 
     def decode(self, parameters: Mapping[str, Any]) -> Parameters:
         return read(OneShotParameters if self.kind == "oneShot" else FaultParameters, parameters)
@@ -64,8 +64,8 @@ class Recording:
     def resolve(self, parameters: Parameters, node: NodeContext) -> tuple[str, ...]:
         return ("thing:one",)
 
-    def foretell(self, parameters: Parameters, target: str) -> str:
-        return ""
+    def foretell(self, parameters: Parameters, target: str) -> str | None:
+        return None
 
     def undo_steps(self, key: str, target: str) -> list[Step]:
         return []

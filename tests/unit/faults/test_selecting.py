@@ -176,7 +176,7 @@ def test_an_engine_is_asked_with_one_read(engine: str, monkeypatch: pytest.Monke
     assert containers.engine_list(engine) == {"web": ID}
     monkeypatch.setattr(containers, "ENGINES", (engine,))
     groups = {10: f"0::/system.slice/docker-{ID}.scope", 11: "0::/"}
-    monkeypatch.setattr(containers, "groups_of", lambda pid: groups.get(pid, ""))
+    monkeypatch.setattr(containers, "groups_of", lambda pid: groups.get(pid))
     assert containers.processes_in("web", [NGINX, JAVA]) == {10}
     with pytest.raises(NotFound, match="no process of a container db"):
         containers.processes_in("db", [NGINX, JAVA])
@@ -221,15 +221,15 @@ def test_the_control_groups_of_a_pod(groups: str) -> None:
 
 @pytest.mark.parametrize("groups", ["", "0::/", f"0::/docker-{ID}.scope", f"0::/pod{UID}0/x", "0::/podman/x"])
 def test_other_control_groups_are_of_no_pod(groups: str) -> None:
-    assert pods.pod_of(groups) == ""
+    assert pods.pod_of(groups) is None
 
 
 def test_the_kubelets_mounts_name_the_container() -> None:
     mount = f"9 8 254:1 /var/lib/kubelet/pods/{UID}/containers/web/4f2a /dev/termination-log rw - ext4 /dev/vda1 rw"
     volume = f"7 8 254:1 /var/lib/kubelet/pods/{UID}/volumes/kubernetes.io~empty-dir/a /a rw - ext4 /dev/vda1 rw"
     assert pods.container_of(f"{volume}\n{mount}\n", UID) == "web"
-    assert pods.container_of(volume, UID) == ""
-    assert pods.container_of(mount, ID[:8]) == ""
+    assert pods.container_of(volume, UID) is None
+    assert pods.container_of(mount, ID[:8]) is None
 
 
 # ---- documents

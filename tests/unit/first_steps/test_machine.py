@@ -22,7 +22,7 @@ from raftchaos.model.faults import FAULTS
 @pytest.fixture(autouse=True)
 def nothing_lacks(monkeypatch: pytest.MonkeyPatch) -> None:
     """The probes of the faults have tests of their own."""
-    monkeypatch.setattr(needs, "lacks", lambda name: "")
+    monkeypatch.setattr(needs, "lacks", lambda name: None)
     monkeypatch.setattr(machine, "sockets", list)
 
 
@@ -70,7 +70,7 @@ def test_what_is_missing_is_told_once_with_all_faults_that_need_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lacking = {"nftables": "nft is not installed", "systemd": "no systemd", "cgroup2": "v1", "ioController": "v1"}
-    monkeypatch.setattr(needs, "lacks", lambda name: lacking.get(name, ""))
+    monkeypatch.setattr(needs, "lacks", lacking.get)
     checks = found(tmp_path)
     users = tuple(fault.type for fault in FAULTS.values() if "nftables" in fault.needs)
     assert checks["nftables"] == Check("nftables", "limited", "nft is not installed", users, NEEDS["nftables"].how)

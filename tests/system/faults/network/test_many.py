@@ -35,7 +35,7 @@ def text_of(name: str, table: str = TABLE) -> str:
 def place(hosts: TwoHosts) -> Iterator[places.Place]:
     """A namespace with so many uses of ours, and a table of the host."""
     made = places.named(hosts.here)
-    assert set(put_rules([(made, text_of(name)) for name in NAMES])) == {""}
+    assert set(put_rules([(made, text_of(name)) for name in NAMES])) == {None}
     yield made
     assert hosts.nft().count("table ") == 1, "that of the host"
 
@@ -85,12 +85,12 @@ def test_whoever_lists_the_rules_of_the_host_hardly_notices_many(hosts: TwoHosts
 def test_no_rules_of_others_go_with_the_last_ones(hosts: TwoHosts, monkeypatch: pytest.MonkeyPatch) -> None:
     """Another fault begins while the table is looked at: it stays, and so does the table of another peer."""
     place, transact = places.named(hosts.here), netlink.transact
-    assert put_rules([(place, text_of("one")), (place, text_of("one", "raftchaos_other"))]) == ["", ""]
+    assert put_rules([(place, text_of("one")), (place, text_of("one", "raftchaos_other"))]) == [None, None]
     coming = [text_of("two")]
 
     def after_another(groups: Sequence[Sequence[Message]], generation: bytes = b"") -> dict[int, int]:
         if coming:
-            assert put_rules([(place, coming.pop())]) == [""]
+            assert put_rules([(place, coming.pop())]) == [None]
         return transact(groups, generation)
 
     with monkeypatch.context() as patched:
@@ -117,7 +117,7 @@ async def test_many_are_put_on_together_and_a_bad_one_harms_no_other(hosts: TwoH
     putting, place = Together(put_rules), places.named(hosts.here)
     texts = ["add table inet one\n", "nonsense\n", "add table inet two\n"]
     found = await asyncio.gather(*(putting.do((place, text)) for text in texts), return_exceptions=True)
-    assert [type(each) for each in found] == [str, CommandFailed, str]
+    assert [type(each) for each in found] == [type(None), CommandFailed, type(None)]
     assert {"one", "two"} < set(places.inside(place, nftables.tables))
 
     giving_up = asyncio.create_task(putting.do((place, "add table inet three\n")))

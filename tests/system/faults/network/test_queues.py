@@ -99,6 +99,8 @@ async def test_netem(hosts: TwoHosts, tmp_path: Path, require: Callable[[bool, s
 def test_without_netem_it_says_what_to_use(tmp_path: Path, require: Callable[[bool, str], None]) -> None:
     require(not lacking(), lacking())
     problem = OneFault("network_delay", {}, tmp_path).fault.why_not()
-    expected = "this kernel cannot delay packets; use the proxy" if needs.lacks("netem") else ""
-    assert problem.startswith(expected)
-    assert bool(problem) is bool(expected)
+    if needs.lacks("netem"):
+        assert problem is not None
+        assert problem.startswith("this kernel cannot delay packets; use the proxy")
+    else:
+        assert problem is None

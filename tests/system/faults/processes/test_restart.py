@@ -110,7 +110,7 @@ def main_pid(unit: str) -> str:
 async def test_a_unit_is_restarted(unit: str, tmp_path: Path) -> None:
     before = main_pid(unit)
     fault = OneFault("process_restart", {"unit": unit}, tmp_path)
-    assert fault.fault.why_not() == ""
+    assert fault.fault.why_not() is None
     assert fault.resolve() == (f"unit:{unit}",)
     await fault.inject()
     while (await fault.effects())["restarted"] == 0:  # noqa: ASYNC110 - the timeout of the test bounds it
