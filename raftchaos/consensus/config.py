@@ -65,7 +65,9 @@ class PeerTls(Protocol):
     def client(self) -> ssl.SSLContext:
         """The context for outgoing connections."""
 
-    def misnamed(self, certificate: Mapping[str, Any] | None, cluster: str, name: str, directory: str | None) -> str | None:
+    def misnamed(
+        self, certificate: Mapping[str, Any] | None, cluster: str, name: str, directory: str | None
+    ) -> str | None:
         """Return why a verified certificate does not belong to the given peer, or None if it does."""
 
     def revoked(self, directory: str) -> bool:

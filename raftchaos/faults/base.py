@@ -12,7 +12,7 @@ from raftchaos.core.interfaces import ProxyControl
 from raftchaos.core.measures.meter import Meter
 from raftchaos.errors import InvalidDocument, UsageError
 from raftchaos.faults import needs
-from raftchaos.faults.pod_ports import PodPort
+from raftchaos.faults.pod_port_state import PodPort
 from raftchaos.faults.undo_records import Step
 from raftchaos.files import identity_of
 from raftchaos.model.fitting import read

@@ -15,32 +15,31 @@ import shutil
 import socket
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from raftchaos import limits
 from raftchaos.address import HTTPS, format_address, parse_service
 from raftchaos.core.proxied import ProxySpec
 from raftchaos.errors import InjectionFailed, NotFound, Refused
 from raftchaos.faults import pod_calls
+from raftchaos.faults.base import Host
 from raftchaos.faults.network import names, nftables, places, rules, undo, where
 from raftchaos.faults.network.connections import OF_PROXY
 from raftchaos.faults.network.parts import Parts, base
 from raftchaos.faults.network.places import CommandFailed, Place, PlaceGone
 from raftchaos.faults.network.putting import put_rules
 from raftchaos.faults.pod_calls import Calls
+from raftchaos.faults.pod_port_state import PodPort
 from raftchaos.faults.recent import Recent
 from raftchaos.faults.threads import blocking
+from raftchaos.faults.undo_records import Step
 from raftchaos.identity import pod_certificates
 from raftchaos.model.pod_probes import PodProbe
 from raftchaos.model.resolved import Pod
 from raftchaos.model.runs import ON_PROXY
-
-if TYPE_CHECKING:
-    from raftchaos.faults.base import Host
-    from raftchaos.faults.undo_records import Step
 
 _MANGLE: Final = -150
 """Priority of the rules: before connections are tracked for NAT of the pod's own."""
@@ -49,26 +48,6 @@ _TRANSPARENT: Final = 19
 """IP_TRANSPARENT of linux/in.h: TPROXY gives connections to no other sockets."""
 _TRANSPARENT6: Final = 75
 """IPV6_TRANSPARENT of linux/in6.h."""
-
-
-@dataclass(slots=True)
-class PodPort:
-    """A port of a pod, and the proxy before it while it has a fault."""
-
-    place: Place
-    port: int
-    listener: socket.socket | None = None
-    users: int = 0
-    """The faults on it, those included that wait for their turn to begin."""
-    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
-    spares: tuple[PodProbe, ...] = ()
-    """The kubelet's probes there that the last experiment wants to be left alone, and that can be told from clients."""
-    blind: bool = False
-    """There are others, over TLS, which cannot."""
-    calls: Calls | None = None
-    """It is the port of this host, which the pod calls, not one of its own."""
-    turning: set[str] = field(default_factory=set)
-    """The keys of the faults on it whose rules turn connections."""
 
 
 @dataclass(slots=True)

@@ -121,7 +121,9 @@ class Contexts:
         _ignore_dates(context)
         return context
 
-    def misnamed(self, certificate: Mapping[str, Any] | None, cluster: str, name: str, directory: str | None) -> str | None:
+    def misnamed(
+        self, certificate: Mapping[str, Any] | None, cluster: str, name: str, directory: str | None
+    ) -> str | None:
         """Why the holder of this verified certificate may not speak as that peer; None if it may. See `misnamed`."""
         return misnamed(subject_of(certificate), cluster=cluster, name=name, directory=directory)
 

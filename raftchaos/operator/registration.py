@@ -103,7 +103,7 @@ class Registration:
         if self._folder is None:
             self._make(sorted(map(_host, configs)))
         # Kubernetes wants DNS labels in the path
-        key = next(filter(None, map(_key, configs)), "") or secrets.token_hex(24)
+        key = next(filter(None, map(_key, configs)), None) or secrets.token_hex(24)
         missing = [(one["name"], self._missing(one["clientConfig"], key)) for one in found["webhooks"]]
         wanted = [{"name": name, "clientConfig": change} for name, change in missing if change]
         try:

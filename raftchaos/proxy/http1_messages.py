@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, ClassVar, Final, NamedTuple
+from typing import ClassVar, Final, NamedTuple
 
 from raftchaos import limits
 from raftchaos.proxy.editing import EditedMessage
@@ -28,9 +28,6 @@ from raftchaos.proxy.heads import (
     whole_response,
 )
 from raftchaos.proxy.http1 import Body, request_body, response_body
-
-if TYPE_CHECKING:
-    from raftchaos.proxy.toxic import Toxic
 
 HEAD: Final = "head"
 BODY: Final = "body"
@@ -105,8 +102,8 @@ class Exchange:
         self.edited: list[EditedMessage | None] | None = None
         """By direction: the message as faults change it."""
         self.watcher: Watcher | None = None
-        self.drawn: Toxic | None = None
-        """That of the fault which its ticket names for this proxy."""
+        self.drawn: object = None
+        """The toxic of the fault which its ticket names for this proxy."""
 
 
 class Piece(NamedTuple):

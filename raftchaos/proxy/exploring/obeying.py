@@ -120,9 +120,10 @@ class _ObeyingToxic(Toxic):
 
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
         toxic = exchange.drawn
-        if toxic is None or toxic.gone or not (toxic.responds if direction == DOWNSTREAM else toxic.http):
+        if not isinstance(toxic, Toxic) or toxic.gone:
             return None
-        return toxic.edit(direction, exchange, now)
+        edits_direction = toxic.responds if direction == DOWNSTREAM else toxic.http
+        return toxic.edit(direction, exchange, now) if edits_direction else None
 
     def not_http(self, kind: str, count: int = 1) -> None:
         if not self._other and kind != "skipped_http2":
@@ -134,7 +135,7 @@ class _ObeyingToxic(Toxic):
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
         toxic = None if exchange is None else exchange.drawn
-        if toxic is None or toxic.gone or not toxic.shapes(direction):
+        if not isinstance(toxic, Toxic) or toxic.gone or not toxic.shapes(direction):
             return [(at, data)]
         chunks = toxic.shape(direction, exchange, at, data)
         if self.ends and chunks and chunks[-1][0] == NEVER:

@@ -18,7 +18,8 @@ from raftchaos.faults import pod_ports
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.network import places, where
 from raftchaos.faults.network.places import CommandFailed, Place
-from raftchaos.faults.pod_ports import PodPort, PodPorts
+from raftchaos.faults.pod_port_state import PodPort
+from raftchaos.faults.pod_ports import PodPorts
 from raftchaos.faults.proxy_fault import proxied
 from raftchaos.model.pod_probes import SPARED, PodProbe
 from raftchaos.model.resolved import Pod
