@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
 from typing import Final
 
-from raftchaos.core.answers import clip
 from raftchaos.core.foretold import AnalystReport
-from raftchaos.core.judging.readings import ASSERTED, TOLD, Reading, Sent
+from raftchaos.core.judging.readings import ASSERTED, Reading, Sent
 from raftchaos.core.measures.cell_times import OF_PROXIES, CellTimes
 from raftchaos.core.measures.cells import Arrived
+from raftchaos.model.probe_failures import UnexplainedAnomaly
 from raftchaos.model.resolved import Claim
 from raftchaos.model.tasks import Task
 
@@ -65,5 +65,5 @@ class Asserting:
         for (task, place), one in self._tasks.items():
             began = (one.started_ms - self._times.ahead_ms) / 1000 // _MINUTE * _MINUTE
             found = [told for opened, told in report.unexplained if one.started_ms and opened >= began]
-            told = clip(found[0], TOLD) if found else ""
-            yield Sent(task, ASSERTED + place, Reading(at_ms, ((1, len(found)),), told))
+            failure = UnexplainedAnomaly(found[0]) if found else None
+            yield Sent(task, ASSERTED + place, Reading(at_ms, ((1, len(found)),), failure))

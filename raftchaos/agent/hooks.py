@@ -14,11 +14,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.agent.this_peer import ThisPeer
-from raftchaos.core.answers import clip
 from raftchaos.core.asking import askers
 from raftchaos.core.commands import HookCalled
-from raftchaos.core.judging.readings import TOLD
 from raftchaos.errors import RaftchaosError
+from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.resolved import Askers, ResolvedProbe
 from raftchaos.model.tasks import Task
 
@@ -46,13 +45,13 @@ class Hooks:
         self._wake = asyncio.Event()
         peer.log.on_applied(self._look)
 
-    def answered(self, key: str, outcome: str, told: str) -> None:
-        """A hook was called; `told` says what was found, if it was not as expected."""
+    def answered(self, key: str, failure: ProbeFailure | None) -> None:
+        """Record the result of calling a hook, and schedule another attempt if it failed."""
         if key not in self._due or key in self._ended:
             return
-        self._failures[key] = 0 if outcome == "ok" else self._failures.get(key, 0) + 1
-        if outcome == "ok" or self._failures[key] >= _ATTEMPTS:
-            self._ended[key] = replace(self._due[key], told="" if outcome == "ok" else clip(told, TOLD))
+        self._failures[key] = 0 if failure is None else self._failures.get(key, 0) + 1
+        if failure is None or self._failures[key] >= _ATTEMPTS:
+            self._ended[key] = replace(self._due[key], failure=failure)
             self._call()  # now: the log may need some time to take what came of it
             self._wake.set()
         else:

@@ -11,22 +11,22 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Mapping
 from itertools import islice
-from typing import Final, Literal
+from typing import Final
 
 from msgspec.structs import replace
 
 from raftchaos.agent.asserting import Asserting
 from raftchaos.agent.pauses import woken
 from raftchaos.agent.this_peer import ThisPeer
-from raftchaos.core.answers import clip
 from raftchaos.core.asking import Asking, askers
 from raftchaos.core.foretold import AnalystReport
 from raftchaos.core.judging.ledger import patience
-from raftchaos.core.judging.readings import ASSERTED, CLIENTS, TOLD, Heard, Reading, Readings, Sent
+from raftchaos.core.judging.readings import ASSERTED, CLIENTS, Heard, Reading, Readings, Sent
 from raftchaos.core.judging.requests import TrafficProbe, reading_of
 from raftchaos.core.measures.cells import Arrived
 from raftchaos.core.measures.health_spans import HealthReading
 from raftchaos.core.measures.ledger import Kept, Tally
+from raftchaos.model.probe_failures import HealthScoreTooLow, HealthScoreUnavailable, MeasurementFailure, ProbeFailure
 from raftchaos.model.probes import health, traffic
 from raftchaos.model.resolved import Claim, ResolvedLoad, ResolvedProbe
 from raftchaos.model.statuses import TaskStatus
@@ -40,9 +40,6 @@ _RECENT: Final = 60  # cells of a second that are kept while there is no task, t
 
 _FAILED: Final = traffic.TrafficExpected(error_share_below=0.01)
 _ALL: Final = TrafficProbe(traffic.TrafficParameters(), _FAILED)
-
-Outcome = Literal["ok", "bad", "unknown"]
-_COUNTS: Final[Mapping[Outcome, tuple[int, int]]] = {"ok": (1, 0), "bad": (1, 1), "unknown": (0, 0)}
 
 
 class Observer:
@@ -126,12 +123,11 @@ class Observer:
             asserted = claims.index((Claim.LEDGER, found.orchestration.load[int(place)].name))
             self._add(owner, ASSERTED + asserted, Reading(self._now_ms(), ((0, 0),), tally=tally))
 
-    def answered(self, key: str, outcome: Outcome, told: str, took_ms: float, found: float | None = None) -> None:
-        """A probe has been asked; `told` says what was found, if it was not as expected, and `found` is the number that
-        the answer has."""
+    def answered(self, key: str, failure: ProbeFailure | None, took_ms: float, value: float | None = None) -> None:
+        """Record the result of a probe. `value` is the number that it read, if its type reads one."""
         if key in self._asked:
-            at_ms, took_ms = self._now_ms() - int(took_ms), int(took_ms)
-            self._add(*self._asked[key], Reading(at_ms, (_COUNTS[outcome],), clip(told, TOLD), found, took_ms))
+            started_ms = self._now_ms() - int(took_ms)
+            self._add(*self._asked[key], Reading(started_ms, _counts_of(failure), failure, value, int(took_ms)))
 
     def readings(self) -> tuple[Sent, ...]:
         """All that are kept. It is the same tuple until there is a new one."""
@@ -230,10 +226,19 @@ class Observer:
             self._wake.set()
 
 
+def _counts_of(failure: ProbeFailure | None) -> tuple[tuple[int, int]]:
+    """Return the `Reading.counts` of a single probe result."""
+    if failure is None:
+        return ((1, 0),)
+    if isinstance(failure, MeasurementFailure):
+        return ((0, 0),)
+    return ((1, 1),)
+
+
 def _of_health(now_ms: int, reading: HealthReading, above: float) -> Reading:
+    failure: ProbeFailure | None = None
     if reading.score is None:
-        return Reading(now_ms, (_COUNTS["unknown"],), clip(reading.told, TOLD))
-    if reading.score >= above:
-        return Reading(now_ms, (_COUNTS["ok"],))
-    told = f"the health is {reading.score:.2f}, expected at least {above:g}" + (reading.told and f" ({reading.told})")
-    return Reading(now_ms, (_COUNTS["bad"],), clip(told, TOLD))
+        failure = HealthScoreUnavailable(reading.told)
+    elif reading.score < above:
+        failure = HealthScoreTooLow(reading.score, above, reading.told)
+    return Reading(now_ms, _counts_of(failure), failure)

@@ -19,6 +19,7 @@ from raftchaos.core.state import ClusterState
 from raftchaos.hints import Hint, InspectWith
 from raftchaos.model.judged import SENTENCE
 from raftchaos.model.nodes import Node
+from raftchaos.model.probe_failures import MAX_FAILURE_BYTES
 from raftchaos.model.resolved import Claim, HookAt, OnNoTargets, ResolvedOrchestration
 from raftchaos.model.runs import Run
 from raftchaos.model.schedules import Schedule
@@ -31,7 +32,7 @@ _RUN_ENCODED: Final = 320  # a run in a snapshot, its effects and targets not co
 _TASK_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 _FIXED = 512
 """Bytes of a task or a node beside what is counted: keys, numbers, statuses."""
-_HOOK_CALLED = limits.REASON + 16  # what came of a hook
+_HOOK_CALLED = MAX_FAILURE_BYTES + 16  # what came of a hook
 _PROBE_SEEN = 96  # what a probe has seen, without its name
 _SEARCHED = limits.EXPLORE_FINDINGS + limits.RUN_REASON + (limits.EXPLORE_PROXIES + 1) * (limits.PROXY_NAME + 2)
 _SERVICES = limits.TASK_SERVICES * (limits.PROXY_NAME + 2)

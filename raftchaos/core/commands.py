@@ -18,6 +18,7 @@ from msgspec import Raw, Struct, field
 from raftchaos.core.callers import Caller
 from raftchaos.errors import RaftchaosError, UsageError
 from raftchaos.model.judged import BrokeIn, Judged, Under
+from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.resolved import HookAt, Pod, ResolvedOrchestration
 from raftchaos.model.roles import GIVEN
 from raftchaos.model.runs import Survival
@@ -254,12 +255,12 @@ class CallHooks(LeaderCommand, frozen=True):
 
 
 class HookCalled(Command, frozen=True):
-    """A node has called a hook of a task. `told` says why it failed; empty if it worked."""
+    """A node has called a hook of a task. `failure` is None if it succeeded."""
 
     id: str
     hook: Count
     at: HookAt
-    told: str = ""
+    failure: ProbeFailure | None = None
 
 
 class FinishTask(LeaderCommand, frozen=True):

@@ -21,6 +21,8 @@ from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.core.task_operations import SeenOperation
 from raftchaos.model.api.report import ProbeState, ReportedProbe, ReportedTraffic, Told, TrafficPhase
 from raftchaos.model.for_people import experiment_for_people, findings_for_people
+from raftchaos.model.probe_failure_messages import describe_failure
+from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.probes import traffic
 from raftchaos.model.resolved import ResolvedProbe
 from raftchaos.model.runs import Run
@@ -36,7 +38,7 @@ SO_FAR: Final = 900
 _LATE: Final = 2_000  # ms from the beginning of a second of traffic until its reading, on average
 _NOW: Final = 5  # spans, of a second mostly
 _SPANS: Final = 600  # of a record: as many as a picture can show
-_TOLD: Final = 20  # sentences that a node keeps of each probe
+_MAX_FAILURES: Final = 20  # failures that a node keeps of each probe
 
 _Counts = tuple[tuple[Count, Count], ...]
 """Requests or answers, and the bad ones: a pair for each promise."""
@@ -112,8 +114,8 @@ class SeenProbe(Record, frozen=True, array_like=True):
     """What a node saw of one probe."""
 
     spans: tuple[SeenSpan, ...]
-    told: tuple[tuple[Count, str], ...]
-    """What it said, and when."""
+    failures: tuple[tuple[Count, ProbeFailure], ...]
+    """The first failures with their times, without immediate repetitions."""
     detected_ms: Count | None
     """See `ReportedProbe`."""
 
@@ -175,7 +177,7 @@ def _traffic(spans: Spans, seconds: Iterable[Second]) -> tuple[SeenTraffic, ...]
 
 def _seen(spans: Spans, probe: ResolvedProbe, readings: Sequence[Reading], on_ms: int) -> SeenProbe:
     found: dict[int, tuple[_Counts, int]] = {}
-    told: list[tuple[int, str]] = []
+    failures: list[tuple[int, ProbeFailure]] = []
     late = _LATE if probe.type == traffic.PROBE.type else 0
     for reading in readings:
         place = spans.place(reading.at_ms - late)
@@ -184,11 +186,14 @@ def _seen(spans: Spans, probe: ResolvedProbe, readings: Sequence[Reading], on_ms
         counts, unknown = found.get(place, ((), 0))
         unasked = not late and reading.counts == ((0, 0),)
         found[place] = _sum(counts, reading.counts), unknown + unasked
-        if reading.told and len(told) < _TOLD and (not told or told[-1][1] != reading.told):
-            told.append((reading.at_ms, reading.told))
+        if reading.failure is None or len(failures) >= _MAX_FAILURES:
+            continue
+        # Failures that differ only in facts that the sentence rounds away would be identical lines in a report.
+        if not failures or describe_failure(failures[-1][1]) != describe_failure(reading.failure):
+            failures.append((reading.at_ms, reading.failure))
     bad = (one.at_ms - on_ms for one in readings if one.at_ms >= on_ms and any(bad for _, bad in one.counts))
     detected_ms = None if late else next(bad, None)
-    return SeenProbe(tuple(SeenSpan(place, *sums) for place, sums in found.items()), tuple(told), detected_ms)
+    return SeenProbe(tuple(SeenSpan(place, *sums) for place, sums in found.items()), tuple(failures), detected_ms)
 
 
 def _sum(one: _Counts, other: _Counts) -> _Counts:
@@ -297,10 +302,14 @@ def _probe(spans: Spans, probe: ResolvedProbe, seen: dict[str, SeenProbe]) -> Re
         elif wait:
             wait, state = wait - 1, states[-1]
         states.append(state)
-    told = sorted((at_ms, node, text) for node, one in seen.items() for at_ms, text in one.told)
+    failures = [
+        Told(at_ms, node, describe_failure(failure), failure)
+        for node, seen_probe in seen.items()
+        for at_ms, failure in seen_probe.failures
+    ]
+    failures.sort(key=lambda entry: (entry.at_ms, entry.node))
     detected_ms = min((one.detected_ms for one in seen.values() if one.detected_ms is not None), default=None)
-    texts = tuple(Told(*one) for one in told)
-    return ReportedProbe(probe.name, probe.type, asked, bad, unknown, detected_ms, tuple(states), texts)
+    return ReportedProbe(probe.name, probe.type, asked, bad, unknown, detected_ms, tuple(states), tuple(failures))
 
 
 def _state(probe: ResolvedProbe, counts: _Counts, unknown: int, seconds: float) -> ProbeState | None:

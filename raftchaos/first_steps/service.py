@@ -16,6 +16,8 @@ import psutil
 
 from raftchaos.address import format_address, is_loopback, parse_address, parse_service
 from raftchaos.errors import UsageError
+from raftchaos.model.probe_failure_messages import describe_failure
+from raftchaos.model.probe_failures import ResponseTimeout
 from raftchaos.model.probes.base import is_url
 
 if TYPE_CHECKING:
@@ -90,14 +92,14 @@ async def look(service: Service) -> tuple[Service, Seen]:
                 answer = await way.fetch(HttpParameters(url=service.url), service.url)
                 return service, Seen(answer.status, 1000 * (time.monotonic() - began))
             except Unreached as error:
-                problem = str(error)
+                problem = describe_failure(error.failure)
             if service.guessed:
                 await way.connect(service.host, service.port)
                 return service._replace(url=""), Seen(problem="it accepts connections, and does not speak HTTP")
     except (CannotAsk, Unreached) as error:
-        problem = str(error)
+        problem = describe_failure(error.failure)
     except TimeoutError:
-        problem = f"no answer within {_PATIENCE:g} s"
+        problem = describe_failure(ResponseTimeout(_PATIENCE))
     return service, Seen(problem=problem)
 
 
@@ -106,8 +108,10 @@ async def problems_now(probe: ResolvedProbe, dependencies: Iterable[str]) -> lis
     from raftchaos.probes.asking import Allowed
     from raftchaos.probes.serving import question_of, reading
 
-    told = (await reading(probe.name, probe, question_of(probe, Allowed()))).told
-    service = f"the service is not healthy, and no experiment begins until it is: {told}" if told else ""
+    failure = (await reading(probe.name, probe, question_of(probe, Allowed()))).failure
+    service = ""
+    if failure is not None:
+        service = f"the service is not healthy, and no experiment begins until it is: {describe_failure(failure)}"
     ways = await asyncio.gather(*map(_no_way_to, dependencies))
     return [problem for problem in (service, *ways) if problem]
 
@@ -121,8 +125,10 @@ async def _no_way_to(address: str) -> str:
     try:
         async with asyncio.timeout(_PATIENCE):
             await way.connect(*parse_service(address)[:2])
-    except (CannotAsk, Unreached, TimeoutError) as error:
-        return f"a proxy cannot relay to {address} from here: {str(error) or 'no answer'}"
+    except (CannotAsk, Unreached) as error:
+        return f"a proxy cannot relay to {address} from here: {describe_failure(error.failure)}"
+    except TimeoutError:
+        return f"a proxy cannot relay to {address} from here: no answer"
     return ""
 
 

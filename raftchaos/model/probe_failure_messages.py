@@ -64,10 +64,9 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
             )
         case failures.UnexpectedStatus():
             return _describe_status(failure)
-        case failures.HeaderMismatch(actual=None):
-            return f"found no such header, expected {failure.name}: {failure.expected}"
         case failures.HeaderMismatch():
-            return f'found "{failure.actual}", expected {failure.name}: {failure.expected}'
+            actual = " and ".join(f'"{value}"' for value in failure.actual) or "no such header"
+            return f"found {actual}, expected {failure.name}: {' or '.join(failure.expected)}"
         case failures.TextNotFound():
             return f'found "{failure.actual}", expected "{failure.expected}" in it'
         case failures.PatternNotMatched():
@@ -154,7 +153,7 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
                 "expected a number: perhaps nothing was there to divide by"
             )
         case failures.AlertRuleMissing():
-            return f"the monitoring has no alert {failure.names}, expected the name of a rule"
+            return f"the monitoring has no alert {' and no '.join(failure.names)}, expected the name of a rule"
         case failures.AlertRuleBroken():
             return f"the monitoring cannot evaluate the alert {failure.name}: {failure.error}"
         case failures.AlertFlapping():

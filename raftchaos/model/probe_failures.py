@@ -25,12 +25,16 @@ from raftchaos.records.record import Count, Finite, Integer, Record
 
 MAX_TEXT_BYTES: Final = 200
 """The size limit of each text in a failure, and of the sentence that describes it."""
+MAX_FAILURE_BYTES: Final = 4 * MAX_TEXT_BYTES
+"""The size limit of an encoded failure: three texts, and room for its code and field names."""
 MAX_EXCERPT_LENGTH: Final = 60
 """Characters of a response that a failure quotes: enough to recognize it, and short enough for one line."""
 _ELLIPSIS: Final = "…"
 
 FailureText = Annotated[str, Meta(max_length=MAX_TEXT_BYTES)]
 """A text in a failure. The constructor truncates it, so that no response can produce a failure that is undecodable."""
+FailureTexts = Annotated[tuple[FailureText, ...], Meta(max_length=MAX_TEXT_BYTES)]
+"""A list of texts in a failure. The constructor keeps as many as fit into `MAX_TEXT_BYTES`, and at least one."""
 
 PendingOperation = Literal["secret", "certificates", "dns", "monitoring", "kubernetes", "processes", "file", "cpu"]
 """Something other than the service that a probe can be waiting for when its time is up."""
@@ -43,6 +47,17 @@ def truncate_text(text: str) -> str:
         return encoded.decode()
     prefix = encoded[: MAX_TEXT_BYTES - len(_ELLIPSIS.encode())]
     return prefix.decode("utf-8", "ignore") + _ELLIPSIS
+
+
+def _truncate_texts(texts: tuple[str, ...]) -> tuple[str, ...]:
+    fitting: list[str] = []
+    size = 0
+    for text in map(truncate_text, texts):
+        size += len(text.encode()) + 1  # Even an empty text takes a byte when it is encoded.
+        if fitting and size > MAX_TEXT_BYTES:
+            break
+        fitting.append(text)
+    return tuple(fitting)
 
 
 def excerpt(text: str) -> str:
@@ -62,6 +77,8 @@ class _TaggedFailure(Record, frozen=True, tag_field="code"):
             value = getattr(self, name)
             if isinstance(value, str):
                 force_setattr(self, name, truncate_text(value))
+            elif isinstance(value, tuple):
+                force_setattr(self, name, _truncate_texts(value))
 
     @property
     def code(self) -> str:
@@ -157,18 +174,18 @@ class UnexpectedStatus(ServiceFailure, frozen=True, tag="unexpectedStatus"):
     """The HTTP status is none of the `expected` codes and classes, such as "200" and "2xx"."""
 
     actual: Count
-    expected: Annotated[tuple[Annotated[str, Meta(max_length=3)], ...], Meta(max_length=MAX_TEXT_BYTES)]
+    expected: FailureTexts
     redirect: FailureText | None = None
     """An excerpt of the Location header. Probes do not follow redirects."""
 
 
 class HeaderMismatch(ServiceFailure, frozen=True, tag="headerMismatch"):
-    """No value of a response header matches. Several values or patterns are joined with commas, as in HTTP."""
+    """No value of a response header matches one of the `expected` glob patterns."""
 
     name: FailureText
-    actual: FailureText | None
-    """None if the header is missing."""
-    expected: FailureText
+    actual: FailureTexts
+    """Excerpts of its values; empty if the header is missing."""
+    expected: FailureTexts
 
 
 class TextNotFound(ServiceFailure, frozen=True, tag="textNotFound"):
@@ -431,9 +448,9 @@ class NonNumericSample(MeasurementFailure, frozen=True, tag="nonNumericSample"):
 
 
 class AlertRuleMissing(MeasurementFailure, frozen=True, tag="alertRuleMissing"):
-    """Prometheus has no alerting rules with these names, which are joined with commas."""
+    """Prometheus has no alerting rules with these names."""
 
-    names: FailureText
+    names: FailureTexts
 
 
 class AlertRuleBroken(MeasurementFailure, frozen=True, tag="alertRuleBroken"):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from raftchaos.model.judged import Judged
+from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.resolved import HookAt, ResolvedOrchestration, seed_of_name
 from raftchaos.model.statuses import FINAL, TaskStatus
 from raftchaos.model.weak_spots import Searched
@@ -15,8 +16,8 @@ class Called(Record, frozen=True, array_like=True):
     hook: Count
     """Its place in the document."""
     at: HookAt
-    told: str = ""
-    """Why it failed; empty if it worked."""
+    failure: ProbeFailure | None = None
+    """None if it succeeded."""
 
 
 class Task(Record, frozen=True):

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Awaitable, Callable
 from typing import Final
 from urllib.parse import urlsplit
 from urllib.request import getproxies, proxy_bypass
+
+from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos._version import VERSION
@@ -15,7 +16,10 @@ from raftchaos.core.notices import Notice
 from raftchaos.errors import MachineUnusable
 from raftchaos.files import absolute, read_regular
 from raftchaos.identity.private import check_private
+from raftchaos.model.hiding import HIDDEN
 from raftchaos.model.notifiers import SLACK, URL_RULE, NotifierSettings, good_url
+from raftchaos.model.probe_failure_messages import describe_failure
+from raftchaos.model.probe_failures import ProbeFailure, UnexpectedStatus
 from raftchaos.model.resolved import ResolvedProbe
 from raftchaos.model.statuses import Verdict
 from raftchaos.notifiers.payloads import ID_HEADER, SIGNATURE_HEADER, id_of, signature, slack_body, webhook_body
@@ -23,8 +27,8 @@ from raftchaos.notifiers.payloads import ID_HEADER, SIGNATURE_HEADER, id_of, sig
 _SECRET_LEAST: Final = 16
 _SECRET_MOST: Final = 4 * 1024
 
-Ask = Callable[[ResolvedProbe], Awaitable[str]]
-"""Has a probe asked once, by a process without rights; returns what was wrong with the answer, "" if nothing was."""
+Ask = Callable[[ResolvedProbe], Awaitable[ProbeFailure | None]]
+"""Runs a probe once in the sandbox and returns its failure, or None if it passed."""
 
 
 class NotSent(Exception):
@@ -60,9 +64,11 @@ class Notifier:
         request = {"url": self._url, "method": "POST", "headers": headers, "body": body.decode()}
         if proxy := _proxy_to(self._url):
             request["proxyUrl"] = proxy
-        wrong = await self._ask(ResolvedProbe(self.name, "http", request, {}, timeout_seconds=limits.NOTICE_TRY))
-        if wrong:
-            raise NotSent(re.sub('".*"', "…", wrong))  # what a receiver says may repeat its URL, which may be a secret
+        failure = await self._ask(ResolvedProbe(self.name, "http", request, {}, timeout_seconds=limits.NOTICE_TRY))
+        if isinstance(failure, UnexpectedStatus) and failure.redirect is not None:
+            failure = replace(failure, redirect=HIDDEN)  # It may repeat the receiver's URL, which may be a secret.
+        if failure is not None:
+            raise NotSent(describe_failure(failure))
 
 
 def _proxy_to(url: str) -> str:

@@ -73,8 +73,8 @@ class Observation:
 
     def _on_answer(self, found: ProbeResult) -> None:
         """Each knows its own."""
-        self._observer.answered(found.key, found.outcome, found.told, found.took_ms, found.found)
-        self._hooks.answered(found.key, found.outcome, found.told)
+        self._observer.answered(found.key, found.failure, found.took_ms, found.found)
+        self._hooks.answered(found.key, found.failure)
         self.questions.answered(found)
 
     def _on_event(self, event: Event) -> None:

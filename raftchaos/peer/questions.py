@@ -9,6 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos import limits
+from raftchaos.model.probe_failures import ProbeFailure, ProbeProcessUnresponsive
 from raftchaos.model.resolved import ResolvedProbe
 from raftchaos.probes.messages import ProbeResult
 
@@ -23,7 +24,7 @@ class Questions:
         """`ask` has these asked until it is told others; each answer goes to `answered`."""
         self._ask = ask
         self._of: dict[str, Mapping[str, ResolvedProbe]] = {}
-        self._waiting: dict[str, asyncio.Future[str]] = {}
+        self._waiting: dict[str, asyncio.Future[ProbeFailure | None]] = {}
         self._count = 0
 
     def want(self, who: str, probes: Mapping[str, ResolvedProbe]) -> None:
@@ -33,18 +34,18 @@ class Questions:
             del self._of[who]
         self._ask({key: probe for some in self._of.values() for key, probe in some.items()})
 
-    async def once(self, probe: ResolvedProbe) -> str:
-        """Have a probe asked once. Returns what was wrong with the answer, "" if nothing was."""
+    async def once(self, probe: ResolvedProbe) -> ProbeFailure | None:
+        """Run a probe once and return its failure, or None if it passed."""
         self._count += 1
         key = f"once/{self._count}"
-        answer: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        answer: asyncio.Future[ProbeFailure | None] = asyncio.get_running_loop().create_future()
         self._waiting[key] = answer
         self.want(key, {key: replace(probe, interval_seconds=_ONCE)})
         try:
             async with asyncio.timeout(probe.timeout_seconds + limits.PROBES_SILENT):
                 return await answer
         except TimeoutError:
-            return "the probe process did not answer in time"
+            return ProbeProcessUnresponsive()
         finally:
             del self._waiting[key]
             self.want(key, {})
@@ -52,4 +53,4 @@ class Questions:
     def answered(self, found: ProbeResult) -> None:
         """Each knows its own."""
         if found.key in self._waiting and not self._waiting[found.key].done():
-            self._waiting[found.key].set_result("" if found.outcome == "ok" else found.told or found.outcome)
+            self._waiting[found.key].set_result(found.failure)

@@ -9,20 +9,31 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from pathlib import Path
 from types import FrameType
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 from raftchaos import limits
+from raftchaos.model.probe_failures import (
+    EvaluationTimeout,
+    PatternNotMatched,
+    PatternTooExpensive,
+    PendingOperation,
+    ProbeFailure,
+    TextNotFound,
+    excerpt,
+)
 from raftchaos.model.probes.base import TextExpected
 from raftchaos.patterns import TooLong, search
 from raftchaos.subprocesses.apart import Apart
 
 T = TypeVar("T")
 
-_SHOWN: Final = 60  # characters of a value that is told
-
 
 class CannotAsk(Exception):
-    """The question could not be asked, or its answer not be judged: nothing is known of the service."""
+    """A probe could not be run or its response could not be evaluated, so the state of the service is unknown."""
+
+    def __init__(self, failure: ProbeFailure) -> None:
+        super().__init__(failure)
+        self.failure = failure
 
 
 class Allowed(NamedTuple):
@@ -66,12 +77,12 @@ class Question(ABC):
     """The number that the last reading has found, if its type finds one (`ProbeType.finds`)."""
 
     @abstractmethod
-    async def ask(self) -> str:
-        """One reading: what was found and what was expected, "" if it is as expected. Raises CannotAsk."""
+    async def ask(self) -> ProbeFailure | None:
+        """Run the probe once and return how the service failed it, or None if it passed. Raises CannotAsk."""
 
-    def excuse(self) -> str:
-        """Why it proves nothing about the service that no answer came in time; "" if it does."""
-        return ""
+    def pending_operation(self) -> PendingOperation | None:
+        """Return what the probe is waiting for, or None if that is the service. Only then is a timeout its fault."""
+        return None
 
     async def close(self) -> None:  # noqa: B027 - most have nothing to close
         """It is asked no more."""
@@ -94,10 +105,9 @@ def judged(judge: Callable[..., T], *arguments: object) -> T:
         finally:
             signal.setitimer(signal.ITIMER_VIRTUAL, 0)
     except _Endless:
-        told = f"the answer was not searched within {1000 * limits.PROBE_JUDGING:g} ms of CPU time"
-        raise CannotAsk(f"{told}, expected a simpler expression or a shorter answer") from None
+        raise CannotAsk(EvaluationTimeout(1000 * limits.PROBE_JUDGING)) from None
     except TooLong as error:
-        raise CannotAsk(f"{error}, expected a simpler expression or a shorter answer") from None
+        raise CannotAsk(PatternTooExpensive(str(error))) from None
     finally:
         signal.signal(signal.SIGVTALRM, before)
 
@@ -106,20 +116,10 @@ def _stop(_number: int, _frame: FrameType | None) -> None:
     raise _Endless
 
 
-def wrong_text(expected: TextExpected, text: str) -> str:
-    """What a text should have, and has not; "" if it is as expected."""
+def check_text(expected: TextExpected, text: str) -> TextNotFound | PatternNotMatched | None:
+    """Check that a text contains the expected substring and matches the expected pattern."""
     if expected.contains is not None and expected.contains not in text:
-        return f"found {shown(text)}, expected {shown(expected.contains)} in it"
+        return TextNotFound(excerpt(text), excerpt(expected.contains))
     if expected.matches is not None and not search(expected.matches, text):
-        return f"found {shown(text)}, expected a match of {shown(expected.matches)}"
-    return ""
-
-
-def shown(text: str) -> str:
-    """The beginning of a text, in one line and in quotes."""
-    return f'"{short(" ".join(text[: 4 * _SHOWN].split()))}"'
-
-
-def short(text: str) -> str:
-    """The beginning of a text."""
-    return text if len(text) <= _SHOWN else f"{text[:_SHOWN]}…"
+        return PatternNotMatched(excerpt(text), excerpt(expected.matches))
+    return None

@@ -15,6 +15,9 @@ import socket
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, Final
 
+from msgspec import convert
+
+from raftchaos.model.probe_failures import HelperFailed, ProbeFailure
 from raftchaos.probes.asking import CannotAsk
 from raftchaos.probes.opening import Begun, Closed
 from raftchaos.records.record import pack, unpack
@@ -23,10 +26,8 @@ from raftchaos.subprocesses.shielded import shielded
 
 _PART: Final = 65_536  # bytes
 _AT_ONCE: Final = 1_000  # requests, each of which may need a thread
-_TOLD: Final[Mapping[str, type[Exception]]] = {
-    error.__name__: error for error in (CannotAsk, Closed, socket.gaierror, OSError)
-}
-"""What a request may raise."""
+_TOLD: Final[Mapping[str, type[Exception]]] = {error.__name__: error for error in (Closed, socket.gaierror, OSError)}
+"""The errors that a request may raise, besides `CannotAsk`."""
 
 log = logging.getLogger(__name__)
 
@@ -147,7 +148,7 @@ async def serve(channel: socket.socket, functions: Mapping[str, Callable[..., An
             found = error
         if isinstance(found, Coroutine) and len(under_way) >= _AT_ONCE:
             found.close()
-            found = CannotAsk(f"{_AT_ONCE} other requests of probes are under way")
+            found = CannotAsk(HelperFailed(f"{_AT_ONCE} other requests of probes are under way"))
         if isinstance(found, Coroutine):
             task = loop.create_task(_answered(answer, found))
             under_way.add(task)
@@ -193,17 +194,20 @@ def _packed(found: object) -> bytes:
         return pack(("Closed", [found.strerror]))
     if isinstance(found, OSError):
         return pack(("gaierror" if isinstance(found, socket.gaierror) else "OSError", found.args))
+    if isinstance(found, CannotAsk):
+        return pack(("CannotAsk", found.failure))
     if isinstance(found, BaseException):
-        if not isinstance(found, CannotAsk):
-            log.error("a request failed", exc_info=found)
-        return pack(("CannotAsk", [str(found) or repr(found)]))
+        log.error("a request failed", exc_info=found)
+        return pack(("CannotAsk", HelperFailed(str(found) or repr(found))))
     return pack(("", found))
 
 
 def _value(data: bytes) -> Any:
     if not data:
-        raise CannotAsk("the process that does this for probes has ended")
+        raise CannotAsk(HelperFailed("the process that does this for probes has ended"))
     kind, found = unpack(data, tuple[str, Any])
+    if kind == "CannotAsk":
+        raise CannotAsk(convert(found, ProbeFailure))
     if kind:
         raise _TOLD[kind](*found)
     return found

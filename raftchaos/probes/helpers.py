@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any, Final
 
 from raftchaos import limits, logs
+from raftchaos.model.probe_failures import HelperFailed
 from raftchaos.model.resolved import ResolvedProbe
 from raftchaos.probes.asking import Allowed, CannotAsk
 from raftchaos.probes.broker import serve
@@ -61,7 +62,7 @@ async def _held(main: socket.socket, sealed: socket.socket, channel: socket.sock
 
     async def power(key: str) -> Any:
         if key not in probes:
-            raise CannotAsk("nobody asks it any more")
+            raise CannotAsk(HelperFailed("nobody asks it any more"))
         if key not in powers:
             powers[key] = Power(probes[key], allowed)
         return await powers[key].use(key)

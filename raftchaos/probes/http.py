@@ -9,10 +9,23 @@ from typing import Any
 
 from raftchaos import limits
 from raftchaos.json_paths import find
+from raftchaos.model.probe_failures import (
+    BodyPartlySearched,
+    HeaderMismatch,
+    InvalidJsonBody,
+    JsonBodyTooLarge,
+    JsonPathNotFound,
+    JsonValueMismatch,
+    PendingOperation,
+    ProbeFailure,
+    SlowResponse,
+    UnexpectedStatus,
+    excerpt,
+)
 from raftchaos.model.probes.http import BodyExpected, HttpExpected, HttpParameters
 from raftchaos.patterns import Glob
 from raftchaos.probes.answers import Answer
-from raftchaos.probes.asking import CannotAsk, Means, Question, judged, short, shown, wrong_text
+from raftchaos.probes.asking import CannotAsk, Means, Question, check_text, judged
 from raftchaos.probes.reaching import Unreached, Way
 
 
@@ -22,49 +35,52 @@ class HttpQuestion(Question):
     def __init__(self, parameters: HttpParameters, expect: HttpExpected, means: Means) -> None:
         self._parameters, self._expect, self._way = parameters, expect, Way(means)
 
-    async def ask(self) -> str:
-        """One request, and what is wrong with its answer."""
-        said = self._parameters
-        began = time.monotonic()
+    async def ask(self) -> ProbeFailure | None:
+        """Send one request and check its response."""
+        request = self._parameters
+        started = time.monotonic()
         try:
-            answer = await self._way.fetch(said, said.url, said.method, said.body, key=self.key, keep=said.keep_alive)
+            response = await self._way.fetch(
+                request, request.url, request.method, request.body, key=self.key, keep=request.keep_alive
+            )
         except Unreached as error:
-            return f"{error}, expected an answer"
-        took = 1000 * (time.monotonic() - began)
-        wrong = judged(wrong_answer, self._expect, answer)
+            return error.failure
+        elapsed_ms = 1000 * (time.monotonic() - started)
+        failure = judged(check_response, self._expect, response)
         if self._expect.body is not None and self._expect.body.json_path is not None:
-            self.found = judged(number_at, self._expect.body.json_path, answer)
-        return wrong or too_slow(self._expect.below_ms, took)
+            self.found = judged(number_at, self._expect.body.json_path, response)
+        return failure or check_latency(self._expect.below_ms, elapsed_ms)
 
-    def excuse(self) -> str:
-        """A name server that does not answer is not the service."""
-        return self._way.excuse
+    def pending_operation(self) -> PendingOperation | None:
+        """Return the local preparation that is still under way, such as a DNS lookup."""
+        return self._way.pending_operation
 
     async def close(self) -> None:
         """Its connection is closed."""
         await self._way.close()
 
 
-def too_slow(below_ms: float | None, took_ms: float) -> str:
-    """What is wrong with this time; "" if nothing is."""
-    if below_ms is None or took_ms < below_ms:
-        return ""
-    return f"found an answer after {took_ms:.0f} ms, expected one in less than {below_ms:g} ms"
+def check_latency(limit_ms: float | None, elapsed_ms: float) -> SlowResponse | None:
+    """Check that a response took less than the limit, if there is one."""
+    if limit_ms is None or elapsed_ms < limit_ms:
+        return None
+    return SlowResponse(elapsed_ms, limit_ms)
 
 
-def wrong_answer(expected: HttpExpected, answer: Answer) -> str:
-    """What is wrong with an answer; "" if nothing is. Raises CannotAsk."""
-    wanted = expected.status or ["2xx"]
-    if not {answer.status, f"{answer.status // 100}xx"} & {*wanted}:
-        where = answer.headers.get("Location")  # a probe that followed it might run in circles, or ask somebody else
-        sent_on = "" if where is None else f" and a redirect to {shown(where)}, which is not followed"
-        return f"found the status {answer.status}{sent_on}, expected {' or '.join(map(str, wanted))}"
+def check_response(expected: HttpExpected, response: Answer) -> ProbeFailure | None:
+    """Check the status, headers and body of a response, and return the first failure. Raises CannotAsk."""
+    statuses = tuple(str(status) for status in expected.status or ["2xx"])
+    if str(response.status) not in statuses and f"{response.status // 100}xx" not in statuses:
+        # A redirect is reported, not followed: it might loop, or lead to another service.
+        location = response.headers.get("Location")
+        return UnexpectedStatus(response.status, statuses, None if location is None else excerpt(location))
     for name, globs in (expected.headers or {}).items():
-        values = answer.headers.getall(name, [])
+        values = response.headers.getall(name, [])
         if not any(Glob(glob).matches(value) for glob in globs for value in values):
-            found = " and ".join(map(shown, values)) or "no such header"
-            return f"found {found}, expected {name}: {' or '.join(globs)}"
-    return _wrong_body(expected.body, answer) if expected.body is not None else ""
+            return HeaderMismatch(name, tuple(map(excerpt, values)), tuple(globs))
+    if expected.body is None:
+        return None
+    return _check_body(expected.body, response)
 
 
 def number_at(path: str, answer: Answer) -> float | None:
@@ -75,28 +91,31 @@ def number_at(path: str, answer: Answer) -> float | None:
     return None
 
 
-def _wrong_body(expected: BodyExpected, answer: Answer) -> str:
-    if wrong := wrong_text(expected, answer.text):
-        if not answer.whole:
-            raise CannotAsk(f"{wrong}, but only the first {limits.PROBE_BODY:,} bytes were read")
-        return wrong
+def _check_body(expected: BodyExpected, response: Answer) -> ProbeFailure | None:
+    mismatch = check_text(expected, response.text)
+    if mismatch is not None:
+        if not response.whole:
+            raise CannotAsk(BodyPartlySearched(mismatch, limits.PROBE_BODY))
+        return mismatch
     if expected.json_path is None:
-        return ""
-    if not answer.whole:
-        raise CannotAsk(f"found a body of more than {limits.PROBE_BODY:,} bytes, expected a shorter one for jsonPath")
+        return None
+    if not response.whole:
+        raise CannotAsk(JsonBodyTooLarge(limits.PROBE_BODY))
     try:
-        data = json.loads(answer.text)
+        document = json.loads(response.text)
     except (ValueError, RecursionError):
-        return f"found {shown(answer.text)}, expected JSON"
-    found = find(expected.json_path, data)
-    if not found:
-        return f"found nothing at {expected.json_path} in {shown(answer.text)}"
-    wanted = expected.equals
-    for one in found:
-        if wanted is not None and not _equal(one, wanted):
-            told = short(json.dumps(one, ensure_ascii=False))
-            return f"found {told} at {expected.json_path}, expected {json.dumps(wanted, ensure_ascii=False)}"
-    return ""
+        return InvalidJsonBody(excerpt(response.text))
+    values = find(expected.json_path, document)
+    if not values:
+        return JsonPathNotFound(expected.json_path, excerpt(response.text))
+    for value in values:
+        if expected.equals is not None and not _equal(value, expected.equals):
+            return JsonValueMismatch(
+                expected.json_path,
+                actual=excerpt(json.dumps(value, ensure_ascii=False)),
+                expected=json.dumps(expected.equals, ensure_ascii=False),
+            )
+    return None
 
 
 def _equal(found: Any, wanted: str | bool | float) -> bool:

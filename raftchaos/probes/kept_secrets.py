@@ -8,6 +8,7 @@ from yarl import URL
 
 from raftchaos import limits
 from raftchaos.files import read_regular
+from raftchaos.model.probe_failures import HelperFailed, SecretUnavailable
 from raftchaos.model.probes.base import KeptSecret, WebParameters
 from raftchaos.model.problem_text import format_expectation
 from raftchaos.probes.asking import CannotAsk
@@ -19,7 +20,7 @@ def with_secrets(folder: Path | None, asked: WebParameters) -> dict[str, str]:
     Each secret is in the folder of its host: whoever may submit an experiment could else name a host of his own.
     """
     if violation := asked.validate():  # a release that knew less may have accepted it
-        raise CannotAsk(f"its parameters do not go together, expected {format_expectation(violation)}")
+        raise CannotAsk(HelperFailed(f"its parameters do not go together, expected {format_expectation(violation)}"))
     host = URL(asked.url).host or ""
     headers = (asked.headers or {}).items()
     return {name: _secret(folder, host, value.value_from) for name, value in headers if isinstance(value, KeptSecret)}
@@ -27,15 +28,15 @@ def with_secrets(folder: Path | None, asked: WebParameters) -> dict[str, str]:
 
 def _secret(folder: Path | None, host: str, name: str) -> str:
     if folder is None:
-        raise CannotAsk(f"this peer has no secret {name}: its operator starts it with --secrets DIR")
+        raise CannotAsk(SecretUnavailable(host, name, "noDirectory"))
     if not host.strip(".") or "/" in host:
-        raise CannotAsk("its host can have no secrets")
+        raise CannotAsk(SecretUnavailable(host, name, "invalidHost"))
     try:
         found = read_regular(folder / host / name, limits.HEADER_VALUE + 1).decode().strip()
     except OSError as error:
-        raise CannotAsk(f"this peer cannot read its secret {host}/{name}: {error.strerror}") from None
+        raise CannotAsk(SecretUnavailable(host, name, "unreadable", str(error.strerror))) from None
     except UnicodeDecodeError:
         found = ""
     if not (0 < len(found) <= limits.HEADER_VALUE and found.isascii() and found.isprintable()):
-        raise CannotAsk(f"the secret {host}/{name} is no line of visible ASCII characters")
+        raise CannotAsk(SecretUnavailable(host, name, "malformed"))
     return found

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from raftchaos.kubernetes import Json
+from raftchaos.model.probe_failures import CountOutOfRange, HelperFailed, PendingOperation, ProbeFailure
 from raftchaos.model.probes.kubernetes import KubernetesExpected, KubernetesParameters
 from raftchaos.probes.asking import CannotAsk, Means, Question
 
@@ -15,32 +16,34 @@ class KubernetesQuestion(Question):
         self._before: dict[str, int] | None = None
         """How often the containers of each pod had started again when they were first asked for."""
 
-    async def ask(self) -> str:
+    async def ask(self) -> ProbeFailure | None:
         """Count those that are ready, and the restarts."""
         try:
             return self.judge(await self._means.power(self.key))
         except OSError as error:
-            raise CannotAsk(str(error)) from None
+            raise CannotAsk(HelperFailed(str(error))) from None
 
-    def excuse(self) -> str:
-        """It is not the pods that are late."""
-        return "the question to the API server has not ended"
+    def pending_operation(self) -> PendingOperation:
+        """Blame a timeout on the API server, not on the pods."""
+        return "kubernetes"
 
-    def judge(self, pods: list[Json]) -> str:
-        """What is wrong with these pods."""
+    def judge(self, pods: list[Json]) -> CountOutOfRange | None:
+        """Check the numbers of ready pods, of unready pods, and of restarts since the first call."""
         expect = self._expect
-        now = {pod["metadata"]["uid"]: _restarts(pod) for pod in pods}
-        self._before = now if self._before is None else self._before
-        self.found = ready = sum(_is_ready(pod) for pod in pods)
+        restarts_by_pod = {pod["metadata"]["uid"]: _restarts(pod) for pod in pods}
+        if self._before is None:
+            self._before = restarts_by_pod
+        ready = sum(_is_ready(pod) for pod in pods)
+        self.found = ready
         if ready < expect.ready_at_least:
-            return f"found {ready} ready pods, expected at least {expect.ready_at_least}"
-        waiting = sum(not (_is_ready(pod) or _is_over(pod)) for pod in pods)
-        if expect.not_ready_at_most is not None and waiting > expect.not_ready_at_most:
-            return f"found {waiting} pods that are not ready, expected at most {expect.not_ready_at_most}"
-        restarts = sum(count - self._before.get(uid, 0) for uid, count in now.items())
+            return CountOutOfRange("readyPods", ready, minimum=expect.ready_at_least)
+        unready = sum(not (_is_ready(pod) or _is_over(pod)) for pod in pods)
+        if expect.not_ready_at_most is not None and unready > expect.not_ready_at_most:
+            return CountOutOfRange("unreadyPods", unready, maximum=expect.not_ready_at_most)
+        restarts = sum(count - self._before.get(uid, 0) for uid, count in restarts_by_pod.items())
         if expect.restarts_at_most is not None and restarts > expect.restarts_at_most:
-            return f"found {restarts} restarts of containers, expected at most {expect.restarts_at_most}"
-        return ""
+            return CountOutOfRange("restarts", restarts, maximum=expect.restarts_at_most)
+        return None
 
 
 def _is_ready(pod: Json) -> bool:

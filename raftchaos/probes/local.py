@@ -6,10 +6,23 @@ import contextlib
 import time
 
 from raftchaos import limits
+from raftchaos.model.probe_failures import (
+    CountOutOfRange,
+    FileMissing,
+    FileModifiedInFuture,
+    FileUnreadable,
+    HelperFailed,
+    PendingOperation,
+    ProbeFailure,
+    StaleFile,
+    UnexpectedExitCode,
+    UnexpectedFile,
+    excerpt,
+)
 from raftchaos.model.probes.command import CommandExpected, CommandParameters
 from raftchaos.model.probes.file import FileExpected, FileParameters
 from raftchaos.model.probes.process import ProcessExpected, ProcessParameters
-from raftchaos.probes.asking import CannotAsk, Means, Question, judged, shown, wrong_text
+from raftchaos.probes.asking import CannotAsk, Means, Question, check_text, judged
 from raftchaos.probes.opening import public_file
 
 
@@ -19,17 +32,19 @@ class CommandQuestion(Question):
     def __init__(self, _: CommandParameters, expect: CommandExpected, means: Means) -> None:
         self._expect, self._means = expect, means
 
-    async def ask(self) -> str:
-        """What is wrong with its end."""
+    async def ask(self) -> ProbeFailure | None:
+        """Run the command and check its exit code and output."""
         try:
-            code, said = await self._means.power(self.key)
+            exit_code, output = await self._means.power(self.key)
         except OSError as error:
-            raise CannotAsk(str(error)) from None
+            raise CannotAsk(HelperFailed(str(error))) from None
         with contextlib.suppress(ValueError):
-            self.found = float(said)
-        if code != self._expect.exit_code:
-            return f"found the exit code {code} and {shown(said)}, expected {self._expect.exit_code}"
-        return judged(wrong_text, self._expect.output, said) if self._expect.output is not None else ""
+            self.found = float(output)
+        if exit_code != self._expect.exit_code:
+            return UnexpectedExitCode(exit_code, self._expect.exit_code, excerpt(output))
+        if self._expect.output is None:
+            return None
+        return judged(check_text, self._expect.output, output)
 
 
 class ProcessQuestion(Question):
@@ -38,22 +53,22 @@ class ProcessQuestion(Question):
     def __init__(self, _: ProcessParameters, expect: ProcessExpected, means: Means) -> None:
         self._expect, self._means = expect, means
 
-    async def ask(self) -> str:
-        """How many there are, if that is wrong."""
+    async def ask(self) -> ProbeFailure | None:
+        """Check the number of matching processes."""
         try:
-            found = await self._means.power(self.key)
+            count = await self._means.power(self.key)
         except OSError as error:
-            raise CannotAsk(str(error)) from None
-        self.found = found
-        least, most = self._expect.at_least, self._expect.at_most
-        if least <= found and (most is None or found <= most):
-            return ""
-        wanted = f"at least {least}" if most is None else f"{least} to {most}" if least != most else str(least)
-        return f"found {found} such processes, expected {wanted}"
+            raise CannotAsk(HelperFailed(str(error))) from None
+        self.found = count
+        minimum = self._expect.at_least
+        maximum = self._expect.at_most
+        if minimum <= count and (maximum is None or count <= maximum):
+            return None
+        return CountOutOfRange("processes", count, minimum, maximum)
 
-    def excuse(self) -> str:
-        """A look that has not ended has found nothing wrong."""
-        return "the look at the processes has not ended"
+    def pending_operation(self) -> PendingOperation:
+        """Blame a timeout on the listing of the processes, not on the service."""
+        return "processes"
 
 
 class FileQuestion(Question):
@@ -64,23 +79,24 @@ class FileQuestion(Question):
         self._apart = means.apart("the reading of the file")
         self._most = 0 if expect.contains is None and expect.matches is None else limits.PROBE_BODY
 
-    async def ask(self) -> str:
-        """What is wrong with the file."""
+    async def ask(self) -> ProbeFailure | None:
+        """Check the existence, age and content of the file."""
         try:
-            changed, data = await self._apart.run(public_file, self._path, self._most)
+            modified_at, content = await self._apart.run(public_file, self._path, self._most)
         except FileNotFoundError:
-            return f"found no file {self._path}, expected one" if self._expect.exists else ""
+            return FileMissing(self._path) if self._expect.exists else None
         except OSError as error:
-            raise CannotAsk(f"{self._path} cannot be read: {error.strerror or error}") from None
+            raise CannotAsk(FileUnreadable(self._path, error.strerror or str(error))) from None
         if not self._expect.exists:
-            return f"found the file {self._path}, expected none"
-        age, most = time.time() - changed, self._expect.changed_within_seconds
-        if most is not None and age > most:
-            return f"found a file that was changed {age:.0f} s ago, expected a change within {most:g} s"
-        if most is not None and -age > most:
-            raise CannotAsk(f"found a file that was changed {-age:.0f} s in the future: the clock was set back")
-        return judged(wrong_text, self._expect, data.decode(errors="replace"))
+            return UnexpectedFile(self._path)
+        age = time.time() - modified_at
+        max_age = self._expect.changed_within_seconds
+        if max_age is not None and age > max_age:
+            return StaleFile(age, max_age)
+        if max_age is not None and -age > max_age:
+            raise CannotAsk(FileModifiedInFuture(-age))
+        return judged(check_text, self._expect, content.decode(errors="replace"))
 
-    def excuse(self) -> str:
-        """A reading that has not ended has found nothing wrong."""
-        return "the reading of the file has not ended"
+    def pending_operation(self) -> PendingOperation:
+        """Blame a timeout on the file system, not on the service."""
+        return "file"

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from raftchaos.model.probe_failures import HelperFailed
 from raftchaos.model.resolved import ResolvedProbe
 from raftchaos.probes.asking import Allowed, CannotAsk
 from raftchaos.probes.broker import Broker, Elsewhere
@@ -31,7 +32,7 @@ class Own:
     async def power(self, key: str) -> Any:
         """See `Means`."""
         if self._power is None:
-            raise CannotAsk("this peer has no secrets for it")
+            raise CannotAsk(HelperFailed("this peer has no secrets for it"))
         return await self._power.use(key)
 
 

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated, Literal
+from typing import Literal
 
-from msgspec import Meta
-
-from raftchaos.core.judging.readings import TOLD
 from raftchaos.core.measures.ledger import Kept, Tally
+from raftchaos.model.probe_failures import MeasurementFailure, ProbeFailure
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.records.record import Finite, Record
 
@@ -21,12 +19,18 @@ class ProbeResult(Record, frozen=True):
 
     key: str
     """The key under which the probe was given."""
-    outcome: Outcome
+    failure: ProbeFailure | None
+    """None if the probe passed."""
     took_ms: Finite
-    told: Annotated[str, Meta(max_length=TOLD)]
-    """What was found and what was expected; "" if it was as expected."""
     found: Finite | None = None
     """The number that the answer has."""
+
+    @property
+    def outcome(self) -> Outcome:
+        """Whether the probe passed, failed, or could not check the service."""
+        if self.failure is None:
+            return "ok"
+        return "unknown" if isinstance(self.failure, MeasurementFailure) else "bad"
 
 
 class Asked(Record, frozen=True):

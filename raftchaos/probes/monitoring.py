@@ -7,15 +7,33 @@ import math
 import time
 from collections.abc import Iterable, Mapping
 from datetime import datetime
-from typing import Any, Final
+from typing import Any, Final, Literal
 from urllib.parse import quote, urlencode
 
 from raftchaos import limits
+from raftchaos.model.probe_failures import (
+    AlertExpired,
+    AlertFiring,
+    AlertFlapping,
+    AlertRuleBroken,
+    AlertRuleMissing,
+    EmptyQueryResult,
+    InvalidMonitoringResponse,
+    MetricOutOfRange,
+    MonitoringResponseTooLarge,
+    MonitoringUnreachable,
+    NonNumericSample,
+    PendingOperation,
+    ProbeFailure,
+    QueryRejected,
+    UnsupportedResultType,
+    excerpt,
+)
 from raftchaos.model.probes.alert import AlertExpected, AlertParameters
 from raftchaos.model.probes.base import WebParameters
 from raftchaos.model.probes.prometheus import PrometheusExpected, PrometheusParameters
 from raftchaos.probes.answers import Answer
-from raftchaos.probes.asking import CannotAsk, Means, Question, judged, shown
+from raftchaos.probes.asking import CannotAsk, Means, Question, judged
 from raftchaos.probes.reaching import Unreached, Way
 
 Labels = Mapping[str, str]
@@ -30,18 +48,18 @@ class _Monitoring(Question):
     def __init__(self, parameters: WebParameters, means: Means) -> None:
         self._parameters, self._way = parameters, Way(means)
 
-    def excuse(self) -> str:
-        """It is not the service that is late."""
-        return self._way.excuse or "the monitoring did not answer in time"
+    def pending_operation(self) -> PendingOperation:
+        """Blame a timeout on the monitoring server or on this machine, never on the service."""
+        return self._way.pending_operation or "monitoring"
 
     async def _fetch(self, path: str, query: Iterable[tuple[str, str]]) -> Answer:
         url = f"{self._parameters.url.rstrip('/')}/{path}?{urlencode(list(query), quote_via=quote)}"
         try:
             answer = await self._way.fetch(self._parameters, url, key=self.key)
         except Unreached as error:
-            raise CannotAsk(f"the monitoring does not answer: {error}") from None
+            raise CannotAsk(MonitoringUnreachable(error.failure)) from None
         if not answer.whole:
-            raise CannotAsk(f"the monitoring answered with more than {limits.PROBE_BODY:,} bytes, expected fewer")
+            raise CannotAsk(MonitoringResponseTooLarge(limits.PROBE_BODY))
         return answer
 
 
@@ -52,11 +70,11 @@ class PrometheusQuestion(_Monitoring):
         super().__init__(parameters, means)
         self._query, self._expect = parameters.query, expect
 
-    async def ask(self) -> str:
-        """The query once, and which value is wrong."""
+    async def ask(self) -> ProbeFailure | None:
+        """Run the query and check its values."""
         values = judged(values_of, await self._fetch("api/v1/query", [("query", self._query)]))
         self.found = values[0][1]
-        return wrong_value(self._expect, values)
+        return check_values(self._expect, values)
 
 
 class AlertQuestion(_Monitoring):
@@ -66,97 +84,116 @@ class AlertQuestion(_Monitoring):
         super().__init__(parameters, means)
         self._names, self._labels = parameters.names or [], parameters.labels or {}
         self._until = 0.0  # when the Alertmanager takes an alert for over, unless it hears of it again
-        self._pending: dict[str, set[str]] = {}  # by alert: since when, for each time
+        self._pending: dict[tuple[str, str], set[str]] = {}  # by alert: since when, for each time
 
-    async def ask(self) -> str:
-        """Which of the alerts fires."""
+    async def ask(self) -> ProbeFailure | None:
+        """Check that none of the alerts is firing."""
         rules = await self._fetch("api/v1/rules", [("type", "alert"), *(("rule_name[]", name) for name in self._names)])
         if rules.status != 404:
-            return judged(firing, rules, self._names, self._labels) or self._quiet(rules)
+            failure = judged(firing, rules, self._names, self._labels)
+            if failure is None:
+                self._detect_flapping(rules)
+            return failure
         alerts = await self._fetch("api/v2/alerts", [("silenced", "false"), ("inhibited", "false")])
-        told, until, heard = judged(active, alerts, self._names, self._labels)
-        if not told and heard < self._until <= time.time():
-            raise CannotAsk("the Alertmanager has not heard that the alert is over: the Prometheus may be down")
-        self._until = until
-        return told
+        failure, expires_at, updated_at = judged(active, alerts, self._names, self._labels)
+        if failure is None and updated_at < self._until <= time.time():
+            raise CannotAsk(AlertExpired())
+        self._until = expires_at
+        return failure
 
-    def _quiet(self, rules: Answer) -> str:
-        """An alert whose condition comes and goes never fires, however bad the service is. That is no wrong answer,
-        which would mean that the monitoring has noticed, and no good one. Raises CannotAsk."""
-        for alert, since in judged(pending, rules, self._names, self._labels):
+    def _detect_flapping(self, rules: Answer) -> None:
+        """Raise CannotAsk if an alert keeps becoming pending.
+
+        An alert whose condition comes and goes never fires, however bad the service is. The probe must not pass then.
+        Nor must it fail, because that would mean that the monitoring has noticed.
+        """
+        for alert, pending_since in judged(pending, rules, self._names, self._labels):
             if alert in self._pending or len(self._pending) < _WATCHED:
-                times = self._pending.setdefault(alert, set())
-                times |= {since} if len(times) < _AGAIN else set()
-        if again := next((alert for alert, times in self._pending.items() if len(times) >= _AGAIN), ""):
-            raise CannotAsk(f"the alert {again} was pending {_AGAIN} times: its `for` may hide a service that flaps")
-        return ""
+                start_times = self._pending.setdefault(alert, set())
+                if len(start_times) < _AGAIN:
+                    start_times.add(pending_since)
+        for (name, labels), start_times in self._pending.items():
+            if len(start_times) >= _AGAIN:
+                raise CannotAsk(AlertFlapping(name, labels, _AGAIN))
 
 
 def values_of(answer: Answer) -> list[tuple[str, float]]:
-    """The values of a query's result, at least one, each with its series for people. Raises CannotAsk."""
+    """Return the labels and the value of each series in a query result; there is at least one. Raises CannotAsk."""
     data = data_of(answer)
-    kind, result = data.get("resultType"), data.get("result")
-    if kind == "scalar":
-        values = [("", result)]
-    elif kind == "vector":
-        values = [(_series(one.get("metric", {})), one.get("value")) for one in result]
+    result_type = data.get("resultType")
+    result = data.get("result")
+    if result_type == "scalar":
+        samples = [("", result)]
+    elif result_type == "vector":
+        samples = [(_format_labels(series.get("metric", {})), series.get("value")) for series in result]
     else:
-        raise CannotAsk(f"the query gives a {kind}, expected a scalar or an instant vector")
-    if not values:
-        raise CannotAsk("the query finds no series, expected at least one; `or vector(0)` says what none means")
-    for series, pair in values:
-        if pair is None:
-            raise CannotAsk(f"the query gives a histogram{series}, expected numbers")
-    return [(series, float(pair[1])) for series, pair in values]
+        raise CannotAsk(UnsupportedResultType(str(result_type)))
+    if not samples:
+        raise CannotAsk(EmptyQueryResult())
+    for labels, sample in samples:
+        if sample is None:
+            raise CannotAsk(NonNumericSample("histogram", labels))
+    return [(labels, float(sample[1])) for labels, sample in samples]
 
 
-def wrong_value(expected: PrometheusExpected, values: Iterable[tuple[str, float]]) -> str:
-    """The first value that is not as expected; "" if all are. Raises CannotAsk."""
-    unknown = ""
-    for series, value in values:
+def check_values(expected: PrometheusExpected, values: Iterable[tuple[str, float]]) -> MetricOutOfRange | None:
+    """Return a failure for the first value that is out of range. If there is none, a NaN raises CannotAsk."""
+    nan_sample = None
+    for labels, value in values:
         if math.isnan(value):
-            unknown = f"the query gives NaN{series}, expected a number: perhaps nothing was there to divide by"
-        elif wrong := _wrong(expected, value):
-            return f"found {value:g}{series}, expected {wrong}"
-    if unknown:
-        raise CannotAsk(unknown)
-    return ""
+            nan_sample = NonNumericSample("nan", labels)
+        elif failure := _check_value(expected, labels, value):
+            return failure
+    if nan_sample is not None:
+        raise CannotAsk(nan_sample)
+    return None
 
 
-def firing(answer: Answer, names: list[str], labels: Labels) -> str:
-    """Which of the alerts fires by the rules of a Prometheus. Raises CannotAsk, also for a name that no rule has."""
+def firing(answer: Answer, names: list[str], labels: Labels) -> AlertFiring | None:
+    """Return the first selected alert that fires according to the rules of a Prometheus.
+
+    Raises:
+        CannotAsk: A name has no rule, or its rule cannot be evaluated.
+    """
     rules = [rule for group in data_of(answer)["groups"] for rule in group["rules"] if rule["type"] == "alerting"]
-    known = {rule["name"] for rule in rules}
-    if lacking := [name for name in names if name not in known]:
-        raise CannotAsk(f"the monitoring has no alert {' and no '.join(lacking)}, expected the name of a rule")
-    meant = [rule for rule in rules if not names or rule["name"] in names]
-    told = _first(
-        (alert["labels"] for rule in meant for alert in rule["alerts"] if alert["state"] == "firing"), names, labels
-    )
-    for rule in meant:
-        if not told and names and rule.get("health") == "err":
-            raise CannotAsk(f"the monitoring cannot evaluate the alert {rule['name']}: {rule.get('lastError')}")
-    return told
+    rule_names = {rule["name"] for rule in rules}
+    if missing_names := [name for name in names if name not in rule_names]:
+        raise CannotAsk(AlertRuleMissing(tuple(missing_names)))
+    selected_rules = [rule for rule in rules if not names or rule["name"] in names]
+    for rule in selected_rules:
+        for alert in rule["alerts"]:
+            if alert["state"] == "firing" and _is_selected(alert["labels"], names, labels):
+                return AlertFiring(*_identify(alert["labels"]))
+    for rule in selected_rules:
+        if names and rule.get("health") == "err":
+            raise CannotAsk(AlertRuleBroken(rule["name"], str(rule.get("lastError"))))
+    return None
 
 
-def pending(answer: Answer, names: list[str], labels: Labels) -> list[tuple[str, str]]:
-    """The alerts of a Prometheus that are pending, each with the time since which it is. Raises CannotAsk."""
+def pending(answer: Answer, names: list[str], labels: Labels) -> list[tuple[tuple[str, str], str]]:
+    """Return the name and labels of each selected pending alert, and since when it is pending. Raises CannotAsk."""
     rules = [rule for group in data_of(answer)["groups"] for rule in group["rules"] if rule["type"] == "alerting"]
     alerts = [alert for rule in rules for alert in rule["alerts"] if alert["state"] == "pending"]
     return [
-        (f"{alert['labels'].get('alertname')}{_series(alert['labels'])}", alert["activeAt"])
+        (_identify(alert["labels"]), alert["activeAt"])
         for alert in alerts
-        if _first([alert["labels"]], names, labels)
+        if _is_selected(alert["labels"], names, labels)
     ]
 
 
-def active(answer: Answer, names: list[str], labels: Labels) -> tuple[str, float, float]:
-    """Which of the alerts an Alertmanager has; when it will take it for over unless it hears of it again; and when it
-    heard of any alert last. Raises CannotAsk."""
+def active(answer: Answer, names: list[str], labels: Labels) -> tuple[AlertFiring | None, float, float]:
+    """Evaluate the alerts of an Alertmanager. Raises CannotAsk.
+
+    Returns:
+        The first selected alert or None, the time at which it expires unless Prometheus repeats it, and the time of
+        the latest update of any alert. Times are seconds since the epoch, or 0.
+    """
     alerts = _json(answer)
-    found = [(told, _time(each["endsAt"])) for each in alerts if (told := _first([each["labels"]], names, labels))]
-    told, until = found[0] if found else ("", 0.0)
-    return told, until, max((_time(each["updatedAt"]) for each in alerts), default=0.0)
+    updated_at = max((_time(alert["updatedAt"]) for alert in alerts), default=0.0)
+    for alert in alerts:
+        if _is_selected(alert["labels"], names, labels):
+            return AlertFiring(*_identify(alert["labels"])), _time(alert["endsAt"]), updated_at
+    return None, 0.0, updated_at
 
 
 def _time(text: str) -> float:
@@ -168,7 +205,7 @@ def data_of(answer: Answer) -> Any:
     said = _json(answer)
     if not isinstance(said, dict) or said.get("status") != "success":
         found = said.get("error") if isinstance(said, dict) else None
-        raise CannotAsk(f"the monitoring answered with an error: {found or shown(answer.text)}")
+        raise CannotAsk(QueryRejected(str(found or excerpt(answer.text))))
     return said["data"]
 
 
@@ -176,26 +213,31 @@ def _json(answer: Answer) -> Any:
     try:
         return json.loads(answer.text)
     except (ValueError, RecursionError):
-        raise CannotAsk(
-            f"found {shown(answer.text)} (status {answer.status}), expected the JSON of a Prometheus or an Alertmanager"
-        ) from None
+        raise CannotAsk(InvalidMonitoringResponse(answer.status, excerpt(answer.text))) from None
 
 
-def _first(alerts: Iterable[Labels], names: list[str], labels: Labels) -> str:
-    for alert in alerts:
-        if (not names or alert.get("alertname") in names) and labels.items() <= alert.items():
-            return f"found the alert {alert.get('alertname')}{_series(alert)} firing, expected none"
-    return ""
+def _is_selected(alert_labels: Labels, names: list[str], labels: Labels) -> bool:
+    return (not names or alert_labels.get("alertname") in names) and labels.items() <= alert_labels.items()
 
 
-def _series(labels: Labels) -> str:
-    told = ", ".join(f'{name}="{value}"' for name, value in labels.items() if name not in ("__name__", "alertname"))
-    return f" for {{{told}}}" if told else ""
+def _identify(alert_labels: Labels) -> tuple[str, str]:
+    """Return the name of an alert and its other labels."""
+    return str(alert_labels.get("alertname")), _format_labels(alert_labels)
 
 
-def _wrong(expected: PrometheusExpected, value: float) -> str:
+def _format_labels(labels: Labels) -> str:
+    pairs = ", ".join(f'{name}="{value}"' for name, value in labels.items() if name not in ("__name__", "alertname"))
+    return f"{{{pairs}}}" if pairs else ""
+
+
+def _check_value(expected: PrometheusExpected, labels: str, value: float) -> MetricOutOfRange | None:
+    actual: float | Literal["inf", "-inf"] = value
+    if math.isinf(value):
+        actual = "inf" if value > 0 else "-inf"
     if expected.above is not None and value <= expected.above:
-        return f"above {expected.above:g}"
+        return MetricOutOfRange(actual, "above", expected.above, labels)
     if expected.below is not None and value >= expected.below:
-        return f"below {expected.below:g}"
-    return f"{expected.equals:g}" if expected.equals is not None and value != expected.equals else ""
+        return MetricOutOfRange(actual, "below", expected.below, labels)
+    if expected.equals is not None and value != expected.equals:
+        return MetricOutOfRange(actual, "equals", expected.equals, labels)
+    return None

@@ -18,6 +18,7 @@ from msgspec import convert
 
 from raftchaos.errors import RaftchaosError
 from raftchaos.kubernetes import Json, Kubernetes, pods_with, server_of_pod
+from raftchaos.model.probe_failures import HelperFailed
 from raftchaos.model.probes import declared
 from raftchaos.model.probes.base import WebParameters
 from raftchaos.model.probes.command import CommandParameters
@@ -57,8 +58,8 @@ class Power:
             if isinstance(wanted, WebParameters):
                 return await self._apart.run(with_secrets, self._allowed.secrets, wanted)
         except RaftchaosError as error:
-            raise CannotAsk(str(error)) from None
-        raise CannotAsk("it needs no rights of the peer")
+            raise CannotAsk(HelperFailed(str(error))) from None
+        raise CannotAsk(HelperFailed("it needs no rights of the peer"))
 
 
 async def _run(words: list[str], key: str, allowed: Allowed) -> tuple[int | None, str]:

@@ -16,8 +16,26 @@ import aiohttp
 from aiohappyeyeballs import AddrInfoType, start_connection
 from aiohttp.abc import AbstractResolver, ResolveResult
 
-from raftchaos.http_client import http_session, reason_of, words_of
+from raftchaos.http_client import NoAnswer, http_session, reason_of
 from raftchaos.model.load import LoadParameters
+from raftchaos.model.probe_failures import (
+    AddressForbidden,
+    CertificatesUnreadable,
+    ClosedAfterAccept,
+    ClosedWithoutResponse,
+    ConnectFailed,
+    ConnectionBroken,
+    ConnectRefused,
+    HelperFailed,
+    HostNotFound,
+    InvalidHttpResponse,
+    LocalNetworkError,
+    NetworkFailure,
+    PendingOperation,
+    ResolverFailed,
+    TlsHandshakeFailed,
+    TunnelRejected,
+)
 from raftchaos.model.probes.base import WebParameters
 from raftchaos.model.weak_spots import PROBE_HEADER
 from raftchaos.probes.answers import Answer, read
@@ -34,7 +52,42 @@ _CLOSED_WITHIN: Final = 0.05  # seconds, the way of a proxy to the service behin
 
 
 class Unreached(Exception):
-    """The service did not answer as HTTP or TCP want it; the text says how."""
+    """The service could not be reached, or did not respond with HTTP."""
+
+    def __init__(self, failure: NetworkFailure) -> None:
+        super().__init__(failure)
+        self.failure = failure
+
+
+class _ClosedAfterAcceptError(ConnectionError):
+    """The server closed a new connection before anything was sent."""
+
+
+def connect_failure(error: OSError) -> NetworkFailure:
+    """Classify the error of an attempt to open a TCP connection."""
+    if isinstance(error, _ClosedAfterAcceptError):
+        return ClosedAfterAccept()
+    if isinstance(error, socket.gaierror):
+        return HostNotFound()
+    if error.errno == errno.ECONNREFUSED:
+        return ConnectRefused()
+    return ConnectFailed(reason_of(error))
+
+
+def request_failure(error: Exception) -> NetworkFailure:
+    """Classify the error of an HTTP request, without its message: that may contain the URL, which may be a secret."""
+    if isinstance(error, aiohttp.ClientConnectorCertificateError | aiohttp.ClientConnectorSSLError):
+        tls_error = getattr(error, "certificate_error", None) or error.os_error
+        return TlsHandshakeFailed(getattr(tls_error, "verify_message", None))
+    if isinstance(error, aiohttp.ClientConnectorError):
+        return connect_failure(error.os_error)
+    if isinstance(error, aiohttp.ClientHttpProxyError):
+        return TunnelRejected(error.status)
+    if isinstance(error, aiohttp.ClientResponseError):
+        return InvalidHttpResponse()
+    if isinstance(error, NoAnswer):
+        return ClosedWithoutResponse()
+    return ConnectionBroken(type(error).__name__)
 
 
 class _Lookup(AbstractResolver):
@@ -69,14 +122,15 @@ class Way:
         self._kept: aiohttp.ClientSession | None = None
 
     @property
-    def excuse(self) -> str:
-        """Why no answer in time proves nothing; "" if it does."""
-        waits = {
-            "the reading of a secret": self._secrets,
-            "the reading of its certificates": self._reading.busy,
-            "the lookup of its name": self._lookup.apart.busy,
-        }
-        return next((f"{what} has not ended" for what, is_so in waits.items() if is_so), "")
+    def pending_operation(self) -> PendingOperation | None:
+        """The local preparation of a request that is still under way, if any."""
+        if self._secrets:
+            return "secret"
+        if self._reading.busy:
+            return "certificates"
+        if self._lookup.apart.busy:
+            return "dns"
+        return None
 
     async def look_up(self, host: str, port: int) -> list[AddrInfoType]:
         """The addresses of a service. Raises OSError."""
@@ -97,7 +151,7 @@ class Way:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_CLOSED_WITHIN):
                     if not await loop.sock_recv(made, 1):
-                        raise ConnectionError("it accepts connections and closes them at once")
+                        raise _ClosedAfterAcceptError
             return loop.time() - connected
 
     async def stream(self, host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -113,7 +167,7 @@ class Way:
             return await self.open(await self.look_up(host, port), patience)
         except OSError as error:
             self._explain(error)
-            raise Unreached(f"cannot connect to it: {reason_of(error)}") from None
+            raise Unreached(connect_failure(error)) from None
 
     def session(self, tls: ssl.SSLContext | bool = True, **connector: Any) -> aiohttp.ClientSession:
         """For requests, whose time whoever sends them limits; `connector` as `aiohttp.TCPConnector` has it."""
@@ -168,7 +222,7 @@ class Way:
                 return found
         except (aiohttp.ClientError, OSError, ValueError) as error:
             self._explain(getattr(error, "os_error", error))
-            raise Unreached(words_of(error)) from None
+            raise Unreached(request_failure(error)) from None
 
     async def _secrets_of(self, parameters: WebParameters, key: str) -> dict[str, str]:
         """The headers that are secrets of this peer."""
@@ -178,7 +232,7 @@ class Way:
         try:
             found: dict[str, str] = await self._means.power(key)
         except OSError as error:
-            raise CannotAsk(str(error)) from None
+            raise CannotAsk(HelperFailed(str(error))) from None
         self._secrets = False
         return found
 
@@ -191,30 +245,29 @@ class Way:
                     known = await self._reading.run(certificates, parameters.ca_file or "", secret)
                 self._tls = _context(known, parameters.verify)
             except OSError as error:
-                told = f"{parameters.ca_file or 'this machine'}: {error.strerror or error}"
-                raise CannotAsk(f"cannot read certificates from {told}") from None
+                raise CannotAsk(CertificatesUnreadable(parameters.ca_file, error.strerror or str(error))) from None
         return self._tls
 
     def _socket(self, info: AddrInfoType) -> socket.socket:
         """For the address that is really connected to, however its name was resolved."""
         return self._means.connecting(str(info[4][0]), int(info[4][1]))
 
-    def excuse_for(self, error: object) -> str:
-        """Why this machine did not even ask; "" if it did."""
-        if isinstance(error, Closed):  # a name whose other addresses failed, too, has another error
-            return str(error.strerror)
+    def local_failure(self, error: object) -> AddressForbidden | LocalNetworkError | None:
+        """Return why this machine did not attempt a connection, or None if it did."""
+        if isinstance(error, Closed):  # A name whose other addresses failed too raises another error.
+            return AddressForbidden(str(error.strerror))
         if isinstance(error, OSError) and error.errno in _OWN_NEED:
-            return f"this machine cannot ask: {error.strerror or error}"
-        return ""
+            return LocalNetworkError(error.strerror or str(error))
+        return None
 
     def _explain(self, error: object) -> None:
-        """Raises CannotAsk if it is not the service that failed."""
-        if told := self.excuse_for(error):
-            raise CannotAsk(told) from None
+        """Raise CannotAsk unless the service is to blame for the error."""
+        if failure := self.local_failure(error):
+            raise CannotAsk(failure) from None
         if isinstance(error, socket.gaierror) and error.errno not in _UNKNOWN_NAME:
-            raise CannotAsk(f"its name cannot be looked up: {error.strerror}") from None
+            raise CannotAsk(ResolverFailed(str(error.strerror))) from None
         if isinstance(error, OSError) and self._lookup.apart.busy:
-            raise CannotAsk(f"this machine cannot ask: {error.strerror or error}") from None
+            raise CannotAsk(LocalNetworkError(error.strerror or str(error))) from None
 
 
 @functools.lru_cache(8)

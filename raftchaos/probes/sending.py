@@ -18,10 +18,10 @@ from aiohappyeyeballs import AddrInfoType
 
 from raftchaos import limits
 from raftchaos.address import parse_address
-from raftchaos.http_client import reason_of, words_of
 from raftchaos.model.load import LoadParameters
+from raftchaos.model.probe_failure_messages import describe_failure
 from raftchaos.probes.asking import CannotAsk, Means
-from raftchaos.probes.reaching import Way
+from raftchaos.probes.reaching import Way, connect_failure, request_failure
 from raftchaos.subprocesses.shielded import shielded
 
 _LATE: Final = 0.1
@@ -79,7 +79,7 @@ class Sending:
             if (self._load.url or "").startswith("https:"):
                 tls = await self._way.trust(self._load)
         except CannotAsk as error:
-            self._unable = str(error)
+            self._unable = describe_failure(error.failure)
         ways = self._way.session(tls, limit=0, ttl_dns_cache=_LOOK_UP_AGAIN)
         async with ways as session, asyncio.TaskGroup() as group:
             arriving = group.create_task(self._arrive(session, group))
@@ -127,13 +127,13 @@ class Sending:
         except TimeoutError:
             failure = f"no answer within {load.timeout_seconds:g} s"
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            if excuse := self._way.excuse_for(getattr(error, "os_error", error)):
-                self.unsent[excuse] += 1
+            if local_failure := self._way.local_failure(getattr(error, "os_error", error)):
+                self.unsent[describe_failure(local_failure)] += 1
                 return
             if isinstance(error, aiohttp.ClientError | ValueError):
-                failure = words_of(error)
+                failure = describe_failure(request_failure(error))
             else:
-                failure = f"cannot connect to it: {reason_of(error)}"
+                failure = describe_failure(connect_failure(error))
         finally:
             del self._open[number]
         self._report(Ended(due, loop.time() - due - watched, status, failure))

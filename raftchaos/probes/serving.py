@@ -11,7 +11,14 @@ from typing import Any, Final
 
 from msgspec import convert
 
-from raftchaos.core.judging.readings import TOLD
+from raftchaos.model.probe_failures import (
+    MeasurementFailure,
+    MeasurementTimeout,
+    ProbeCrashed,
+    ProbeFailure,
+    ResponseTimeout,
+    UnsupportedProbe,
+)
 from raftchaos.model.probes import declared
 from raftchaos.model.resolved import ResolvedProbe
 from raftchaos.probes.asking import Allowed, CannotAsk, Means, Question
@@ -20,7 +27,7 @@ from raftchaos.probes.kubernetes import KubernetesQuestion
 from raftchaos.probes.local import CommandQuestion, FileQuestion, ProcessQuestion
 from raftchaos.probes.main_line import Main
 from raftchaos.probes.means import Own
-from raftchaos.probes.messages import Answered, Asked, Outcome, ProbeResult
+from raftchaos.probes.messages import Answered, Asked, ProbeResult
 from raftchaos.probes.monitoring import AlertQuestion, PrometheusQuestion
 from raftchaos.probes.tcp import TcpQuestion
 
@@ -78,8 +85,8 @@ class Asker:
 class _Unreadable(Question):
     """A probe that a peer of a newer release has read."""
 
-    async def ask(self) -> str:
-        raise CannotAsk("this peer's release does not know such a probe: upgrade it")
+    async def ask(self) -> ProbeFailure | None:
+        raise CannotAsk(UnsupportedProbe())
 
 
 def question_of(probe: ResolvedProbe, allowed: Allowed | Means) -> Question:
@@ -96,27 +103,34 @@ def question_of(probe: ResolvedProbe, allowed: Allowed | Means) -> Question:
 
 
 async def reading(key: str, probe: ResolvedProbe, question: Question) -> ProbeResult:
-    """One reading, within the time that the probe gives it."""
-    began, question.found, question.key = time.monotonic(), None, key
-    outcome: Outcome
+    """Run a probe once, within its timeout."""
+    started = time.monotonic()
+    question.found = None
+    question.key = key
     try:
         async with asyncio.timeout(probe.timeout_seconds) as question.patience:
-            told = await question.ask()
-        outcome = "bad" if told else "ok"
+            failure = await question.ask()
     except CannotAsk as error:
-        outcome, told = "unknown", str(error)
+        failure = error.failure
     except TimeoutError:
-        told = f"no answer within {probe.timeout_seconds:g} s"
-        excuse = question.excuse()
-        if time.monotonic() - began > probe.timeout_seconds + _LATE:
-            excuse = "this machine is too busy to measure"
-        outcome, told = ("unknown", f"{told}: {excuse}") if excuse else ("bad", told)
-    except Exception as error:  # an answer that nobody foresaw must not end the other probes
+        failure = _timeout_failure(probe, question, time.monotonic() - started)
+    except Exception as error:  # An unforeseen response must not end the other probes.
         log.exception("the probe %s could not be asked", probe.name)
-        outcome, told = "unknown", f"it could not be asked: {error!r}"
-    told = told if len(told) <= TOLD else f"{told[: TOLD - 1]}…"
-    found = question.found if outcome != "unknown" and math.isfinite(question.found or 0) else None
-    return ProbeResult(key, outcome, 1000 * (time.monotonic() - began), told, found)
+        failure = ProbeCrashed(repr(error))
+    value = question.found
+    if isinstance(failure, MeasurementFailure) or not math.isfinite(value or 0):
+        value = None
+    return ProbeResult(key, failure, 1000 * (time.monotonic() - started), value)
+
+
+def _timeout_failure(probe: ResolvedProbe, question: Question, elapsed_seconds: float) -> ProbeFailure:
+    """Blame a timeout on the service, unless this process woke up late or was waiting for something else."""
+    if elapsed_seconds > probe.timeout_seconds + _LATE:
+        return MeasurementTimeout(probe.timeout_seconds, "cpu")
+    operation = question.pending_operation()
+    if operation is not None:
+        return MeasurementTimeout(probe.timeout_seconds, operation)
+    return ResponseTimeout(probe.timeout_seconds)
 
 
 async def ask_probes(main: Main, means: Means) -> None:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import time
 
 from raftchaos.address import parse_address
+from raftchaos.model.probe_failures import PendingOperation, ProbeFailure
 from raftchaos.model.probes.tcp import TcpExpected, TcpParameters
 from raftchaos.probes.asking import Means, Question
-from raftchaos.probes.http import too_slow
+from raftchaos.probes.http import check_latency
 from raftchaos.probes.reaching import Unreached, Way
 
 
@@ -18,15 +19,15 @@ class TcpQuestion(Question):
         self._address, self._expect = parse_address(parameters.address), expect
         self._way = Way(means)
 
-    async def ask(self) -> str:
-        """One connection, and what is wrong with it."""
-        began = time.monotonic()
+    async def ask(self) -> ProbeFailure | None:
+        """Open one connection and check how long that took."""
+        started = time.monotonic()
         try:
-            watched = await self._way.connect(*self._address, self.patience)
+            seconds_held_open = await self._way.connect(*self._address, self.patience)
         except Unreached as error:
-            return f"{error}, expected a connection"
-        return too_slow(self._expect.below_ms, 1000 * (time.monotonic() - began - watched))
+            return error.failure
+        return check_latency(self._expect.below_ms, 1000 * (time.monotonic() - started - seconds_held_open))
 
-    def excuse(self) -> str:
-        """A name server that does not answer is not the service."""
-        return self._way.excuse
+    def pending_operation(self) -> PendingOperation | None:
+        """Return the local preparation that is still under way, such as a DNS lookup."""
+        return self._way.pending_operation

@@ -279,7 +279,7 @@ MUTANTS = (
            "unit/telemetry/test_audit_file.py"),
     Mutant("probes do not reach the metadata of a cloud", "probes.opening:connecting", "is_link_local",
            "unit/probes/test_opening.py"),
-    Mutant("an alert that does not exist does not count as silent", "probes.monitoring:firing", "lacking",
+    Mutant("an alert that does not exist does not count as silent", "probes.monitoring:firing", "missing_names",
            "unit/probes/test_answers.py"),
     # ---- a verdict that can be trusted
     Mutant("without a hypothesis nothing passes", "core.judging.verdict:_verdict", "BEFORE", JUDGED),

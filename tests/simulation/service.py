@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Literal
 
 from raftchaos.model.resolved import ResolvedProbe
+from tests.probe_results import FAILURE_BY_OUTCOME
 
 if TYPE_CHECKING:
     from tests.simulation.peer import PeerProcess
@@ -63,5 +64,5 @@ class Prober:
     async def _ask(self, key: str, probe: ResolvedProbe) -> None:
         while True:
             found = self._peer.machine.cluster.service.now
-            self._peer.observer.answered(key, found, "" if found == "ok" else "503", 0.0)
+            self._peer.observer.answered(key, FAILURE_BY_OUTCOME[found], 0.0)
             await asyncio.sleep(probe.interval_seconds)

@@ -16,6 +16,7 @@ from raftchaos.core.measures.cells import Cell, Totals, Waiting, endpoint_of_loa
 from raftchaos.core.measures.health_spans import HealthReading
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
+from tests.probe_results import FAILURE_BY_OUTCOME
 from tests.verdicts.services import FINE, Answer, Caller, Calls, Life, Service
 from tests.verdicts.situations import LOAD
 
@@ -100,7 +101,7 @@ class Peer:
                 if found != "unknown":
                     status = 200 * (found == "ok")
                     answers[int(key.rpartition("/")[2])].append(answer._replace(status=status, by=self.name))
-                self._observer.answered(key, found, f"found {answer.status}", answer.end - answer.begin)
+                self._observer.answered(key, FAILURE_BY_OUTCOME[found], answer.end - answer.begin)
         self._now = now
         for calls, ended in self._loads.values():
             new = calls.live(now)

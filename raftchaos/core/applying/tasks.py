@@ -16,6 +16,7 @@ from raftchaos.core.state import ClusterState
 from raftchaos.hints import InspectWith
 from raftchaos.model.events import EventType
 from raftchaos.model.judged import SENTENCE, Judged, ProbeSeen, Under
+from raftchaos.model.probe_failure_messages import describe_failure
 from raftchaos.model.resolved import HookAt, ResolvedOrchestration
 from raftchaos.model.runs import RunStatus, Survival
 from raftchaos.model.schedules import Schedule
@@ -264,9 +265,11 @@ def hook_called(draft: Draft, command: commands.HookCalled) -> Answer:
         return answers.refuse(answers.REFUSED, f"the task {task.id} has no such hook that is due")
     if any((one.hook, one.at) == (command.hook, command.at) for one in task.called):
         return answers.ok(task=task.id, existing=True)
-    called = Called(command.hook, command.at, answers.clip(command.told, limits.REASON))
+    called = Called(command.hook, command.at, command.failure)
     draft.tasks.put(task.id, replace(task, called=(*task.called, called)))
-    data = {"hook": hooks[command.hook].asks.name, "at": str(command.at), "reason": called.told}
+    data = {"hook": hooks[command.hook].asks.name, "at": str(command.at), "reason": ""}
+    if command.failure is not None:
+        data |= {"reason": describe_failure(command.failure), "code": command.failure.code}
     draft.tell(EventType.HOOK_CALLED, data, task=task.id)
     return answers.ok(task=task.id)
 
@@ -324,9 +327,11 @@ def finish(draft: Draft, task: Task, cause: str, judged: Judged = _UNJUDGED) -> 
         task = replace(task, searched=replace(task.searched, findings=findings_of(progress)))
         progress = Progress(task, progress.runs)
     end = conclude(progress, judged) if task.orchestration.explore is None else conclude_search(progress, judged)
-    for failed in (one for one in task.called if one.told and one.at is HookAt.END):
-        name = answers.quoted(task.orchestration.hooks[failed.hook].asks.name)
-        end = end._replace(reason="; ".join(filter(None, (end.reason, f"the last hook {name} failed: {failed.told}"))))
+    for call in task.called:
+        if call.failure is not None and call.at is HookAt.END:
+            name = answers.quoted(task.orchestration.hooks[call.hook].asks.name)
+            note = f"the last hook {name} failed: {describe_failure(call.failure)}"
+            end = end._replace(reason="; ".join(filter(None, (end.reason, note))))
     draft.move_task(task, cause, end.status, reason=answers.clip(end.reason, limits.REASON))
     # The event of `move_task` lacks the verdict.
     last = draft.events.pop()

@@ -17,6 +17,7 @@ from raftchaos.core.judging.ledger import LedgerWatch
 from raftchaos.core.judging.promises import Standing
 from raftchaos.core.judging.readings import ASSERTED, Reading, Sent
 from raftchaos.model.judged import SENTENCE, Asserted, ProbeSeen
+from raftchaos.model.probe_failure_messages import describe_failure
 from raftchaos.model.resolved import Claim, ResolvedAssertion, ResolvedOrchestration
 
 _CHANGES: Final = 10_000  # of the answers of a probe at a node; one that changes more often is judged by its first ones
@@ -105,7 +106,14 @@ class AssertionWatch:
 
     def _anomalies(self, wanted: ResolvedAssertion, active: Active, nodes: Collection[str]) -> Found:
         count = sum(reading.counts[0][1] for reading in self._analysed.values())
-        named = next((f": {reading.told} on {node}" for node, reading in self._analysed.items() if reading.told), "")
+        named = next(
+            (
+                f": {describe_failure(reading.failure)} on {node}"
+                for node, reading in self._analysed.items()
+                if reading.failure
+            ),
+            "",
+        )
         told = f"{count or 'no'} {'anomaly' if count <= 1 else 'anomalies'} that no fault explains{named}"
         if count > wanted.bound:
             return Found(f"{told}; expected at most {wanted.bound:g}", False)

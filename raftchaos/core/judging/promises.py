@@ -90,7 +90,7 @@ class Promise:
     @property
     def counted(self) -> Counted:
         """What was seen."""
-        return Counted(self._name, self.share, self.hiccup_ms, self.seen.asked, self.seen.bad, self.seen.told)
+        return Counted(self._name, self.share, self.hiccup_ms, self.seen.asked, self.seen.bad, self.seen.last_failure)
 
     def broken(self, until_ms: int, *, over: bool) -> str:
         """What is certainly wrong, as a sentence; "" if nothing is. `over`: the stretch has ended, so that it may be

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Annotated
-
-from msgspec import Meta
-
 from raftchaos.core.measures.cells import HUNG, Waiting
 from raftchaos.core.measures.ledger import Tally
+from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.records.record import Count, Finite, Message, Record
 
 _NOBODY = Waiting()
-TOLD = 200  # characters of what a reading says
 CLIENTS = 1_000_000
 """In place of the number of a probe: all requests that came through the proxies of a node, for every task; or those of
 the loads of one task."""
@@ -31,8 +27,8 @@ class Reading(Record, frozen=True, array_like=True):
     """How many requests there were, and how many of them were bad: a pair for each promise of the probe. A probe that
     is asked once has (1, 0) if the answer was as expected, (1, 1) if not, and (0, 0) if it could not be asked. A second
     pair of what came through the proxies of a node says how many connections its clients kept, and 0."""
-    told: Annotated[str, Meta(max_length=TOLD)] = ""
-    """What was found, for people, if it was not as expected."""
+    failure: ProbeFailure | None = None
+    """Why the probe failed or could not be run; None if it passed."""
     found: Finite | None = None
     """The number that the answer of a probe has, for conditions."""
     took_ms: Count = 0

@@ -10,6 +10,7 @@ from math import sqrt
 from typing import Final, NamedTuple
 
 from raftchaos.core.judging.evidence import chance
+from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.records.record import INTEGER
 
 _RARE: Final = 0.1  # chance of so many bad answers, if no more are than may be, that ends a row of good ones
@@ -31,8 +32,8 @@ class Answer(NamedTuple):
     asked: float = 1.0
     """0: nobody could ask."""
     bad: float = 0.0
-    told: str = ""
-    """What was found, if it was not as expected."""
+    failure: ProbeFailure | None = None
+    """How the service failed the probe, if it did."""
     failed: float = 0.0
     """Requests that failed; the others that are bad were too slow."""
     took_ms: int = 0
@@ -110,8 +111,7 @@ class Stretch:
         """The longest time of which answers are missing."""
         self.unasked_ms = INTEGER
         """From the begin of a window until its first question, at least."""
-        self.told = ""
-        """What was found last that was not as expected."""
+        self.last_failure: ProbeFailure | None = None
 
     def take(self, one: Answer, window: tuple[int, int] = ALWAYS) -> None:
         """The next answer, asked in this window (begin and end, ms). Nothing is known of the time between windows."""
@@ -131,7 +131,7 @@ class Stretch:
             self._seen_ms = self._spoken(one.begin_ms)
         self.last_ms, self._open = one.begin_ms if one.asked else 0, one.open
         counted = one._replace(asked=0, bad=0) if one.open else one
-        self.told = one.told or self.told
+        self.last_failure = one.failure or self.last_failure
         if one.asked:
             self._ended_ms = max(self._ended_ms, one.end_ms)
             self.count(counted)

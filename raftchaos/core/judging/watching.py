@@ -15,6 +15,8 @@ from raftchaos.core.judging.readings import Reading
 from raftchaos.core.judging.rhythm import Rhythm, rhythm
 from raftchaos.core.judging.stragglers import Stragglers
 from raftchaos.core.judging.stretch import Answer
+from raftchaos.model.probe_failure_messages import describe_failure
+from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.probes import traffic
 from raftchaos.model.resolved import Askers, ResolvedProbe
 from raftchaos.records.record import INTEGER
@@ -162,7 +164,7 @@ class AskedWatch(ProbeWatch):
         self._heard: list[tuple[str, Answer]] = []
         self._found_ms = 0  # when `found` was asked: a new leader hears an earlier asker after the present one
         self._heard_ms: dict[str, int] = {}
-        self._unknown: dict[str, tuple[int, str]] = {}  # how often it could not be asked, one after the other, and why
+        self._unknown: dict[str, tuple[int, ProbeFailure | None]] = {}  # inconclusive results in a row, and the last
         self._there_ms = 0  # when there last was a node to ask
         self._late_ms = int(probe.expect.get("belowMs") or 1000 * probe.timeout_seconds)
 
@@ -172,11 +174,11 @@ class AskedWatch(ProbeWatch):
         if reading.found is not None and reading.at_ms >= self._found_ms:
             self.found, self._found_ms = reading.found, reading.at_ms
         self._heard_ms[node] = now_ms
-        self._unknown[node] = (0, "") if asked else (self._unknown.get(node, (0, ""))[0] + 1, reading.told)
-        told = reading.told if bad else ""
+        self._unknown[node] = (0, None) if asked else (self._unknown.get(node, (0, None))[0] + 1, reading.failure)
+        failure = reading.failure if bad else None
         if asked and (not bad or reading.took_ms >= self._late_ms):  # an error that comes at once is no fast answer
             self.took.append((reading.at_ms, reading.took_ms))
-        answer = Answer(reading.at_ms, reading.at_ms + reading.took_ms, asked, bad, told)
+        answer = Answer(reading.at_ms, reading.at_ms + reading.took_ms, asked, bad, failure)
         self._heard.append((node if self.probe.asked_by is not Askers.ONE else "", answer))
 
     def look(self, now_ms: int, parts: Sequence[Part], until_ms: int) -> None:
@@ -193,10 +195,11 @@ class AskedWatch(ProbeWatch):
         # whoever is to ask again, after others did, has its time from now on
         self._heard_ms = {node: self._heard_ms.get(node, now_ms) for node in nodes}
         for node in nodes:
-            count, told = self._unknown.get(node, (0, ""))
+            count, failure = self._unknown.get(node, (0, None))
             if count >= probe.failure_threshold:
                 again = f", {count} times in a row" * (count > 1)
-                return f"{name} on {node}: {told or 'it could not be asked'}{again}"
+                cause = describe_failure(failure) if failure else "it could not be asked"
+                return f"{name} on {node}: {cause}{again}"
             silent = (now_ms - max(self._heard_ms[node], self._since_ms)) / 1000
             if silent > patience:
                 return f"{name}: {node} has not reported it for {silent:.0f} s"
@@ -269,7 +272,7 @@ class TrafficWatch(ProbeWatch):
             self._hung.append(second)
             self._asked_ms = 1000 * second
             return
-        answers = tuple(Answer(*span, asked, bad, "", one.failed, one.took_ms, waited) for asked, bad in one.counts)
+        answers = tuple(Answer(*span, asked, bad, None, one.failed, one.took_ms, waited) for asked, bad in one.counts)
         if one.counts[0][0]:
             self._asked_ms = 1000 * second
             # quick answers come from others than those who had waited: these have failed, or still wait

@@ -10,6 +10,7 @@ from raftchaos.core.commands import CallHooks, Command, FinishTask, PlanRuns, Wi
 from raftchaos.core.planning.plan_modes import Round
 from raftchaos.core.progress import Progress
 from raftchaos.model.judged import Judged
+from raftchaos.model.probe_failure_messages import describe_failure
 from raftchaos.model.resolved import HookAt
 from raftchaos.model.statuses import TaskStatus
 
@@ -34,11 +35,11 @@ def after_hooks(round_: Round, progress: Progress, found: list[Command]) -> list
         return found
     if task.hooks_at is not at:
         return [CallHooks(term, task.id, at, Judged() if end is None else end.judged)]
-    called = {one.hook: one.told for one in task.called if one.at is at}
-    failed = next((place for place, told in called.items() if told), None)
-    if at is HookAt.START and failed is not None:
-        name = quoted(task.orchestration.hooks[failed].asks.name)
-        reason = f"{reasons.HOOK}: {name} failed, so no fault was injected: {called[failed]}"
-        return [WindDownTask(term, task.id, str(TaskStatus.ABORTED), reason)]
+    called = {call.hook: call.failure for call in task.called if call.at is at}
+    for hook, failure in called.items():
+        if at is HookAt.START and failure is not None:
+            name = quoted(task.orchestration.hooks[hook].asks.name)
+            reason = f"{reasons.HOOK}: {name} failed, so no fault was injected: {describe_failure(failure)}"
+            return [WindDownTask(term, task.id, str(TaskStatus.ABORTED), reason)]
     waited = round_.now_ms - task.hooks_ms >= _PATIENCE * 1000
     return found if len(called) == len(places) or (at is HookAt.END and waited) else []

@@ -6,6 +6,8 @@ from typing import NamedTuple
 
 from raftchaos.core.answers import quoted
 from raftchaos.core.wording.numbers import many, number, percent, seconds
+from raftchaos.model.probe_failure_messages import describe_failure
+from raftchaos.model.probe_failures import ProbeFailure
 
 
 class Counted(NamedTuple):
@@ -17,8 +19,7 @@ class Counted(NamedTuple):
     hiccup_ms: int
     asked: float
     bad: float
-    found: str
-    """The last thing that was not as expected; may be empty."""
+    last_failure: ProbeFailure | None
     traffic: bool = False
     """Whether these are requests of clients."""
     slower_ms: float = 0
@@ -66,11 +67,12 @@ class Counted(NamedTuple):
         return f"{quoted(self.probe)} has had {count} good answer{'s' * (good > 1)} in a row so far"
 
     def _wrong(self, *, named: bool) -> str:
-        of, found = f" of {quoted(self.probe)}" * named, self.found and f" ({self.found})"
+        of = f" of {quoted(self.probe)}" * named
+        example = f" ({describe_failure(self.last_failure)})" if self.last_failure else ""
         if self.throughput:
             return f"{number(self.throughput[0])} requests{of} succeeded a second"
         if not self.traffic:
-            return f"{self.bad:.0f} of {many(self.asked)} answers{of} were wrong{found}"
+            return f"{self.bad:.0f} of {many(self.asked)} answers{of} were wrong{example}"
         if not self.bad:
             return f"the requests{of} were not answered"
         did = f"took longer than {number(self.slower_ms)} ms" if self.slower_ms else "failed"

@@ -11,6 +11,7 @@ from raftchaos.model.api.analytics import Anomaly
 from raftchaos.model.api.faults import OperationView
 from raftchaos.model.api.parts import Answer, MissingNode, Part
 from raftchaos.model.api.tasks import TaskView
+from raftchaos.model.probe_failures import ProbeFailure
 
 
 class ProbeState(StrEnum):
@@ -29,6 +30,8 @@ class Told(Part, frozen=True):
     at_ms: int
     node: str
     text: str
+    """The failure in words."""
+    failure: ProbeFailure
 
 
 class ReportedProbe(Part, frozen=True):

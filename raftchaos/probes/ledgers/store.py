@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from raftchaos.model.load import LoadParameters
+from raftchaos.model.probe_failure_messages import describe_failure
 from raftchaos.probes.asking import CannotAsk, Means
 from raftchaos.probes.reaching import Way
 
@@ -70,7 +71,7 @@ class Store(ABC):
             async with self._trusting:
                 return await self.way.trust(self.load)
         except CannotAsk as error:
-            raise Refusal(str(error)) from None
+            raise Refusal(describe_failure(error.failure)) from None
 
 
 class Line(NamedTuple):

@@ -13,6 +13,21 @@ from typing import Any
 import pytest
 import yaml
 
+from raftchaos.model.probe_failures import (
+    AlertFiring,
+    AlertFlapping,
+    AlertRuleMissing,
+    EmptyQueryResult,
+    HeaderMismatch,
+    InvalidMonitoringResponse,
+    MetricOutOfRange,
+    NonNumericSample,
+    ProbeFailure,
+    QueryRejected,
+    TlsHandshakeFailed,
+    UnexpectedStatus,
+    UnsupportedResultType,
+)
 from raftchaos.model.resolved import ResolvedProbe
 from raftchaos.probes.asking import Allowed
 from raftchaos.probes.messages import ProbeResult
@@ -23,7 +38,7 @@ from tests.system.servers import nginx as nginx_server
 from tests.system.servers import running
 
 
-def asked(type_: str, parameters: dict[str, Any], **expect: Any) -> tuple[str, str]:
+def asked(type_: str, parameters: dict[str, Any], **expect: Any) -> ProbeFailure | None:
     probe = ResolvedProbe(type_, type_, parameters, expect, timeout_seconds=30.0)
 
     async def ask() -> ProbeResult:
@@ -31,8 +46,7 @@ def asked(type_: str, parameters: dict[str, Any], **expect: Any) -> tuple[str, s
         await asyncio.sleep(0.05)  # the loop closes the connection afterwards
         return result
 
-    result = asyncio.run(ask())
-    return result.outcome, result.told
+    return asyncio.run(ask()).failure
 
 
 @pytest.fixture
@@ -69,15 +83,15 @@ def test_nginx_over_tls(nginx: str, tmp_path: Path) -> None:
     trusted = {"url": f"{nginx}/health", "caFile": str(tmp_path / "cert.pem")}
     body = {"jsonPath": "$.status", "equals": "up"}
     headers = {"content-type": ["application/json*"], "Server": ["nginx*"]}
-    assert asked("http", trusted, status=[200], headers=headers, body=body, belowMs=20_000) == ("ok", "")
-    assert asked("http", {"url": f"{nginx}/health", "verify": False}) == ("ok", "")
-    outcome, told = asked("http", {"url": f"{nginx}/health"})
-    assert (outcome, "its certificate is not trusted" in told) == ("bad", True)
-    assert asked("http", {**trusted, "url": f"{nginx}/loop"}, status=["3xx"]) == ("ok", "")
-    outcome, told = asked("http", {**trusted, "url": f"{nginx}/loop"})
-    assert (outcome, '/loop", which is not followed, expected 2xx' in told) == ("bad", True)
-    told = "found the status 503, expected 2xx"
-    assert asked("http", {**trusted, "url": nginx}) == ("bad", told)
+    assert asked("http", trusted, status=[200], headers=headers, body=body, belowMs=20_000) is None
+    assert asked("http", {"url": f"{nginx}/health", "verify": False}) is None
+    failure = asked("http", {"url": f"{nginx}/health"})
+    assert isinstance(failure, TlsHandshakeFailed)
+    assert failure.verify_error is not None
+    assert asked("http", {**trusted, "url": f"{nginx}/loop"}, status=["3xx"]) is None
+    failure = asked("http", {**trusted, "url": f"{nginx}/loop"})
+    assert failure == UnexpectedStatus(302, ("2xx",), redirect=f"{nginx}/loop")
+    assert asked("http", {**trusted, "url": nginx}) == UnexpectedStatus(503, ("2xx",))
 
 
 def test_answers_are_read_as_a_browser_reads_them(nginx: str, tmp_path: Path) -> None:
@@ -87,15 +101,14 @@ def test_answers_are_read_as_a_browser_reads_them(nginx: str, tmp_path: Path) ->
     for name, body in files.items():
         (tmp_path / name).write_bytes(body)
 
-    def said(name: str, **expect: Any) -> tuple[str, str]:
+    def said(name: str, **expect: Any) -> ProbeFailure | None:
         return asked("http", {"url": f"{nginx}/odd/{name}", "verify": False}, **expect)
 
     for name in "gzip", "bom":
-        assert said(name, body={"jsonPath": "$.state", "equals": "ok"}) == ("ok", "")
-    assert said("latin", body={"contains": "Straße"}) == ("ok", "")
-    assert said("bom", headers={"set-cookie": ["id=*"]}) == ("ok", "")
-    told = 'found "lang=en" and "id=1", expected set-cookie: no'
-    assert said("bom", headers={"set-cookie": ["no"]}) == ("bad", told)
+        assert said(name, body={"jsonPath": "$.state", "equals": "ok"}) is None
+    assert said("latin", body={"contains": "Straße"}) is None
+    assert said("bom", headers={"set-cookie": ["id=*"]}) is None
+    assert said("bom", headers={"set-cookie": ["no"]}) == HeaderMismatch("set-cookie", ("lang=en", "id=1"), ("no",))
 
 
 RULES = {
@@ -151,35 +164,33 @@ def prometheus(tmp_path: Path, alertmanager: str) -> Iterator[str]:
 
 
 def test_values_of_prometheus(prometheus: str) -> None:
-    def value(query: str, **expect: float) -> tuple[str, str]:
+    def value(query: str, **expect: float) -> ProbeFailure | None:
         return asked("prometheus", {"url": f"http://{prometheus}/", "query": query}, **expect)
 
-    wait_until(lambda: value("scalar(vector(2))", above=1, below=3) == ("ok", ""), 60, "Prometheus is ready")
-    assert value("vector(2)", equals=2) == ("ok", "")
-    told = 'found 2 for {zone="a"}, expected below 1'
-    assert value('label_replace(vector(2), "zone", "a", "", "")', below=1) == ("bad", told)
-    for query, told in {
-        "vector(1) > 2": "finds no series",
-        "vector(0) / vector(0)": "gives NaN",
-        "prometheus_build_info[1m]": "gives a matrix",
-        "vector(": "parse error",
-    }.items():
-        outcome, found = value(query, equals=1)
-        assert (outcome, told in found) == ("unknown", True), found
+    wait_until(lambda: value("scalar(vector(2))", above=1, below=3) is None, 60, "Prometheus is ready")
+    assert value("vector(2)", equals=2) is None
+    too_high = MetricOutOfRange(2, "below", 1, '{zone="a"}')
+    assert value('label_replace(vector(2), "zone", "a", "", "")', below=1) == too_high
+    assert value("vector(1) > 2", equals=1) == EmptyQueryResult()
+    assert value("vector(0) / vector(0)", equals=1) == NonNumericSample("nan")
+    assert value("prometheus_build_info[1m]", equals=1) == UnsupportedResultType("matrix")
+    failure = value("vector(", equals=1)
+    assert isinstance(failure, QueryRejected)
+    assert "parse error" in failure.error
 
 
 def test_alerts(prometheus: str, alertmanager: str) -> None:
-    def alert(server: str, **which: Any) -> tuple[str, str]:
+    def alert(server: str, **which: Any) -> ProbeFailure | None:
         return asked("alert", {"url": f"http://{server}", **which})
 
-    fires = ("bad", 'found the alert Fires for {severity="page"} firing, expected none')
+    fires = AlertFiring("Fires", '{severity="page"}')
     for server in (prometheus, alertmanager):
         wait_until(lambda at=server: alert(at, names=["Fires", "Quiet"]) == fires, 60, f"{server} has the alert")
         assert alert(server, labels={"severity": "page"}) == fires
-        assert alert(server, labels={"severity": "info"}) == ("ok", "")
-        assert alert(server, names=["Pending", "Quiet"]) == ("ok", "")
-    outcome, told = alert(prometheus, names=["Firse"])
-    assert (outcome, "has no alert Firse" in told) == ("unknown", True)
+        assert alert(server, labels={"severity": "info"}) is None
+        assert alert(server, names=["Pending", "Quiet"]) is None
+    failure = alert(prometheus, names=["Firse"])
+    assert failure == AlertRuleMissing(("Firse",))
 
 
 async def test_an_alert_is_not_over_because_its_prometheus_is(tmp_path: Path, alertmanager: str) -> None:
@@ -202,15 +213,17 @@ async def test_an_alert_is_not_over_because_its_prometheus_is(tmp_path: Path, al
 async def test_an_alert_that_is_pending_again_and_again_is_reported(prometheus: str) -> None:
     probe = ResolvedProbe("a", "alert", {"url": f"http://{prometheus}", "names": ["Flaps"]}, {}, timeout_seconds=30.0)
     question = question_of(probe, Allowed())
+    flapping = AlertFlapping("Flaps", "", times_pending=3)
     async with asyncio.timeout(90):
-        while "pending 3 times" not in str(found := await reading("", probe, question)):  # noqa: ASYNC110 - of a server
+        while (await reading("", probe, question)).failure != flapping:  # noqa: ASYNC110 - of a server
             await asyncio.sleep(0.2)
-    assert found.outcome == "unknown"
 
 
 def test_what_is_no_monitoring_proves_nothing(nginx: str) -> None:
     server = {"url": f"{nginx}/health", "verify": False}
-    outcome, told = asked("prometheus", {**server, "query": "up"}, equals=1)
-    assert (outcome, told) == ("unknown", 'the monitoring answered with an error: "{"status": "up", "orders": 3}"')
-    outcome, told = asked("alert", {"url": nginx, "verify": False, "names": ["a"]})
-    assert (outcome, "<html>" in told, "(status 503), expected the JSON" in told) == ("unknown", True, True)
+    failure = asked("prometheus", {**server, "query": "up"}, equals=1)
+    assert failure == QueryRejected('{"status": "up", "orders": 3}')
+    failure = asked("alert", {"url": nginx, "verify": False, "names": ["a"]})
+    assert isinstance(failure, InvalidMonitoringResponse)
+    assert failure.status == 503
+    assert "<html>" in failure.body

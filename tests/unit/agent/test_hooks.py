@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from raftchaos.agent.hooks import Hooks
 from raftchaos.core.commands import CallHooks, SubmitTask, encode
 from raftchaos.model.resolved import HookAt, ResolvedHook, ResolvedProbe
+from tests.probe_results import STATUS_503
 from tests.unit.agent.lease_cluster import Cluster, Peer
 from tests.unit.agent.virtual_time import run_virtually
 from tests.unit.core.core_world import orchestration, probe
@@ -31,11 +32,11 @@ def test_a_hook_that_has_worked_is_not_called_again_while_the_log_cannot_say_so(
             await until(lambda: "t/start/0" in asked[-1], 1.0)
             first = asked[-1]["t/start/0"]
             assert first.interval_seconds > 1000, "a slow one would be called again before it is known to have worked"
-            hooks.answered("t/start/0", "bad", "503")
+            hooks.answered("t/start/0", STATUS_503)
             assert asked[-1]["t/start/0"] == first
             await until(lambda: asked[-1]["t/start/0"] != first, 10.0)
             cluster.separate()
-            hooks.answered("t/start/0", "ok", "")
+            hooks.answered("t/start/0", None)
             assert not asked[-1]
             cluster.elect("c")
             await until(lambda: peers["a"].state().tasks["t"].called, 30.0)

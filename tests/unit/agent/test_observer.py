@@ -22,7 +22,9 @@ from raftchaos.core.judging.readings import ASSERTED, CLIENTS, Readings, Sent
 from raftchaos.core.measures.cells import LOAD, REQUEST, Cell
 from raftchaos.core.measures.health_spans import HealthReading
 from raftchaos.model.load import LoadParameters
+from raftchaos.model.probe_failures import HealthScoreTooLow, UnexplainedAnomaly
 from raftchaos.model.resolved import Askers, Claim, ResolvedAssertion, ResolvedLoad, ResolvedProbe, TargetRule
+from tests.probe_results import FAILURE_BY_OUTCOME, STATUS_503
 from tests.unit.agent.lease_cluster import Cluster, Peer
 from tests.unit.agent.virtual_time import run_virtually
 from tests.unit.core.core_world import BAD, GOOD, UNKNOWN, orchestration, probe
@@ -101,7 +103,7 @@ def test_each_answer_reaches_the_leader_at_once_and_once() -> None:
         await watching.submit(probe(asked_by=Askers.TARGETS))
         await until(lambda: "t/0" in watching.asked, 1.0)
         for outcome in ("ok", "bad", "unknown"):
-            watching.observer.answered("t/0", outcome, "503", 1.0)
+            watching.observer.answered("t/0", FAILURE_BY_OUTCOME[outcome], 1.0)
             await asyncio.sleep(0.01)
         assert told(watching.heard["a"]) == [(0, (GOOD,)), (0, (BAD,)), (0, (UNKNOWN,))]
         await asyncio.sleep(10.0)
@@ -114,7 +116,7 @@ def test_a_new_leader_hears_everything_again() -> None:
     async def scenario(watching: Watching) -> None:
         await watching.submit(probe(asked_by=Askers.TARGETS))
         for _ in range(5):
-            watching.observer.answered("t/0", "ok", "", 1.0)
+            watching.observer.answered("t/0", None, 1.0)
         await until(lambda: len(watching.heard["a"]) == 5, 1.0)
         watching.cluster.elect("c")
         await until(lambda: len(watching.heard["c"]) == 5, 3.0)
@@ -128,10 +130,10 @@ def test_what_is_lost_on_the_way_is_sent_again_before_what_came_later() -> None:
         await watching.submit(probe(asked_by=Askers.TARGETS))
         log = watching.peers["b"].log
         send, log.send = log.send, lambda peer, message: True  # type: ignore[method-assign]
-        watching.observer.answered("t/0", "bad", "503", 1.0)
+        watching.observer.answered("t/0", STATUS_503, 1.0)
         await asyncio.sleep(0.1)
         log.send = send  # type: ignore[method-assign]
-        watching.observer.answered("t/0", "ok", "", 1.0)
+        watching.observer.answered("t/0", None, 1.0)
         await until(lambda: told(watching.heard["a"]) == [(0, (BAD,)), (0, (GOOD,))], 2.0)
 
     play(scenario)
@@ -142,7 +144,7 @@ def test_readings_wait_for_a_leader() -> None:
         await watching.submit(probe(asked_by=Askers.TARGETS))
         watching.cluster.separate()
         await until(lambda: watching.peers["b"].log.status().leader is None, 10.0)
-        watching.observer.answered("t/0", "bad", "503", 1.0)
+        watching.observer.answered("t/0", STATUS_503, 1.0)
         await asyncio.sleep(5.0)
         assert not any(watching.heard.values())
         watching.cluster.elect("c")
@@ -232,7 +234,7 @@ def test_each_new_reading_of_the_health_is_judged_once() -> None:
             await asyncio.sleep(0.01)
         found = [sent.reading for sent in watching.heard["a"] if sent.probe == 0]
         assert [reading.counts for reading in found] == [(GOOD,), (BAD,), (UNKNOWN,)]
-        assert found[1].told == "the health is 20.00, expected at least 60 (errors)"
+        assert found[1].failure == HealthScoreTooLow(20, 60, "errors")
 
     play(scenario)
 
@@ -275,6 +277,6 @@ def test_anomalies_are_told_once_for_each_minute_that_was_analysed() -> None:
             watching.observer.take(Cell(at).encode())
         await until(lambda: len([one for one in watching.heard["a"] if one.probe == ASSERTED]) == 2, 1.0)
         found = [one.reading for one in watching.heard["a"] if one.probe == ASSERTED]
-        assert [(one.counts, one.told) for one in found] == [(((1, 1),), "new")] * 2
+        assert [(one.counts, one.failure) for one in found] == [(((1, 1),), UnexplainedAnomaly("new"))] * 2
 
     play(scenario)

@@ -32,6 +32,7 @@ from raftchaos.model.resolved import (
 )
 from raftchaos.model.runs import ANY_NODE, Run, RunId, RunStatus
 from raftchaos.model.statuses import CoordinationMode
+from tests.probe_results import RESOLVER_DOWN, STATUS_503
 
 START_MS = 1_700_000_000_000
 GOOD, BAD, UNKNOWN = (1, 0), (1, 1), (0, 0)
@@ -208,7 +209,8 @@ class World:
             for place, probe in enumerate(task.orchestration.steady_state):
                 for name in askers(probe.asked_by, task, self.state.nodes):
                     if self.nodes[name].up:
-                        reading = Reading(self.now_ms, (self.answers.get(probe.name, GOOD),), "503")
+                        counts = self.answers.get(probe.name, GOOD)
+                        reading = Reading(self.now_ms, (counts,), {BAD: STATUS_503, UNKNOWN: RESOLVER_DOWN}.get(counts))
                         self.services.hear(self.now_ms, self.state, name, [Sent(key, place, reading)])
             for place, one in enumerate(task.orchestration.assertions):
                 if one.of in self.arriving and not self.now_ms % 1000:

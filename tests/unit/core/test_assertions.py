@@ -7,6 +7,7 @@ import pytest
 from raftchaos.core.history import FinishedTask
 from raftchaos.core.judging.readings import ASSERTED, Reading, Sent
 from raftchaos.core.judging.steady_state import SteadyStates
+from raftchaos.model.probe_failures import UnexplainedAnomaly
 from raftchaos.model.resolved import Claim, Phase, ResolvedAssertion, ResolvedProbe
 from tests.unit.core.core_world import BAD, GOOD, START_MS, UNKNOWN, World, orchestration, probe, step
 
@@ -164,8 +165,8 @@ def test_a_task_waits_for_the_anomalies_of_its_last_minute(found: int | None, ve
     assert world.state.tasks["t"].status == "recovering"
     until_ms = START_MS + 60_000
     for name in world.nodes if found is not None else ("n1", "n2"):
-        told = "latency_anomaly of latency_p95" if found and name == "n1" else ""
-        reading = Reading(until_ms, ((1, found or 0 if name == "n1" else 0),), told)
+        failure = UnexplainedAnomaly("latency_anomaly of latency_p95") if found and name == "n1" else None
+        reading = Reading(until_ms, ((1, found or 0 if name == "n1" else 0),), failure)
         world.services.hear(world.now_ms, world.state, name, [Sent("t", ASSERTED, reading)])
     result = world.finish("t")
     words = {

@@ -190,7 +190,7 @@ def test_a_rollout_ends_at_the_stage_that_breaks_the_service() -> None:
     world.answers["answers"] = BAD
     result = world.finish("t")
     assert (result.status, result.verdict) == ("aborted", "failed")
-    assert "(503); in stage 2 of 3 (2 nodes); it had not recovered 60 s after the last fault" in result.reason
+    assert "2xx); in stage 2 of 3 (2 nodes); it had not recovered 60 s after the last fault" in result.reason
     assert len(begun(world)) == 2
 
 

@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.core.commands import CallHooks, CancelTask, Halt, HookCalled, PauseTask, ResumeTask
+from raftchaos.model.probe_failures import ResponseTimeout
 from raftchaos.model.resolved import Condition, HookAt, Phase, ResolvedHook
 from raftchaos.model.runs import RunStatus
+from tests.probe_results import STATUS_503
 from tests.unit.core.core_checks import refused
 from tests.unit.core.core_world import BAD, World, orchestration, probe, step
 
@@ -23,15 +25,15 @@ def test_the_first_fault_waits_for_the_hooks_of_the_start_and_the_end_for_those_
     world.pass_time(5)
     assert not world.state.runs
     world.must(HookCalled("t", 0, HookAt.START))
-    assert world.do(HookCalled("t", 0, HookAt.START, "late"))["existing"], "only the first answer counts"
+    assert world.do(HookCalled("t", 0, HookAt.START, STATUS_503))["existing"], "only the first answer counts"
     world.pass_time(5)
     assert [run.status for run in world.state.runs.values()] == [RunStatus.ACTIVE]
     world.pass_time(30)
     assert world.state.tasks["t"].hooks_at == "end"
-    world.must(HookCalled("t", 0, HookAt.END, "found the status 500"))
+    world.must(HookCalled("t", 0, HookAt.END, STATUS_503))
     result = world.finish("t", 1)
     assert result.verdict == "observed"
-    assert result.reason == "the last hook 'mark' failed: found the status 500"
+    assert result.reason == "the last hook 'mark' failed: found the status 503, expected 2xx"
 
 
 def test_the_first_fault_waits_for_its_hooks_also_after_a_step_that_was_left_out() -> None:
@@ -62,7 +64,7 @@ def test_if_a_hook_of_the_start_fails_nothing_is_broken() -> None:
     world = World(1)
     world.accept("t", orchestration(hooks=BOTH))
     world.pass_time(1)
-    world.must(HookCalled("t", 1, HookAt.START, "no answer within 10 s"))
+    world.must(HookCalled("t", 1, HookAt.START, ResponseTimeout(10)))
     world.pass_time(1)
     assert world.state.tasks["t"].hooks_at == "end", "what the other one began must be ended"
     world.must(HookCalled("t", 0, HookAt.END))

@@ -10,9 +10,13 @@ import pytest
 from raftchaos.core.judging.evidence import RISK
 from raftchaos.core.judging.promises import Promise, promises
 from raftchaos.core.judging.stretch import Answer
+from raftchaos.model.probe_failure_messages import describe_failure
 from raftchaos.model.resolved import ResolvedProbe
+from tests.probe_results import STATUS_503
 
 TRAFFIC = {"errorShareBelow": 0.01}
+
+CAUSE = describe_failure(STATUS_503)
 
 
 def of_traffic(expect: dict[str, Any], seconds: Iterable[tuple[int, int]], hiccup: int = 5) -> Promise:
@@ -30,7 +34,7 @@ def asked(answers: str, every_ms: int = 1000, **changes: Any) -> Promise:
     )
     for place, answer in enumerate(answers):
         at_ms = 1000 + every_ms * place
-        promise.take(Answer(at_ms, at_ms + 10, answer != "?", answer == "-", "503"))
+        promise.take(Answer(at_ms, at_ms + 10, answer != "?", answer == "-", STATUS_503))
     return promise
 
 
@@ -39,12 +43,12 @@ def asked(answers: str, every_ms: int = 1000, **changes: Any) -> Promise:
     [
         ("++++++++++++++++++++", "", ""),
         ("++++----++++++++++++", "", ""),  # one burst is tolerated
-        ("+++-------++++++++++", "'shop' had no good answer for 7 s: 7 of 20 answers were wrong (503)", ""),
-        ("+-+-+-+-+-+-+-+-+-+-", "10 of 20 answers of 'shop' were wrong (503), the limit is 5 %", ""),
-        ("++++++-+++++-+++++++", "", "2 of 20 answers of 'shop' were wrong (503), the limit is 5 %"),
-        ("++-++++++-++++++-+++", "", "3 of 20 answers of 'shop' were wrong (503), the limit is 5 %"),
-        ("--------------------", "'shop' had no good answer for 20 s: 20 of 20 answers were wrong (503)", ""),
-        ("----", "", "4 of 4 answers of 'shop' were wrong (503); a longer step would show whether that lasts"),
+        ("+++-------++++++++++", f"'shop' had no good answer for 7 s: 7 of 20 answers were wrong ({CAUSE})", ""),
+        ("+-+-+-+-+-+-+-+-+-+-", f"10 of 20 answers of 'shop' were wrong ({CAUSE}), the limit is 5 %", ""),
+        ("++++++-+++++-+++++++", "", f"2 of 20 answers of 'shop' were wrong ({CAUSE}), the limit is 5 %"),
+        ("++-++++++-++++++-+++", "", f"3 of 20 answers of 'shop' were wrong ({CAUSE}), the limit is 5 %"),
+        ("--------------------", f"'shop' had no good answer for 20 s: 20 of 20 answers were wrong ({CAUSE})", ""),
+        ("----", "", f"4 of 4 answers of 'shop' were wrong ({CAUSE}); a longer step would show whether that lasts"),
         ("+??????????????????+", "", "'shop' was seen to be healthy for only 2 s of 20 s"),
         ("????????????????????", "", "'shop' had no answer in time"),
     ],
@@ -76,10 +80,10 @@ def test_one_bad_answer_among_few_is_no_outage_unless_it_hangs() -> None:
         ("+-" + "+" * 20 + "-" + "+" * 22, ""),
         (
             "+-" + "+" * 20 + "-" + "+" * 21,
-            "2 of 44 answers of 'shop' were wrong (503), the limit is 5 %, too close to tell",
+            f"2 of 44 answers of 'shop' were wrong ({CAUSE}), the limit is 5 %, too close to tell",
         ),
         ("+++++????+++++", ""),
-        ("+++-+????+++++", "1 of 10 answers of 'shop' were wrong (503), and others are missing for 5 s"),
+        ("+++-+????+++++", f"1 of 10 answers of 'shop' were wrong ({CAUSE}), and others are missing for 5 s"),
     ],
 )
 def test_a_pass_does_not_hinge_on_one_answer_nor_on_missing_ones(answers: str, doubt: str) -> None:

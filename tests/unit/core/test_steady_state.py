@@ -95,8 +95,12 @@ def test_of_steps_side_by_side_all_that_were_active_are_named() -> None:
 @pytest.mark.parametrize(
     ("answer", "reason"),
     [
-        (BAD, "notWell: 'answers' had no good answer for 5.5 s: 12 of 12 answers were wrong (503)"),
-        (UNKNOWN, "unknown: 'answers' on n2: 503, 3 times in a row"),
+        (
+            BAD,
+            "notWell: 'answers' had no good answer for 5.5 s: "
+            "12 of 12 answers were wrong (found the status 503, expected 2xx)",
+        ),
+        (UNKNOWN, "unknown: 'answers' on n2: its name cannot be looked up: no name server, 3 times in a row"),
     ],
 )
 def test_nothing_is_broken_in_a_service_that_is_not_well(answer: tuple[int, int], reason: str) -> None:
@@ -130,7 +134,7 @@ def test_a_breach_reverts_all_faults_at_once_and_the_service_is_watched_until_it
     world.answers["answers"] = GOOD
     result = world.finish("t")
     assert (result.status, result.verdict) == ("aborted", "failed")
-    told = "'answers' had no good answer for 5.8 s: 12 of 12 answers were wrong (503)"
+    told = "'answers' had no good answer for 5.8 s: 12 of 12 answers were wrong (found the status 503, expected 2xx)"
     later = "from the first fault to the end 'answers' found 20 of 41 wrong, and its longest outage lasted 10 s"
     assert result.reason == f"steadyState: while web was slowed for 6 s, {told}; {later}"
     assert result.judged.recovered_ms == pytest.approx(4500, abs=500)

@@ -11,6 +11,7 @@ from typing import Any, Self
 
 from aiohttp import web
 
+from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.resolved import ResolvedProbe
 from raftchaos.probes.asking import Allowed
 from raftchaos.probes.serving import question_of, reading
@@ -68,10 +69,9 @@ class Receiver:
         return [json.loads(data) for _, data in self.got]
 
 
-async def ask(probe: ResolvedProbe) -> str:
+async def ask(probe: ResolvedProbe) -> ProbeFailure | None:
     """Asks with the rights of the test what a peer leaves to a process without any."""
-    found = await reading("", probe, question_of(probe, Allowed()))
-    return "" if found.outcome == "ok" else found.told
+    return (await reading("", probe, question_of(probe, Allowed()))).failure
 
 
 def secret_file(folder: Path, text: str, name: str = "secret") -> str:

@@ -16,6 +16,7 @@ from raftchaos.model.load import LoadParameters
 from raftchaos.model.resolved import ResolvedLoad
 from raftchaos.peer import task_files
 from raftchaos.peer.task_files import TaskFiles
+from tests.probe_results import STATUS_503
 from tests.unit.core.core_world import World, orchestration, probe
 
 
@@ -38,7 +39,7 @@ class Kept:
     def run(self, task: str, **wanted: Any) -> None:
         """A task from its submit to its end."""
         self.world.accept(task, orchestration(steady_state=(probe(),), **wanted))
-        self.readings = (Sent(task, 0, Reading(self.world.now_ms, ((1, 1),), "503")),)
+        self.readings = (Sent(task, 0, Reading(self.world.now_ms, ((1, 1),), STATUS_503)),)
         self.files.take(Cell(1, counts={"type": {REQUEST: (50, 1)}}).encode())
         self.world.until(lambda: task in self.world.state.finished)
 
@@ -51,7 +52,7 @@ async def test_a_record_is_there_at_once_and_survives_a_restart(tmp_path: Path) 
     assert record.asked is not None
     assert [run.status for run in record.asked.runs] == ["succeeded"] * 3
     assert {run.targets for run in record.asked.runs} == {("proxy:web",)}
-    assert record.probes[0].told[0][1] == "503"
+    assert record.probes[0].failures[0][1] == STATUS_503
     assert sum(one.requests for one in record.traffic) == 50
     assert await kept.start().read("t") == record
     assert await kept.files.read("never") is None
@@ -72,14 +73,14 @@ async def test_a_running_task_is_seen_so_far(tmp_path: Path) -> None:
     kept = Kept(tmp_path / "reports")
     kept.world.accept("t", orchestration(steady_state=(probe(),)))
     kept.world.until(lambda: any(run.active_ms for run in kept.world.state.runs.values()))
-    kept.readings = (Sent("t", 0, Reading(kept.world.now_ms, ((1, 1),), "503")),)
+    kept.readings = (Sent("t", 0, Reading(kept.world.now_ms, ((1, 1),), STATUS_503)),)
     kept.files.take(Cell(1, counts={"type": {REQUEST: (50, 1)}}).encode())
     record = await kept.files.so_far("t", kept.world.now_ms)
     assert record is not None
     assert record.asked is not None
     assert {run.status for run in record.asked.runs} == {"active"}
     assert sum(one.requests for one in record.traffic) == 50
-    assert record.probes[0].told[0][1] == "503"
+    assert record.probes[0].failures[0][1] == STATUS_503
     assert not (tmp_path / "reports").exists(), "nothing is written before the end"
     assert await kept.files.so_far("never", kept.world.now_ms) is None
 

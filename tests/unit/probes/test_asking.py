@@ -22,7 +22,38 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
+from raftchaos import limits
 from raftchaos.model import probes
+from raftchaos.model.probe_failures import (
+    AddressForbidden,
+    ClosedAfterAccept,
+    ConnectionBroken,
+    ConnectRefused,
+    CountOutOfRange,
+    FileMissing,
+    FileModifiedInFuture,
+    FileUnreadable,
+    HeaderMismatch,
+    HelperFailed,
+    HostNotFound,
+    JsonBodyTooLarge,
+    LocalNetworkError,
+    MeasurementTimeout,
+    MonitoringResponseTooLarge,
+    MonitoringUnreachable,
+    PatternNotMatched,
+    ProbeFailure,
+    ResolverFailed,
+    ResponseTimeout,
+    SecretUnavailable,
+    SlowResponse,
+    StaleFile,
+    TextNotFound,
+    UnexpectedExitCode,
+    UnexpectedFile,
+    UnexpectedStatus,
+    UnsupportedProbe,
+)
 from raftchaos.model.resolved import ResolvedProbe
 from raftchaos.probes import local, powers, reaching
 from raftchaos.probes.asking import Allowed
@@ -42,9 +73,9 @@ def probe(type_: str, parameters: dict[str, Any], expect: dict[str, Any] | None 
     return ResolvedProbe(type_, type_, parameters, expect or {}, **{"timeout_seconds": 20.0, **more})
 
 
-async def asked(probe: ResolvedProbe, allowed: Allowed = NOTHING) -> tuple[str, str]:
+async def asked(probe: ResolvedProbe, allowed: Allowed = NOTHING) -> ProbeFailure | None:
     result = await reading("key", probe, question_of(probe, allowed))
-    return result.outcome, result.told
+    return result.failure
 
 
 @contextlib.asynccontextmanager
@@ -102,10 +133,9 @@ def closed() -> str:
 async def test_no_answer_is_the_service_s_fault_but_not_that_of_the_monitoring() -> None:
     async with server(silent) as address:
         url = {"url": f"http://{address}"}
-        told = "no answer within 0.3 s"
-        assert await asked(probe("http", url, timeout_seconds=0.3)) == ("bad", told)
+        assert await asked(probe("http", url, timeout_seconds=0.3)) == ResponseTimeout(0.3)
         query = probe("prometheus", {**url, "query": "up"}, {"equals": 1}, timeout_seconds=0.3)
-        assert await asked(query) == ("unknown", f"{told}: the monitoring did not answer in time")
+        assert await asked(query) == MeasurementTimeout(0.3, "monitoring")
 
 
 async def test_a_proxy_that_accepts_for_a_service_that_is_down_is_no_service(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -119,8 +149,7 @@ async def test_a_proxy_that_accepts_for_a_service_that_is_down_is_no_service(mon
         writer.write(b"220 ready")
         writer.close()
 
-    told = "cannot connect to it: it accepts connections and closes them at once, expected a connection"
-    for answering, expected in ((hang_up, ("bad", told)), (greet, ("ok", ""))):
+    for answering, expected in ((hang_up, ClosedAfterAccept()), (greet, None)):
         async with await asyncio.start_server(answering, "127.0.0.1", 0) as listening:
             address = f"127.0.0.1:{listening.sockets[0].getsockname()[1]}"
             assert await asked(probe("tcp", {"address": address})) == expected
@@ -130,17 +159,16 @@ async def test_a_service_that_connects_in_time_is_not_late_because_it_is_watched
     with socket.create_server(("127.0.0.1", 0), backlog=1000) as listening:
         address = {"address": f"127.0.0.1:{listening.getsockname()[1]}"}
         async with asyncio.timeout(60):  # a busy machine may need more time for some
-            while await asked(probe("tcp", address, timeout_seconds=0.03)) != ("ok", ""):
+            while await asked(probe("tcp", address, timeout_seconds=0.03)) is not None:
                 pass
 
 
 async def test_a_refused_connection(closed: str) -> None:
-    told = "cannot connect to it: Connection refused"
     url = {"url": f"http://{closed}"}
-    assert await asked(probe("http", url)) == ("bad", f"{told}, expected an answer")
-    assert await asked(probe("tcp", {"address": closed})) == ("bad", f"{told}, expected a connection")
+    assert await asked(probe("http", url)) == ConnectRefused()
+    assert await asked(probe("tcp", {"address": closed})) == ConnectRefused()
     for one in (probe("prometheus", {**url, "query": "up"}), probe("alert", {**url, "names": ["a"]})):
-        assert await asked(one) == ("unknown", f"the monitoring does not answer: {told}")
+        assert await asked(one) == MonitoringUnreachable(ConnectRefused())
 
 
 async def test_a_body_without_end_is_read_to_its_first_mebibyte() -> None:
@@ -156,10 +184,10 @@ async def test_a_body_without_end_is_read_to_its_first_mebibyte() -> None:
 
     async with server(endless) as address:
         url = {"url": f"http://{address}"}
-        assert await asked(probe("http", url)) == ("ok", "")
-        assert (await asked(probe("http", url, {"body": {"jsonPath": "$.a"}})))[0] == "unknown"
-        outcome, told = await asked(probe("prometheus", {**url, "query": "up"}, {"equals": 1}))
-        assert (outcome, "more than 1,048,576 bytes" in told) == ("unknown", True)
+        assert await asked(probe("http", url)) is None
+        assert await asked(probe("http", url, {"body": {"jsonPath": "$.a"}})) == JsonBodyTooLarge(limits.PROBE_BODY)
+        failure = await asked(probe("prometheus", {**url, "query": "up"}, {"equals": 1}))
+        assert failure == MonitoringResponseTooLarge(limits.PROBE_BODY)
     assert sent < 100
 
 
@@ -169,7 +197,7 @@ async def test_no_charset_makes_other_probes_wait() -> None:
     head = f"HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=punycode\r\nContent-Length: {len(body)}\r\n\r\n"
     async with server(saying(head.encode() + body)) as address, asyncio.timeout(60):
         wanted = probe("http", {"url": f"http://{address}"}, {"body": {"contains": "-abab"}})
-        assert await asked(wanted) == ("ok", "")
+        assert await asked(wanted) is None
 
 
 @pytest.mark.parametrize("keep", [True, False])
@@ -190,8 +218,8 @@ async def test_a_connection_may_be_kept_for_the_next_question(keep: bool) -> Non
 
 async def test_an_answer_that_breaks_off_is_bad() -> None:
     async with server(saying(b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhalf")) as address:
-        outcome, told = await asked(probe("http", {"url": f"http://{address}"}))
-    assert (outcome, "the connection failed" in told) == ("bad", True)
+        failure = await asked(probe("http", {"url": f"http://{address}"}))
+    assert failure == ConnectionBroken("ClientPayloadError")
 
 
 async def test_a_redirect_is_not_followed() -> None:
@@ -204,10 +232,9 @@ async def test_a_redirect_is_not_followed() -> None:
         await writer.drain()
 
     async with server(loop) as address:
-        told = 'found the status 302 and a redirect to "/", which is not followed, expected 2xx'
-        assert await asked(probe("http", {"url": f"http://{address}"})) == ("bad", told)
-        told = told.replace("2xx", "200")
-        assert await asked(probe("http", {"url": f"http://{address}"}, {"status": [200]})) == ("bad", told)
+        url = {"url": f"http://{address}"}
+        assert await asked(probe("http", url)) == UnexpectedStatus(302, ("2xx",), redirect="/")
+        assert await asked(probe("http", url, {"status": [200]})) == UnexpectedStatus(302, ("200",), redirect="/")
     assert asked_for == 2
 
 
@@ -218,8 +245,9 @@ async def test_a_late_answer_is_bad_with_its_time() -> None:
         await writer.drain()
 
     async with server(slow) as address:
-        outcome, told = await asked(probe("http", {"url": f"http://{address}"}, {"belowMs": 20}))
-    assert (outcome, "ms, expected one in less than 20 ms" in told) == ("bad", True)
+        failure = await asked(probe("http", {"url": f"http://{address}"}, {"belowMs": 20}))
+    assert isinstance(failure, SlowResponse)
+    assert failure.elapsed_ms >= failure.limit_ms == 20
 
 
 async def test_link_local_addresses_are_asked_only_if_the_operator_allows(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -228,16 +256,24 @@ async def test_link_local_addresses_are_asked_only_if_the_operator_allows(monkey
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: found)
     for host in ("169.254.169.254", "innocent.example"):
         for one in (probe("http", {"url": f"http://{host}"}), probe("tcp", {"address": f"{host}:80"})):
-            outcome, told = await asked(one)
-            assert (outcome, "only a peer with probe-link-local asks" in told) == ("unknown", True)
+            failure = await asked(one)
+            assert isinstance(failure, AddressForbidden)
+            assert "probe-link-local" in failure.reason
     allowed = Allowed(link_local=True)
-    assert "probe-link-local" not in (await asked(probe("tcp", {"address": "a:80"}, timeout_seconds=0.1), allowed))[1]
+    assert not isinstance(
+        await asked(probe("tcp", {"address": "a:80"}, timeout_seconds=0.1), allowed), AddressForbidden
+    )
 
 
 @pytest.mark.parametrize(
-    ("number", "outcome"), [(socket.EAI_NONAME, "bad"), (socket.EAI_AGAIN, "unknown"), (socket.EAI_FAIL, "unknown")]
+    ("number", "failure"),
+    [
+        (socket.EAI_NONAME, HostNotFound()),
+        (socket.EAI_AGAIN, ResolverFailed("no")),
+        (socket.EAI_FAIL, ResolverFailed("no")),
+    ],
 )
-async def test_names(number: int, outcome: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_names(number: int, failure: ProbeFailure, monkeypatch: pytest.MonkeyPatch) -> None:
     """A name server that says that there is no such name has answered."""
 
     def look(*_: object, **__: object) -> None:
@@ -245,7 +281,7 @@ async def test_names(number: int, outcome: str, monkeypatch: pytest.MonkeyPatch)
 
     monkeypatch.setattr(socket, "getaddrinfo", look)
     for one in (probe("http", {"url": "http://shop.example"}), probe("tcp", {"address": "shop.example:80"})):
-        assert (await asked(one))[0] == outcome
+        assert await asked(one) == failure
 
 
 async def test_a_lookup_that_hangs_proves_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -255,8 +291,9 @@ async def test_a_lookup_that_hangs_proves_nothing(monkeypatch: pytest.MonkeyPatc
     question = question_of(one, Allowed())
     first, second = await reading("", one, question), await reading("", one, question)
     ends.set()
-    assert (first.outcome, first.told) == ("unknown", "no answer within 0.1 s: the lookup of its name has not ended")
-    assert (second.outcome, "begun for an earlier try" in second.told) == ("unknown", True)
+    assert (first.outcome, first.failure) == ("unknown", MeasurementTimeout(0.1, "dns"))
+    assert isinstance(second.failure, LocalNetworkError)
+    assert "begun for an earlier try" in second.failure.error
 
 
 async def test_a_lack_of_files_is_not_the_service_s_fault(monkeypatch: pytest.MonkeyPatch, closed: str) -> None:
@@ -265,7 +302,7 @@ async def test_a_lack_of_files_is_not_the_service_s_fault(monkeypatch: pytest.Mo
 
     monkeypatch.setattr(Way, "_socket", full)
     for one in (probe("http", {"url": f"http://{closed}"}), probe("tcp", {"address": closed})):
-        assert await asked(one) == ("unknown", "this machine cannot ask: Too many open files")
+        assert await asked(one) == LocalNetworkError("Too many open files")
 
 
 async def test_commands_are_those_of_the_operator(tmp_path: Path) -> None:
@@ -276,13 +313,14 @@ async def test_commands_are_those_of_the_operator(tmp_path: Path) -> None:
     script.chmod(0o755)
     allowed = Allowed(tmp_path)
     command = {"command": ["check", "7", "0"]}
-    assert await asked(probe("command", command, {"exitCode": 3, "output": {"contains": "7"}}), allowed) == ("ok", "")
-    told = 'found the exit code 3 and "orders: 7", expected 0'
-    assert await asked(probe("command", command), allowed) == ("bad", told)
-    assert (await asked(probe("command", {"command": ["other"]}), allowed))[0] == "unknown"
-    assert (await asked(probe("command", command)))[1].startswith("this peer runs no commands of experiments")
+    assert await asked(probe("command", command, {"exitCode": 3, "output": {"contains": "7"}}), allowed) is None
+    assert await asked(probe("command", command), allowed) == UnexpectedExitCode(3, 0, "orders: 7")
+    assert isinstance(await asked(probe("command", {"command": ["other"]}), allowed), HelperFailed)
+    failure = await asked(probe("command", command))
+    assert isinstance(failure, HelperFailed)
+    assert failure.error.startswith("this peer runs no commands of experiments")
     late = probe("command", {"command": ["check", "7", "1000"]}, timeout_seconds=2.0)
-    assert await asked(late, allowed) == ("bad", "no answer within 2 s")
+    assert await asked(late, allowed) == ResponseTimeout(2)
     pid = int((tmp_path / "check.pid").read_text())
     await until(lambda: not psutil.pid_exists(pid) or psutil.Process(pid).status() == psutil.STATUS_ZOMBIE)
     await until(lambda: pipes() <= before)  # of commands that have ended
@@ -300,27 +338,29 @@ def pipes() -> int:
 async def test_files(public: Path) -> None:
     path = public / "state"
     parameters = {"path": str(path)}
-    assert await asked(probe("file", parameters)) == ("bad", f"found no file {path}, expected one")
-    assert await asked(probe("file", parameters, {"exists": False})) == ("ok", "")
+    assert await asked(probe("file", parameters)) == FileMissing(str(path))
+    assert await asked(probe("file", parameters, {"exists": False})) is None
     path.write_text("ready")
-    assert await asked(probe("file", parameters, {"contains": "ready", "changedWithinSeconds": 100})) == ("ok", "")
-    assert (await asked(probe("file", parameters, {"exists": False})))[0] == "bad"
-    assert (await asked(probe("file", parameters, {"matches": "^no"})))[0] == "bad"
+    assert await asked(probe("file", parameters, {"contains": "ready", "changedWithinSeconds": 100})) is None
+    assert await asked(probe("file", parameters, {"exists": False})) == UnexpectedFile(str(path))
+    assert await asked(probe("file", parameters, {"matches": "^no"})) == PatternNotMatched("ready", "^no")
     os.utime(path, (0, time.time() - 50))
-    outcome, told = await asked(probe("file", parameters, {"changedWithinSeconds": 10}))
-    assert (outcome, "expected a change within 10 s" in told) == ("bad", True)
+    failure = await asked(probe("file", parameters, {"changedWithinSeconds": 10}))
+    assert isinstance(failure, StaleFile)
+    assert failure.age_seconds > failure.limit_seconds == 10
     os.utime(path, (0, time.time() + 3600))
-    outcome, told = await asked(probe("file", parameters, {"changedWithinSeconds": 10}))
-    assert (outcome, "the clock was set back" in told) == ("unknown", True), "nobody knows when it was changed"
+    failure = await asked(probe("file", parameters, {"changedWithinSeconds": 10}))
+    assert isinstance(failure, FileModifiedInFuture)
     for place in (path, public):  # a secret of the peer's user
         mode = place.stat().st_mode
         place.chmod(0o750)
-        outcome, told = await asked(probe("file", parameters, {"contains": "ready"}))
-        assert (outcome, "only what every user of this machine may read" in told) == ("unknown", True)
+        failure = await asked(probe("file", parameters, {"contains": "ready"}))
+        assert isinstance(failure, FileUnreadable)
+        assert "every user" in failure.error
         place.chmod(mode)
     path.unlink()
     os.mkfifo(path)
-    assert (await asked(probe("file", parameters, {"contains": "a"})))[0] == "unknown"
+    assert isinstance(await asked(probe("file", parameters, {"contains": "a"})), FileUnreadable)
 
 
 async def test_a_look_that_does_not_end_proves_nothing(monkeypatch: pytest.MonkeyPatch, public: Path) -> None:
@@ -339,32 +379,26 @@ async def test_a_look_that_does_not_end_proves_nothing(monkeypatch: pytest.Monke
         )
     ]
     go.set()
-    late = "no answer within 0.1 s: the"
-    assert found == [
-        ("unknown", f"{late} look at the processes has not ended"),
-        ("unknown", f"{late} reading of the file has not ended"),
-        ("unknown", f"{late} question to the API server has not ended"),
-        ("unknown", f"{late} reading of a secret has not ended"),
-    ]
+    assert found == [MeasurementTimeout(0.1, operation) for operation in ("processes", "file", "kubernetes", "secret")]
 
 
 async def test_processes() -> None:
     here = {"commandLine": "*pytest*"}
-    assert await asked(probe("process", here)) == ("ok", "")
-    assert (await asked(probe("process", {"name": "no-such-program"})))[
-        1
-    ] == "found 0 such processes, expected at least 1"
-    assert (await asked(probe("process", here, {"atLeast": 0, "atMost": 0})))[1].endswith("such processes, expected 0")
+    assert await asked(probe("process", here)) is None
+    assert await asked(probe("process", {"name": "no-such-program"})) == CountOutOfRange("processes", 0, minimum=1)
+    failure = await asked(probe("process", here, {"atLeast": 0, "atMost": 0}))
+    assert isinstance(failure, CountOutOfRange)
+    assert failure.actual > failure.maximum == failure.minimum == 0
 
 
 async def test_a_frozen_process_does_not_run() -> None:
     frozen = await asyncio.create_subprocess_exec("sleep", "3210")
     try:
         asked_for = probe("process", {"commandLine": "sleep 3210"})
-        assert await asked(asked_for) == ("ok", "")
+        assert await asked(asked_for) is None
         frozen.send_signal(signal.SIGSTOP)
         await until(lambda: psutil.Process(frozen.pid).status() == psutil.STATUS_STOPPED)
-        assert await asked(asked_for) == ("bad", "found 0 such processes, expected at least 1")
+        assert await asked(asked_for) == CountOutOfRange("processes", 0, minimum=1)
     finally:
         frozen.kill()
         await frozen.wait()
@@ -372,8 +406,7 @@ async def test_a_frozen_process_does_not_run() -> None:
 
 async def test_probes_of_a_newer_release_are_unknown() -> None:
     for one in (probe("dream", {}), probe("file", {}), probe("http", {"url": "http://a"}, {"status": "fine"})):
-        outcome, told = await asked(one)
-        assert (outcome, "upgrade it" in told) == ("unknown", True)
+        assert await asked(one) == UnsupportedProbe()
 
 
 async def test_each_probe_is_asked_at_once_and_never_twice_at_a_time(tmp_path: Path) -> None:
@@ -447,8 +480,10 @@ async def test_a_secret_that_the_service_repeats_is_told_to_nobody(tmp_path: Pat
         headers = {"Authorization": {"valueFrom": "token"}}
         for expect in ({"body": {"contains": "ok"}}, {"headers": {"x-you": ["ok"]}}):
             wanted = probe("http", {**there, "headers": headers}, expect)
-            outcome, told = await asked(wanted, Allowed(secrets=tmp_path))
-            assert (outcome, "***" in told, "abc" in told) == ("bad", True, False), told
+            failure = await asked(wanted, Allowed(secrets=tmp_path))
+            assert isinstance(failure, TextNotFound | HeaderMismatch)
+            assert "***" in repr(failure)
+            assert "abc" not in repr(failure)
 
 
 async def test_a_secret_of_the_peer_is_sent_to_its_host_only(tmp_path: Path) -> None:
@@ -463,19 +498,17 @@ async def test_a_secret_of_the_peer_is_sent_to_its_host_only(tmp_path: Path) -> 
         return web.Response()
 
     async with proved(answer, tmp_path) as there:
-        for host, name, outcome, told in (
-            ("localhost", "token", "ok", ""),
-            ("127.0.0.1", "token", "unknown", "cannot read its secret 127.0.0.1/token: No such file"),
-            ("localhost", "other", "unknown", "cannot read its secret localhost/other: No such file"),
-            ("localhost", "two-lines", "unknown", "no line of visible ASCII characters"),
+        for host, name, failure in (
+            ("localhost", "token", None),
+            ("127.0.0.1", "token", SecretUnavailable("127.0.0.1", "token", "unreadable", os.strerror(errno.ENOENT))),
+            ("localhost", "other", SecretUnavailable("localhost", "other", "unreadable", os.strerror(errno.ENOENT))),
+            ("localhost", "two-lines", SecretUnavailable("localhost", "two-lines", "malformed")),
         ):
             url = there["url"].replace("localhost", host)
             parameters = {**there, "url": url, "headers": {"Authorization": {"valueFrom": name}}}
-            found = await asked(probe("http", parameters), Allowed(secrets=tmp_path))
-            assert found[0] == outcome, found
-            assert told in found[1]
+            assert await asked(probe("http", parameters), Allowed(secrets=tmp_path)) == failure
         assert seen == ["Bearer abc"]
-        assert "--secrets" in (await asked(probe("http", parameters)))[1]
+        assert await asked(probe("http", parameters)) == SecretUnavailable("localhost", "two-lines", "noDirectory")
 
 
 def test_every_type_of_probe_is_registered() -> None:

@@ -18,6 +18,7 @@ from raftchaos import limits
 from raftchaos.clock import SystemClock
 from raftchaos.core.measures.cells import Cell
 from raftchaos.model.load import LoadParameters
+from raftchaos.model.probe_failures import FileUnreadable, HelperFailed, SecretUnavailable
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.probes.asking import Allowed
 from raftchaos.probes.messages import ProbeResult
@@ -52,7 +53,7 @@ async def test_it_is_replaced_when_it_dies_or_freezes(prober: Prober, monkeypatc
     assert prober.pid is None
     prober.ask({"a": ROOT})
     await until(lambda: len(prober.told) > 2, 60.0)
-    assert {(result.key, result.outcome, result.told) for result in prober.told} == {("a", "ok", "")}
+    assert {(result.key, result.outcome, result.failure) for result in prober.told} == {("a", "ok", None)}
     for number in (signal.SIGKILL, signal.SIGSTOP):
         pid = prober.pid
         assert pid is not None
@@ -84,7 +85,7 @@ async def test_it_knows_where_the_secrets_are(prober: Prober) -> None:
     parameters = {"url": "https://127.0.0.1:1/", "headers": {"Authorization": {"valueFrom": "token"}}}
     prober.ask({"a": ResolvedProbe("a", "http", parameters, {})})
     await until(lambda: prober.told, 60.0)
-    assert "cannot read its secret 127.0.0.1/token" in prober.told[0].told
+    assert prober.told[0].failure == SecretUnavailable("127.0.0.1", "token", "unreadable", "No such file or directory")
 
 
 async def test_an_expression_that_never_ends_holds_nobody_up(prober: Prober, public: Path) -> None:
@@ -114,36 +115,39 @@ async def test_a_process_that_can_open_nothing_asks_everything(prober: Prober, p
         url, https = f"http://127.0.0.1:{plain.port}/", there["url"]
         up = {"body": {"jsonPath": "$.status", "equals": "up", "matches": "^.+$"}}
         asked = {
-            "http": ("http", {"url": url.replace("127.0.0.1", "localhost")}, up, ""),
-            "https": ("http", there, up, ""),
-            "unverified": ("http", {"url": https, "verify": False}, {}, ""),
-            "untrusted": ("http", {"url": https}, {}, "its certificate is not trusted"),
-            "no authority": ("http", {"url": https, "caFile": str(public / "none")}, {}, "cannot read certificates"),
+            "http": ("http", {"url": url.replace("127.0.0.1", "localhost")}, up, None),
+            "https": ("http", there, up, None),
+            "unverified": ("http", {"url": https, "verify": False}, {}, None),
+            "untrusted": ("http", {"url": https}, {}, "tlsHandshakeFailed"),
+            "no authority": ("http", {"url": https, "caFile": str(public / "none")}, {}, "certificatesUnreadable"),
             "secret": (
                 "http",
                 {**there, "headers": {"X-By": {"valueFrom": "name"}}},
                 {"headers": {"X-By": ["***"]}},
-                "",
+                None,
             ),
-            "tcp": ("tcp", {"address": f"127.0.0.1:{plain.port}"}, {}, ""),
-            "no name": ("http", {"url": "http://schön.invalid/"}, {}, "cannot be resolved"),
-            "metadata": ("tcp", {"address": "169.254.169.254:80"}, {}, "link-local"),
-            "prometheus": ("prometheus", {"url": url, "query": "up"}, {"equals": 1}, "the monitoring answered with"),
-            "alert": ("alert", {"url": url, "names": ["down"]}, {}, "the monitoring answered with"),
-            "kubernetes": ("kubernetes", {}, {}, "this is not a pod"),
-            "command": ("command", {"command": ["check"]}, {"output": {"contains": f"command {os.getuid()}"}}, ""),
-            "process": ("process", {"commandLine": "*pytest*"}, {}, ""),
-            "file": ("file", {"path": "/etc/passwd"}, {"contains": "root"}, ""),
-            "other file": ("file", {"path": str(tmp_path / "check")}, {"contains": "id"}, "every user of this machine"),
+            "tcp": ("tcp", {"address": f"127.0.0.1:{plain.port}"}, {}, None),
+            "no name": ("http", {"url": "http://schön.invalid/"}, {}, "hostNotFound"),
+            "metadata": ("tcp", {"address": "169.254.169.254:80"}, {}, "addressForbidden"),
+            "prometheus": ("prometheus", {"url": url, "query": "up"}, {"equals": 1}, "queryRejected"),
+            "alert": ("alert", {"url": url, "names": ["down"]}, {}, "queryRejected"),
+            "kubernetes": ("kubernetes", {}, {}, "helperFailed"),
+            "command": ("command", {"command": ["check"]}, {"output": {"contains": f"command {os.getuid()}"}}, None),
+            "process": ("process", {"commandLine": "*pytest*"}, {}, None),
+            "file": ("file", {"path": "/etc/passwd"}, {"contains": "root"}, None),
+            "other file": ("file", {"path": str(tmp_path / "check")}, {"contains": "id"}, "fileUnreadable"),
         }
         # Each probe runs only once: a connection that arrives while a server shuts down would never be closed.
         timing = {"timeout_seconds": 50.0, "interval_seconds": 3600.0}
         prober.ask({key: ResolvedProbe(key, *one[:3], **timing) for key, one in asked.items()})
         await until(lambda: {result.key for result in prober.told} == asked.keys(), 60.0)
     for result in prober.told:
-        wanted = asked[result.key][3]
-        assert wanted in result.told, result
-        assert (result.outcome == "ok") == (not wanted), result
+        code = None if result.failure is None else result.failure.code
+        assert code == asked[result.key][3], result
+        if isinstance(result.failure, HelperFailed):
+            assert "this is not a pod" in result.failure.error
+        if isinstance(result.failure, FileUnreadable):
+            assert "every user" in result.failure.error
 
 
 async def well(_: web.BaseRequest) -> web.Response:

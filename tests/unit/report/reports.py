@@ -20,6 +20,7 @@ from raftchaos.core.task_records import AskedFor, Second, TaskRecord, record
 from raftchaos.model.api.analytics import Anomaly, AnomalyType
 from raftchaos.model.api.report import TaskReport
 from raftchaos.model.judged import Asserted, BrokeIn, Judged
+from raftchaos.model.probe_failures import UnexpectedStatus
 from raftchaos.model.resolved import (
     ResolvedFault,
     ResolvedOrchestration,
@@ -32,6 +33,7 @@ from raftchaos.model.runs import Run, RunId, RunStatus
 from raftchaos.model.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.tasks import Task
 from raftchaos.records.record import pack
+from tests.probe_results import RESOLVER_DOWN
 
 START_MS = 1_789_000_000_000
 """When the first fault began."""
@@ -208,8 +210,8 @@ def _answers(seconds: Iterable[int], broke: bool) -> Iterable[Reading]:
         if since < -4:
             continue
         if broke and since in (35, 36):
-            yield Reading(at_ms, ((1, 1),), "status 502, expected 200")
+            yield Reading(at_ms, ((1, 1),), UnexpectedStatus(502, ("200",)))
         elif since == 50:
-            yield Reading(at_ms, ((0, 0),), "no answer of the name server")
+            yield Reading(at_ms, ((0, 0),), RESOLVER_DOWN)
         else:
             yield Reading(at_ms, ((1, 0),))

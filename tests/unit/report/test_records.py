@@ -8,8 +8,10 @@ from raftchaos.core.measures.cells import REQUEST, Cell, Waiting
 from raftchaos.core.task_records import BEFORE, LONGEST, AskedFor, Second, Spans, clients, record
 from raftchaos.model.api.report import ProbeState, ReportedTraffic
 from raftchaos.model.load import LoadParameters
+from raftchaos.model.probe_failures import UnexpectedStatus
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.report.words import of_phase
+from tests.probe_results import RESOLVER_DOWN
 from tests.unit.report import reports
 from tests.unit.report.reports import START_MS
 
@@ -39,9 +41,9 @@ def test_a_probe_is_bad_unknown_or_as_expected() -> None:
     assert [http.states[first + at] for at in (34, 35, 50)] == [ProbeState.OK, ProbeState.BAD, ProbeState.UNKNOWN]
     assert http.states[0] is None
     assert (http.bad, http.unknown) == (2, 1)
-    assert [(one.node, one.text) for one in http.told] == [
-        ("node-3", "status 502, expected 200"),
-        ("node-3", "no answer of the name server"),
+    assert [(one.node, one.failure) for one in http.told] == [
+        ("node-3", UnexpectedStatus(502, ("200",))),
+        ("node-3", RESOLVER_DOWN),
     ]
 
 
