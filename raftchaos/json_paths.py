@@ -29,13 +29,13 @@ _ENVIRONMENT: Final = JSONPathEnvironment(strict=True)
 _ENVIRONMENT.function_extensions |= {"match": _Matches(whole=True), "search": _Matches(whole=False)}
 
 
-def problem_of_path(path: str) -> str:
-    """What is wrong with a JSONPath; "" if nothing is."""
+def problem_of_path(path: str) -> str | None:
+    """What is wrong with a JSONPath; None if nothing is."""
     try:
         _ENVIRONMENT.compile(path)
     except (JSONPathError, RecursionError) as error:
         return str(error).partition("\n")[0] or "it is nested too deeply"
-    return ""
+    return None
 
 
 def find(path: str, data: Any) -> list[Any]:

@@ -64,8 +64,8 @@ class Glob:
         return True
 
 
-def problem_of(pattern: str) -> str:
-    """What is wrong with a regular expression, and what to write instead; "" if nothing is."""
+def problem_of(pattern: str) -> str | None:
+    """What is wrong with a regular expression, and what to write instead; None if nothing is."""
     import re2
 
     try:
@@ -81,7 +81,7 @@ def problem_of(pattern: str) -> str:
         return f"{part}: {advice}" if advice else told
     except UnicodeEncodeError:
         return "half a character"
-    return ""
+    return None
 
 
 def search(pattern: str, text: str, *, whole: bool = False) -> bool:

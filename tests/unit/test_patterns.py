@@ -23,8 +23,8 @@ from raftchaos.patterns import Glob, TooLong, is_like, problem_of, search
     ],
 )  # fmt: skip
 def test_what_is_wrong_with_an_expression_is_named(pattern: str, told: str) -> None:
-    assert told in problem_of(pattern)
-    assert bool(told) == bool(problem_of(pattern))
+    problem = problem_of(pattern)
+    assert told in problem if told else problem is None
 
 
 def test_the_end_of_a_text_may_have_a_line_break() -> None:

@@ -36,13 +36,13 @@ class CommandExpected(AnswersExpected):
     output: Annotated[TextExpected | None, "What it prints: {contains, matches}; only the last 64 KiB are read."] = None
 
 
-def doubt(command: Sequence[str], *, reads_output: bool) -> str:
-    """Why this command proves less than it seems to; empty if nothing is known."""
+def doubt(command: Sequence[str], *, reads_output: bool) -> str | None:
+    """Why this command proves less than it seems to; None if nothing is known."""
     if command[0] == "pg_isready":
         return "pg_isready succeeds also while nobody can log in: run a query with psql"
     if command[0] in ("redis-cli", "valkey-cli") and command[-1].lower() == "ping" and not reads_output:
         return f"{command[0]} ping exits with 0 also if the server refuses it: expect the output PONG"
-    return ""
+    return None
 
 
 PROBE = ProbeType(

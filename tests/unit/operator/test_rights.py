@@ -144,3 +144,10 @@ async def test_a_namespace_is_no_path(server: Server, admission: Admission) -> N
     with pytest.raises(ValueError, match="no name"):
         await applied(admission, resource(SLOW, namespace="../../x/proxy/do?y="), ANN)
     assert server.asked == []
+
+
+async def test_a_denial_has_the_code_and_field_of_each_problem(admission: Admission) -> None:
+    request = {"uid": "u", "object": resource({**SLOW, "durationSeconds": -3}), "userInfo": ANN}
+    answer = await admission.answer({"apiVersion": "v1", "kind": "AdmissionReview", "request": request}, KEY)
+    (cause,) = answer["response"]["status"]["details"]["causes"]
+    assert (cause["reason"], cause["field"]) == ("out-of-range", "spec.steps[0].durationSeconds")
