@@ -81,8 +81,10 @@ def check_form(data: object, origin: Origin, problems: Problems, prefix: Path = 
     if not isinstance(kind, str) or kind not in DOCUMENT_KINDS:
         found = shown(kind) if "kind" in data else "nothing"
         word = kind if isinstance(kind, str) else ""
-        violation = NotAChoice(tuple(DOCUMENT_KINDS)) if "kind" in data else MissingField(" or ".join(DOCUMENT_KINDS))
-        problems.add(origin, (*prefix, "kind"), found, violation, word=word)
+        kind_violation = (
+            NotAChoice(tuple(DOCUMENT_KINDS)) if "kind" in data else MissingField(" or ".join(DOCUMENT_KINDS))
+        )
+        problems.add(origin, (*prefix, "kind"), found, kind_violation, word=word)
         if data.get("apiVersion") != API_VERSION:
             found = shown(data["apiVersion"]) if "apiVersion" in data else "nothing"
             more = (
