@@ -55,12 +55,13 @@ async def _bypassed(client: Client, view: TaskView) -> list[str]:
         f"the fault at the proxy {one.name} touched nothing: let your service connect to "
         f"{instead(one.listen, one.upstream)}, and probe a page that needs it"
         for one in await client.proxies()
-        if one.name in named and not one.stats.get("active") and not one.own_certificate
+        if one.name in named and not (one.stats and one.stats.active) and not one.own_certificate
     ]
 
 
 async def _failures(client: Client) -> _Failures:
     """Empty if the peer does not say: the verdict stands without it."""
     with contextlib.suppress(RaftchaosError):
-        return {(one.name, one.upstream): one.stats.get("upstreamErrors", 0) for one in await client.proxies()}
+        proxies = await client.proxies()
+        return {(proxy.name, proxy.upstream): proxy.stats.upstream_errors if proxy.stats else 0 for proxy in proxies}
     return {}

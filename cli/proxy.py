@@ -28,16 +28,21 @@ def list_(peers: str, output: str) -> None:
       raftchaos proxy list --peer 127.0.0.1:7482
     """
     proxies = ask(peers, lambda client: client.proxies())
-    numbers = {"connections": "connections", "active": "open", "requests": "requests", "upstreamErrors": "unreachable"}
-    rows = table("node", "proxy", "listens on", "upstream", *numbers.values(), right=[*numbers.values()])
+    counter_columns = ["connections", "open", "requests", "unreachable"]
+    rows = table("node", "proxy", "listens on", "upstream", *counter_columns, right=counter_columns)
     for proxy in proxies:
-        counters = [str(proxy.stats.get(number, "-")) for number in numbers]
+        if stats := proxy.stats:
+            counters = [
+                str(count) for count in (stats.connections, stats.active, stats.requests, stats.upstream_errors)
+            ]
+        else:
+            counters = ["-"] * len(counter_columns)
         rows.add_row(*map(plain, (proxy.node, proxy.name, proxy.listen, proxy.upstream or "(spare)")), *counters)
     refused = [
         f"clients refused the certificate of {plain(proxy.name)} {count} time{'s' * (count > 1)}; "
-        f"connections passed on unread: {proxy.stats.get('unread', 0)}"
+        f"connections passed on unread: {proxy.stats.unread}"
         for proxy in proxies
-        if (count := proxy.stats.get("distrusted", 0))
+        if proxy.stats and (count := proxy.stats.distrusted)
     ]
     problems = [plain(f"{proxy.name}: {problem}") for proxy in proxies for problem in proxy.problems]
     show(output, {"proxies": proxies}, rows, *refused, *problems)

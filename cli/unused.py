@@ -40,7 +40,7 @@ async def unused(client: Client, plan: TaskView | PreviewAnswer) -> list[str]:
         where = f": let your service connect to {instead(proxy.listen, proxy.upstream)}" if proxy else ""
         if proxy and proxy.own_certificate:
             where = ": start your service with `raftchaos exec`"
-        if not (proxy and proxy.stats.get("active")):  # a service without work keeps its connections
+        if not (proxy and proxy.stats and proxy.stats.active):  # a service without work keeps its connections
             found.append(f"nobody uses the proxy {name} yet{where}")
     return found
 

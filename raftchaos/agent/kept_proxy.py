@@ -55,7 +55,7 @@ class KeptProxy:
     def record(self) -> ProxyRecord:
         """As the peer's API has it, without counters."""
         tls = self.certificate, self.own_certificate
-        return ProxyRecord(self.name, self.listen, self.upstream, {}, *tls, self.called, self.cluster)
+        return ProxyRecord(self.name, self.listen, self.upstream, None, *tls, self.called, self.cluster)
 
 
 def check(wanted: KeptProxy) -> None:

@@ -24,6 +24,7 @@ from raftchaos.core.service_records import ProxyRecord
 from raftchaos.errors import Conflict, MachineUnusable, NotFound, RaftchaosError, Refused, UsageError
 from raftchaos.hints import InspectWith
 from raftchaos.identity.stand_in import stand_in
+from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
 
@@ -240,7 +241,7 @@ class NodeProxies:
 
     async def records(self) -> tuple[ProxyRecord, ...]:
         """All proxies by name, with the counters of their process, as far as it answers."""
-        stats: dict[str, dict[str, int]] = {}
+        stats: dict[str, ProxyStatistics] = {}
         try:
             stats = await self._control.stats()
         except RaftchaosError as error:
@@ -248,7 +249,7 @@ class NodeProxies:
         found = []
         for record in self.uncounted():
             found += await self._with_parts(record) if record.cluster else [record]
-        return tuple(replace(record, stats=stats.get(record.name, {})) for record in found)
+        return tuple(replace(record, stats=stats.get(record.name)) for record in found)
 
     async def _with_parts(self, first: ProxyRecord) -> list[ProxyRecord]:
         """The first proxy of a cluster, and those of its servers."""
@@ -260,7 +261,7 @@ class NodeProxies:
             known = Announced(problems=(str(error),))
         servers = dict(zip(parts, known.servers, strict=False))
         return [replace(first, problems=known.problems)] + [
-            ProxyRecord(name, listen, servers.get(name, ""), {}, first.certificate, part_of=first.name)
+            ProxyRecord(name, listen, servers.get(name, ""), None, first.certificate, part_of=first.name)
             for name, listen in parts.items()
         ]
 
@@ -276,7 +277,7 @@ class NodeProxies:
         """A sentence for each proxy that its clients miss when it ends now: it has connections, or was `called`."""
         found = []
         for one in await self.records():
-            count = one.stats.get("active", 0)
+            count = one.stats.active if one.stats else 0
             if count or one.name in called:
                 ended = f", and {count} connection{'s' * (count > 1)} with it" if count else ""
                 place = f"the proxy {one.name} at {one.listen}"

@@ -12,7 +12,7 @@ import msgspec
 from aiohttp import web
 
 from raftchaos.api.requests import number_parameter, wants_strong
-from raftchaos.api.views import envelope, staleness
+from raftchaos.api.views import EnvelopeFields, envelope, staleness
 from raftchaos.clock import Clock
 from raftchaos.core.services import PeerServices, no_quorum_hint, no_quorum_message
 from raftchaos.core.state import ClusterState
@@ -44,7 +44,7 @@ class Context:
     """Set when the server stops: endless answers end."""
 
     @property
-    def index(self) -> dict[str, Any]:
+    def index(self) -> EnvelopeFields:
         """The index of the newest state, which includes what was just written, for an answer."""
         return {"index": self.services.applied_index}
 
@@ -58,7 +58,7 @@ class Look:
     """The state at one moment, consistent."""
 
     state: ClusterState
-    envelope: dict[str, Any]
+    envelope: EnvelopeFields
     """What the answer says about itself."""
 
 

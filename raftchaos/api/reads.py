@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any
 
 import msgspec
 from aiohttp import web
@@ -13,6 +12,7 @@ from raftchaos.api.context import NEWEST_INDEX, Context, answer, look
 from raftchaos.api.requests import number_parameter
 from raftchaos.api.tasks_view import ended_task, find_task, page_of_tasks
 from raftchaos.api.views import (
+    EnvelopeFields,
     envelope,
     fault_types,
     node_view,
@@ -135,5 +135,5 @@ def no_node(name: str) -> NotFound:
     return NotFound(f"there is no node {name[: limits.NAME]!r}", hint=InspectWith("raftchaos node list", "the nodes"))
 
 
-def _here(context: Context) -> dict[str, Any]:
+def _here(context: Context) -> EnvelopeFields:
     return envelope(context.services.applied_index, staleness(context.services.status()))

@@ -31,7 +31,7 @@ from raftchaos.model.api.report import ReportedNode, TaskReport
 from raftchaos.model.api.tasks import TaskView
 from raftchaos.model.explained import verdict_words
 from raftchaos.model.statuses import FINAL
-from raftchaos.records.record import INTEGER, pack, to_plain, unpack
+from raftchaos.records.record import INTEGER, pack, unpack
 from raftchaos.report import rendered
 from raftchaos.report.weak_spots import summary_of
 
@@ -175,7 +175,7 @@ def _report(
     return TaskReport(
         task=task,
         sentence=verdict_words(task),
-        experiment=None if asked is None else to_plain(asked.task.orchestration),
+        experiment=None if asked is None else asked.task.orchestration,
         start_ms=spans.start_ms,
         step_ms=spans.step_ms,
         off_ms=off_ms,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import TypedDict
 
 from msgspec.structs import asdict
 
@@ -23,8 +23,6 @@ from raftchaos.model.faults import FAULTS
 from raftchaos.model.nodes import Node, NodeStatus
 from raftchaos.model.schemas import schema_of
 
-Json = dict[str, Any]
-
 
 def staleness(status: ReplicaStatus) -> str:
     """Why answers of this peer may be out of date; empty if there is no sign of it."""
@@ -36,12 +34,20 @@ def staleness(status: ReplicaStatus) -> str:
     return ""
 
 
-def envelope(index: int, stale_reason: str) -> Json:
+class EnvelopeFields(TypedDict, total=False):
+    """The keyword arguments with which an `Answer` says which state it shows."""
+
+    index: int
+    stale: bool
+    stale_reason: str
+
+
+def envelope(index: int, stale_reason: str) -> EnvelopeFields:
     """The fields that every answer to a read has."""
     return {"index": index, "stale": bool(stale_reason), "stale_reason": stale_reason}
 
 
-def status_view(services: PeerServices, said: Json) -> Status:
+def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> Status:
     """The peer and the cluster at a glance."""
     replica, state, health = services.status(), services.state, services.health()
     score = services.health_score(unexplained=True)  # what an experiment did speaks against no other
@@ -76,7 +82,7 @@ def status_view(services: PeerServices, said: Json) -> Status:
         last_term=replica.last_term,
         last_index=replica.last_index,
         state_hash=services.state_hash(),
-        **said,
+        **envelope_fields,
     )
 
 
@@ -127,13 +133,15 @@ def nodes_view(services: PeerServices, state: ClusterState) -> tuple[NodeView, .
     )
 
 
-def node_view(services: PeerServices, state: ClusterState, node: Node, said: Json) -> NodeView:
+def node_view(services: PeerServices, state: ClusterState, node: Node, envelope_fields: EnvelopeFields) -> NodeView:
     """A node, its part in the cluster and its live runs."""
     live = [str(key) for key in sorted(key for key, run in state.runs.items() if run.node == node.name and run.live)]
-    return _node_view(node, live, services.status(), services.behind(), said)
+    return _node_view(node, live, services.status(), services.behind(), envelope_fields)
 
 
-def _node_view(node: Node, live: list[str], replica: ReplicaStatus, behind: Mapping[str, int], said: Json) -> NodeView:
+def _node_view(
+    node: Node, live: list[str], replica: ReplicaStatus, behind: Mapping[str, int], envelope_fields: EnvelopeFields
+) -> NodeView:
     name, quorum, observes = node.name, replica.quorum, node.name in replica.observers
     known = {field: value for field, value in asdict(node).items() if field != "troubles"}  # which verdicts tell
     return NodeView(
@@ -145,15 +153,16 @@ def _node_view(node: Node, live: list[str], replica: ReplicaStatus, behind: Mapp
         reachable=node.status is not NodeStatus.FAILED if observes else name in quorum.reachable,
         behind=0 if name == replica.leader else behind.get(name),
         live_runs=tuple(live),
-        **said,
+        **envelope_fields,
     )
 
 
-def proxy_view(node: str, proxy: ProxyRecord, said: Json) -> ProxyView:
+def proxy_view(node: str, proxy: ProxyRecord, envelope_fields: EnvelopeFields) -> ProxyView:
     """A proxy of the node, with its counters."""
-    stats = {_camel(key): value for key, value in proxy.stats.items()}
     more = proxy.certificate, proxy.own_certificate, proxy.cluster, proxy.part_of, proxy.problems
-    return ProxyView(node, proxy.name, proxy.listen, proxy.upstream, stats, *more, bool(proxy.called), **said)
+    return ProxyView(
+        node, proxy.name, proxy.listen, proxy.upstream, proxy.stats, *more, bool(proxy.called), **envelope_fields
+    )
 
 
 @functools.cache
@@ -171,8 +180,3 @@ def fault_types() -> tuple[FaultTypeView, ...]:
         )
         for fault in FAULTS.values()
     )
-
-
-def _camel(word: str) -> str:
-    head, *rest = word.split("_")
-    return head + "".join(part.capitalize() for part in rest)

@@ -17,6 +17,7 @@ from raftchaos import limits
 from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.core.tickets import Deal, Seen
 from raftchaos.model.api.cluster import Quorum
+from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.model.resolved import ResolvedStep
 
 
@@ -283,7 +284,7 @@ class ProxyControl(Protocol):
         """
         ...
 
-    async def stats(self) -> dict[str, dict[str, int]]:
+    async def stats(self) -> dict[str, ProxyStatistics]:
         """Counters of the traffic of each proxy by name."""
         ...
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from raftchaos.address import HTTPS
 from raftchaos.errors import UsageError
 from raftchaos.model.api.faults import SeenFault
+from raftchaos.model.proxy_statistics import ProxyStatistics
 
 LAST_NUMBER = 2**31 - 1
 """Greater than the number of any event: `EventId(index, LAST_NUMBER)` comes after all events of that index."""
@@ -60,17 +61,14 @@ class FaultLook:
 
 @dataclass(frozen=True, slots=True)
 class ProxyRecord:
-    """A proxy of this node. `stats` are counters since its process started, empty while that is down."""
+    """A proxy of this node. `stats` are counters since its process started, None while that is down."""
 
     name: str
     listen: str
     """`HOST:PORT` that it listens on."""
     upstream: str
     """`HOST:PORT` that it connects to."""
-    stats: Mapping[str, int]
-    """connections, active, refused, requests, bytes_up and bytes_down (received), sent_up and sent_down (passed on),
-    upstream_errors, tls (connections in which nobody sees requests), distrusted (handshakes that a client ended since
-    it refused the certificate), unread (connections of such clients that were passed on as they are)."""
+    stats: ProxyStatistics | None
     certificate: str = ""
     """Path of the certificate with which it ends TLS, or `auto`; empty: it does not."""
     own_certificate: str = ""

@@ -6,22 +6,22 @@ They are added up as they come: hours of histograms by name would not fit the me
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Final, Literal
+from typing import Final
 
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.core.measures.operations import Operation, busiest, together
 from raftchaos.model.api.faults import OperationView
+from raftchaos.model.api.report import TaskPeriod
 from raftchaos.model.runs import Run
 from raftchaos.records.record import Count, Record
 
-_Phase = Literal["before", "faults", "after"]
-_PHASES: Final[tuple[_Phase, ...]] = ("before", "faults", "after")
+_PHASES: Final[tuple[TaskPeriod, ...]] = ("before", "faults", "after")
 
 
 class SeenOperation(Record, frozen=True, array_like=True):
     """An `Operation` in one part of the time."""
 
-    phase: _Phase
+    phase: TaskPeriod
     proxy: str
     name: str
     requests: Count
@@ -35,7 +35,7 @@ class TaskOperations:
 
     def __init__(self, before: Iterable[Sequence[Operation]]) -> None:
         """`before` are the seconds before the task."""
-        self._sums: dict[_Phase, list[Operation]] = {"before": together(*before), "faults": [], "after": []}
+        self._sums: dict[TaskPeriod, list[Operation]] = {"before": together(*before), "faults": [], "after": []}
 
     def add(self, operations: Sequence[Operation], at_ms: int, runs: Iterable[Run]) -> None:
         """Those of the second that began at this time. The time between two faults belongs to the faults."""
@@ -43,7 +43,7 @@ class TaskOperations:
         if any(not run.ended_ms or run.ended_ms > at_ms for run in begun):
             sums["faults"], sums["after"] = together(sums["faults"], sums["after"], operations), []
         else:
-            phase: _Phase = "after" if begun or sums["faults"] else "before"
+            phase: TaskPeriod = "after" if begun or sums["faults"] else "before"
             sums[phase] = together(sums[phase], operations)
 
     def seen(self) -> tuple[SeenOperation, ...]:
@@ -55,9 +55,9 @@ class TaskOperations:
         )
 
 
-def of_all_nodes(seen: Iterable[SeenOperation]) -> dict[str, tuple[OperationView, ...]]:
+def of_all_nodes(seen: Iterable[SeenOperation]) -> dict[TaskPeriod, tuple[OperationView, ...]]:
     """What the nodes have seen together, the busiest first, by the parts of the time that had any."""
-    found: dict[str, list[Operation]] = {phase: [] for phase in _PHASES}
+    found: dict[TaskPeriod, list[Operation]] = {phase: [] for phase in _PHASES}
     for one in seen:
         latencies = LogHistogram()
         latencies.merge_packed(one.latencies)

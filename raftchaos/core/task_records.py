@@ -19,7 +19,7 @@ from raftchaos.core.judging.requests import TrafficProbe
 from raftchaos.core.measures.cells import ALL, totals
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.core.task_operations import SeenOperation
-from raftchaos.model.api.report import ProbeState, ReportedProbe, ReportedTraffic, Told, TrafficPhase
+from raftchaos.model.api.report import ProbeState, ReportedProbe, ReportedTraffic, Told, TrafficPeriod, TrafficPhase
 from raftchaos.model.for_people import experiment_for_people, findings_for_people
 from raftchaos.model.probe_failure_messages import describe_failure
 from raftchaos.model.probe_failures import ProbeFailure
@@ -223,7 +223,11 @@ def clients(
     end_ms = spans.start_ms + spans.count * spans.step_ms
     on_off_ms = (on_ms or end_ms, (off_ms or end_ms) + spans.step_ms)
     first, last = (max(0, at_ms - spans.start_ms) // spans.step_ms for at_ms in on_off_ms)
-    phases = {"before": (0, first), "faults": (first, last), "after": (last, spans.count)}
+    phases: dict[TrafficPeriod, tuple[int, int]] = {
+        "before": (0, first),
+        "faults": (first, last),
+        "after": (last, spans.count),
+    }
     if live:
         phases["now"] = max(0, spans.count - _NOW), spans.count
     return ReportedTraffic(

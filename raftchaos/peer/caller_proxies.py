@@ -38,7 +38,7 @@ class PeerCallerProxies:
 
     async def add(self, name: str, listen: str, upstream: str, *, called: str, keep: bool) -> ProxyRecord:
         """See CallerProxies."""
-        _refuse_tls(ProxyRecord(name, listen, upstream, {}))
+        _refuse_tls(ProxyRecord(name, listen, upstream, None))
         return (await self._proxies.add(name, listen, upstream, called=called, keep=keep)).record()
 
     async def keep(self) -> None:
@@ -51,7 +51,7 @@ class PeerCallerProxies:
 
     async def change(self, name: str, listen: str, upstream: str) -> ProxyRecord:
         """See CallerProxies."""
-        _refuse_tls(ProxyRecord(name, listen, upstream, {}))
+        _refuse_tls(ProxyRecord(name, listen, upstream, None))
         self._refuse_if_used(name)
         try:
             return (await self._proxies.change(name, listen, upstream)).record()

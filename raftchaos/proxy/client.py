@@ -14,6 +14,7 @@ from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.core.tickets import Deal, Seen
 from raftchaos.errors import FaultRefused, ProxyUnavailable, Refused
 from raftchaos.files import socket_name
+from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.channel import Channel, close_all
 from raftchaos.proxy.control_messages import Answer, Dealt, Greeting, Lease, News, Request
 from raftchaos.proxy.effects import Effects
@@ -185,9 +186,9 @@ class ProxyClient:
         """Cells and log lines since the last call, and the traffic since the start."""
         return await self.call("cells", None, News)
 
-    async def stats(self) -> dict[str, dict[str, int]]:
+    async def stats(self) -> dict[str, ProxyStatistics]:
         """The counters of each proxy by name."""
-        return await self.call("stats", None, dict[str, dict[str, int]])
+        return await self.call("stats", None, dict[str, ProxyStatistics])
 
     async def shutdown(self) -> None:
         """End the process."""

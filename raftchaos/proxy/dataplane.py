@@ -14,6 +14,7 @@ from raftchaos.clock import Clock
 from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.core.tickets import Deal, Seen, together
 from raftchaos.errors import UnsupportedFormat, UsageError
+from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.cells import Folding
 from raftchaos.proxy.cluster import Cluster
 from raftchaos.proxy.delayline import Budget
@@ -134,7 +135,7 @@ class DataPlane:
         elif name in self._pulse_timers:
             self._watch_pulses(name, now)
 
-    def stats(self) -> dict[str, dict[str, int]]:
+    def stats(self) -> dict[str, ProxyStatistics]:
         """The counters of each proxy."""
         return {name: proxy.report() for name, proxy in self.proxies.items()}
 

@@ -20,6 +20,7 @@ from raftchaos.core.measures.traffic import Traffic
 from raftchaos.core.proxied import LEASES, NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.core.tickets import Deal, Seen
 from raftchaos.errors import ProxyUnavailable, RaftchaosError
+from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.child import Child
 from raftchaos.proxy.client import ProxyClient
 from raftchaos.proxy.effects import Effects, merged
@@ -400,7 +401,7 @@ class ProxyProcess:
         """The proxies that the process has; after an adoption, those of the previous main."""
         return {spec.name: spec for spec in (await self._present().hello()).proxies}
 
-    async def stats(self) -> dict[str, dict[str, int]]:
+    async def stats(self) -> dict[str, ProxyStatistics]:
         """Counters of the traffic of each proxy by name; empty while there is no process."""
         return {} if self._client is None else await self._client.stats()
 

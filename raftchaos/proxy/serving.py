@@ -17,6 +17,7 @@ from raftchaos.core.proxied import ProxySpec
 from raftchaos.errors import RaftchaosError
 from raftchaos.identity.tls_services import ServiceTls
 from raftchaos.identity.tls_termination import Termination, wrong
+from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.acceptor import Acceptor, Greeting
 from raftchaos.proxy.cells import Folding
 from raftchaos.proxy.cluster import Cluster
@@ -275,8 +276,8 @@ class Proxy:
         requests, connections, sent = (now - then for now, then in zip(self._begun, before, strict=True))
         return None if self._closed else (requests, connections or min(sent, 1))
 
-    def report(self) -> dict[str, int]:
-        """All counters by name."""
+    def report(self) -> ProxyStatistics:
+        """Return a snapshot of the counters."""
         for relay in self._relays:
             relay.catch_up()
         return self.stats.report()

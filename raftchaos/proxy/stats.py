@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.counts import Counts
 
 
@@ -42,8 +43,20 @@ class Stats:
         self.unsent = [0, 0]
         """By direction: what of its bytes a fault holds or has dropped."""
 
-    def report(self) -> dict[str, int]:
-        """All counters by name."""
-        counters = {name: getattr(self, name) for name in self.__slots__ if name not in ("counts", "unsent")}
-        up, down = self.unsent
-        return {**counters, "sent_up": self.bytes_up - up, "sent_down": self.bytes_down - down}
+    def report(self) -> ProxyStatistics:
+        """Return a snapshot of the counters."""
+        unsent_up, unsent_down = self.unsent
+        return ProxyStatistics(
+            connections=self.connections,
+            active=self.active,
+            refused=self.refused,
+            requests=self.requests,
+            bytes_up=self.bytes_up,
+            bytes_down=self.bytes_down,
+            sent_up=self.bytes_up - unsent_up,
+            sent_down=self.bytes_down - unsent_down,
+            upstream_errors=self.upstream_errors,
+            tls=self.tls,
+            distrusted=self.distrusted,
+            unread=self.unread,
+        )

@@ -110,4 +110,4 @@ def _of_steps(report: TaskReport) -> list[Advice]:
 
 def _searched(report: TaskReport) -> bool:
     """Whether a step of the experiment was a search."""
-    return any(step.get("stage") for step in (report.experiment or {}).get("steps", ()))
+    return report.experiment is not None and any(step.stage for step in report.experiment.steps)

@@ -148,7 +148,7 @@ def _clients(report: TaskReport) -> Markup | None:
         return None
     names = ("Requests a second", "Failed", "Response time, p50", "Response time, p95")
     rows = [[name, *values] for name, *values in zip(names, *map(words.of_phase, phases.values()), strict=True)]
-    loads = words.few([load["name"] for load in (report.experiment or {}).get("load", ())])
+    loads = words.few([load.name for load in report.experiment.load] if report.experiment else [])
     return _section(
         "What clients saw",
         _table(["", *phases], rows, "small"),
@@ -286,7 +286,7 @@ def _asked(report: TaskReport) -> Markup:
     if report.experiment is None:
         return _section("What was asked for", done, listed)
     text = yaml.safe_dump(msgspec.to_builtins(report.experiment), sort_keys=False, allow_unicode=True, width=100)
-    seed = tag("summary", f"The whole experiment, with every default and the seed {report.experiment.get('seed')}")
+    seed = tag("summary", f"The whole experiment, with every default and the seed {report.experiment.seed}")
     return _section("What was asked for", done, listed, tag("details", seed, tag("pre", text)))
 
 

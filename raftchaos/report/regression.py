@@ -24,7 +24,7 @@ from raftchaos.model.safety import Safety
 from raftchaos.model.steady_state import Probe
 from raftchaos.model.targets import TargetNodes
 from raftchaos.model.weak_spots import Candidate, Exploration, Reach, WeakSpot
-from raftchaos.records.record import from_plain, to_plain
+from raftchaos.records.record import to_plain
 from raftchaos.report.weak_spots import weak_spots
 
 Json = dict[str, Any]
@@ -67,7 +67,7 @@ def regression(report: TaskReport, number: int) -> Regression:
     written = [_fault(one.proxy, *named) for one in faults for named in _as_injected(one, reach.get(one.proxy))]
     step = {"name": told.name[: limits.NAME].strip(), "durationSeconds": _SECONDS, "faults": written}
     question = f"Does the service survive {' and '.join(map(str, faults))}?"
-    spec = _spec(from_plain(report.experiment, ResolvedOrchestration), task.exploration, question, step)
+    spec = _spec(report.experiment, task.exploration, question, step)
     name = re.sub("[^a-z0-9]+", "-", "-and-".join(map(str, faults)).lower())[: limits.NAME].strip("-")
     document = {"apiVersion": API_VERSION, "kind": "ChaosOrchestration", "metadata": {"name": name}, "spec": spec}
     incomplete = HIDDEN in str(spec)

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from raftchaos.model.api.faults import OperationView
-from raftchaos.model.api.report import ReportedProbe, TaskReport, TrafficPhase
+from raftchaos.model.api.report import ReportedProbe, TaskPeriod, TaskReport, TrafficPhase
 from raftchaos.model.api.tasks import AssertionOutcome, FaultView, RunView, StepView
 from raftchaos.model.part import fields_of
 from raftchaos.model.runs import AWAY, ON_PROXY, RunStatus
@@ -21,7 +21,7 @@ SIGNS: Final = {
 }
 OUTCOMES: Final = {True: Verdict.PASSED, False: Verdict.FAILED, None: Verdict.INCONCLUSIVE}
 """Of assertions."""
-_PHASES: Final = {"before": "before", "faults": "under faults", "after": "afterwards"}
+_PHASES: Final[dict[TaskPeriod, str]] = {"before": "before", "faults": "under faults", "after": "afterwards"}
 ANOMALY: Final = ("since", "where", "what", "explained by the faults")
 _OF, _END = '{endpoint="', '"}'
 _SHORTEST: Final = 3  # seconds of a phase that say anything

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 import pytest
 
 from raftchaos.model.problem_text import format_choices
+from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.testing.chaos import Chaos, Fault, Proxy, UntouchedFault
 
 Kind = Callable[[Proxy], AbstractContextManager[Fault] | None]
@@ -27,7 +28,6 @@ Names = tuple[str, ...]
 _REPEATS: Final = 3  # of the call without faults, and of a set that has failed beside its smaller ones
 _SLOW_MS: Final = 3000
 _PAUSE: Final = 0.05  # seconds between two calls that wait for the recovery
-_USE: Final = ("connections", "bytesUp")  # counters that grow when a client uses a proxy
 _SAID: Final = 200  # characters of an error
 
 
@@ -168,9 +168,9 @@ class Explorer:
                 assert block is not None, "it had a fault for this proxy before"
                 active[name] = stack.enter_context(block)
                 active[name].may_be_untouched = True
-            before = self._counts(*_USE)
+            before = self._counts(_usage)
             error = self._error()
-            reached = frozenset(proxy for proxy, count in self._counts(*_USE).items() if count != before[proxy])
+            reached = frozenset(proxy for proxy, count in self._counts(_usage).items() if count != before[proxy])
         if faults:
             self._recover(faults)
         return _Call(error, reached, tuple(name for name, fault in active.items() if not fault.touched))
@@ -204,23 +204,17 @@ class Explorer:
             raise TypeError("found an async function, expected one that blocks: pass `lambda: asyncio.run(call())`")
         return AssertionError("it returned False") if result is False else None
 
-    def _counts(self, *counters: str) -> dict[Proxy, int]:
-        """Return the sum of these counters for each proxy, including the proxies of its cluster.
-
-        Counters are named as in the API. An unknown name raises KeyError: read as zero, it would hide weak spots.
-        """
+    def _counts(self, counter: Callable[[ProxyStatistics], int]) -> dict[Proxy, int]:
+        """Return the sum of a counter for each proxy, including the proxies of its cluster."""
         views = self._chaos.ask(lambda client: client.proxies())
-        running = [view for view in views if view.stats]  # There are no counters while the proxy process is down.
         return {
-            proxy: sum(
-                view.stats[name] for view in running if proxy.name in (view.name, view.part_of) for name in counters
-            )
+            proxy: sum(counter(view.stats) for view in views if view.stats and proxy.name in (view.name, view.part_of))
             for proxy in self._proxies
         }
 
     def _down(self, proxy: Proxy) -> AbstractContextManager[Fault]:
         """A proxy gets a fault only after a call has reached it, so its protocol is known by then."""
-        http = proxy not in self._reset and self._counts("requests")[proxy]
+        http = proxy not in self._reset and self._counts(lambda stats: stats.requests)[proxy]
         return proxy.http_error(status_code=503) if http else proxy.reset_peer()
 
     def _failure(self, told: str) -> ExplorationFailed:
@@ -241,3 +235,8 @@ def _name(faults: Names) -> str:
 
 def _said(error: BaseException) -> str:
     return f"{type(error).__name__}: {next(iter(str(error).splitlines()), '')}"[:_SAID].removesuffix(": ")
+
+
+def _usage(stats: ProxyStatistics) -> int:
+    """Return a number that grows when a client uses a proxy, whether on a new connection or a pooled one."""
+    return stats.connections + stats.bytes_up

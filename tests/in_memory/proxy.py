@@ -9,6 +9,7 @@ from raftchaos.core.interfaces import HasFileno
 from raftchaos.core.proxied import MAIN_LEASE, NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.core.tickets import Deal, Seen
 from raftchaos.errors import NotFound, Refused
+from raftchaos.model.proxy_statistics import ProxyStatistics
 
 
 class InMemoryProxy:
@@ -115,6 +116,6 @@ class InMemoryProxy:
         """It never outlives its main."""
         return {}
 
-    async def stats(self) -> dict[str, dict[str, int]]:
+    async def stats(self) -> dict[str, ProxyStatistics]:
         """No traffic."""
-        return {name: {} for name in self._proxies}
+        return {name: ProxyStatistics() for name in self._proxies}

@@ -11,6 +11,7 @@ from raftchaos.core.interfaces import HasFileno
 from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.core.tickets import Deal, Seen
 from raftchaos.errors import ProxyUnavailable
+from raftchaos.model.proxy_statistics import ProxyStatistics
 from tests.in_memory.proxy import InMemoryProxy
 from tests.simulation.process_loop import watched
 
@@ -229,6 +230,6 @@ class ProxyLink:
         """There are none."""
         return {}
 
-    async def stats(self) -> dict[str, dict[str, int]]:
+    async def stats(self) -> dict[str, ProxyStatistics]:
         """No traffic is counted."""
-        return {name: {} for name in PROXIES}
+        return {name: ProxyStatistics() for name in PROXIES}

@@ -2,35 +2,57 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from typing import NamedTuple
 
 from raftchaos.core.service_records import ProxyRecord
+from raftchaos.model.proxy_statistics import ProxyStatistics
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
-_DIRECTIONS = {"upstream": "up", "downstream": "down"}
-_FAMILIES = {
-    "toxiproxy_proxy_received_bytes_total": ("bytes", "Bytes that came from the sender of a stream."),
-    "toxiproxy_proxy_sent_bytes_total": ("sent", "Bytes that were passed on to the receiver of a stream."),
-}
+
+
+class _ByteCounter(NamedTuple):
+    """A metric family with one sample per proxy and direction."""
+
+    name: str
+    description: str
+    by_direction: Callable[[ProxyStatistics], dict[str, int]]
+
+
+_COUNTERS = (
+    _ByteCounter(
+        "toxiproxy_proxy_received_bytes_total",
+        "Bytes that came from the sender of a stream.",
+        lambda stats: {"upstream": stats.bytes_up, "downstream": stats.bytes_down},
+    ),
+    _ByteCounter(
+        "toxiproxy_proxy_sent_bytes_total",
+        "Bytes that were passed on to the receiver of a stream.",
+        lambda stats: {"upstream": stats.sent_up, "downstream": stats.sent_down},
+    ),
+)
 
 
 def exposition(proxies: Iterable[ProxyRecord]) -> str:
     """The metrics of these proxies; one whose process is down has none."""
     listed = list(proxies)
-    return "".join(line for name in _FAMILIES for line in _family(name, listed))
+    return "".join(line for counter in _COUNTERS for line in _family(counter, listed))
 
 
-def _family(name: str, proxies: list[ProxyRecord]) -> Iterator[str]:
-    counter, meaning = _FAMILIES[name]
-    yield f"# HELP {name} {meaning}\n# TYPE {name} counter\n"
+def _family(counter: _ByteCounter, proxies: list[ProxyRecord]) -> Iterator[str]:
+    yield f"# HELP {counter.name} {counter.description}\n# TYPE {counter.name} counter\n"
     for proxy in proxies:
-        for direction, end in _DIRECTIONS.items():
-            value = proxy.stats.get(f"{counter}_{end}")
-            if value is not None:
-                labels = {"direction": direction, "listener": proxy.listen, "proxy": proxy.called or proxy.name}
-                labels["upstream"] = proxy.upstream
-                told = ",".join(f'{key}="{_escaped(text)}"' for key, text in labels.items())
-                yield f"{name}{{{told}}} {value}\n"
+        if proxy.stats is None:
+            continue
+        for direction, value in counter.by_direction(proxy.stats).items():
+            labels = {
+                "direction": direction,
+                "listener": proxy.listen,
+                "proxy": proxy.called or proxy.name,
+                "upstream": proxy.upstream,
+            }
+            label_text = ",".join(f'{key}="{_escaped(text)}"' for key, text in labels.items())
+            yield f"{counter.name}{{{label_text}}} {value}\n"
 
 
 def _escaped(text: str) -> str:

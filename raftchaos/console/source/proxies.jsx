@@ -38,8 +38,8 @@ export function Proxies() {
               ["Clients use", (proxy) => <code>{proxy.listen}</code>],
               ["Service", (proxy) => (proxy.upstream ? <code>{proxy.upstream}</code> : "spare")],
               ["Requests a second", (proxy) => (problem ? "–" : rate(proxy))],
-              ["Open connections", (proxy) => many(proxy.stats.active)],
-              ["Service not reached", (proxy) => (proxy.stats.upstreamErrors ? many(proxy.stats.upstreamErrors) : "–")],
+              ["Open connections", (proxy) => many(proxy.stats?.active)],
+              ["Service not reached", (proxy) => (proxy.stats?.upstreamErrors ? many(proxy.stats.upstreamErrors) : "–")],
               ...(admin ? [["Actions", (proxy) => (proxy.partOf ? `part of ${proxy.partOf}` : drop(proxy))]] : []),
             ]}
           />
@@ -105,11 +105,11 @@ function useRates(data) {
   if (data && last.current?.data !== data) {
     const now = Date.now();
     const known = last.current?.data.node === data.node ? last.current.data.proxies : [];
-    const before = Object.fromEntries(known.map((one) => [one.name, one.stats.requests]));
+    const before = Object.fromEntries(known.map((one) => [one.name, one.stats?.requests]));
     const seconds = (now - last.current?.now) / 1000;
     rates.current = Object.fromEntries(
       data.proxies
-        .filter((one) => one.stats.requests >= before[one.name])
+        .filter((one) => one.stats?.requests >= before[one.name])
         .map((one) => [one.name, (one.stats.requests - before[one.name]) / seconds]),
     );
     last.current = { data, now };

@@ -10,6 +10,7 @@ from msgspec.structs import force_setattr
 from raftchaos import limits
 from raftchaos.address import parse_address, parse_ports, parse_service
 from raftchaos.model.api.parts import END, Address, Answer, Body, Part
+from raftchaos.model.proxy_statistics import ProxyStatistics
 
 TOXIPROXY_RUN: Final = "toxiproxy:"
 """With which the undo journal names what callers of the toxiproxy API have set. No id of a task holds a colon."""
@@ -153,8 +154,8 @@ class ProxyView(Answer, frozen=True):
     name: str
     listen: str
     upstream: str
-    stats: dict[str, int]
-    """Counters since its process started; empty while that is down."""
+    stats: ProxyStatistics | None
+    """Counters since its process started; null while that is down."""
     certificate: str = ""
     """Path of the certificate with which it ends TLS, or `auto`; empty: it does not."""
     own_certificate: str = ""

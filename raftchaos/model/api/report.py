@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Any
+from typing import Literal
 
 from msgspec import field
 
@@ -12,6 +12,13 @@ from raftchaos.model.api.faults import OperationView
 from raftchaos.model.api.parts import Answer, MissingNode, Part
 from raftchaos.model.api.tasks import TaskView
 from raftchaos.model.probe_failures import ProbeFailure
+from raftchaos.model.resolved import ResolvedOrchestration
+
+TaskPeriod = Literal["before", "faults", "after"]
+"""The time before the first fault of a task, from then until its last fault ended, or after that."""
+
+TrafficPeriod = Literal[TaskPeriod, "now"]
+"""A period of a task, or the last seconds of a running task."""
 
 
 class ProbeState(StrEnum):
@@ -79,7 +86,7 @@ class ReportedTraffic(Part, frozen=True):
     """Median of the latency of answered requests, ms; null also where nothing was answered."""
     p95: tuple[float | None, ...]
     p99: tuple[float | None, ...]
-    phases: dict[str, TrafficPhase]
+    phases: dict[TrafficPeriod, TrafficPhase]
     """`before` the first fault, while `faults` were active, and `after` the last one; empty if there was none. While
     the task runs also `now`, the last seconds that all nodes have told."""
     hung: tuple[int, ...] = ()
@@ -158,7 +165,7 @@ class TaskReport(Answer, frozen=True, kw_only=True):
     """With every step, run and effect, also those that the cluster's own summary leaves out."""
     sentence: str
     """The verdict, for people."""
-    experiment: dict[str, Any] | None
+    experiment: ResolvedOrchestration | None
     """All that was asked for, with every default filled in, and the seed; null if no node has it any more."""
     start_ms: int
     """When `traffic` and the states of the probes begin: a minute before the first fault."""
@@ -172,7 +179,7 @@ class TaskReport(Answer, frozen=True, kw_only=True):
     once may lack the last ones."""
     nodes: tuple[ReportedNode, ...]
     missing: tuple[MissingNode, ...]
-    operations: dict[str, tuple[OperationView, ...]] = field(default_factory=dict)
+    operations: dict[TaskPeriod, tuple[OperationView, ...]] = field(default_factory=dict)
     """Commands and queries through the proxies of the peers, the busiest first: `before` the first fault, while
     `faults` were active, and `after` the last one."""
     search: SearchSummary | None = None

@@ -123,7 +123,7 @@ async def test_a_status_comes_and_goes_on_an_open_channel(world: World) -> None:
     assert world.shop.calls[seen:] == ["/shop.Pay/Echo"] * 20
     assert (await world.process.revert(run))["calls"] == 20
     assert await world.echo(b"x" * LARGE, trace="id-1") == b"x" * LARGE
-    assert (await world.process.stats())["shop"]["connections"] == 1
+    assert (await world.process.stats())["shop"].connections == 1
 
 
 async def test_a_part_of_a_hundred_calls_at_once(world: World) -> None:

@@ -63,7 +63,7 @@ class World:
         """Wait until no connection is open."""
 
         async def over() -> bool:
-            return not (await self.process.stats())["shop"]["active"]
+            return not (await self.process.stats())["shop"].active
 
         await self.until(over)
 

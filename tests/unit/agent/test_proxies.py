@@ -19,6 +19,7 @@ from raftchaos.core.interfaces import HasFileno
 from raftchaos.core.proxied import ProxySpec
 from raftchaos.errors import Conflict, DataCorrupt, MachineUnusable, NotFound, ProxyUnavailable, Refused, UsageError
 from raftchaos.identity.certificates import split
+from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.subprocesses.launch import free_port
 from tests.in_memory.proxy import InMemoryProxy
 from tests.unit.proxy.certificates import write_certificate
@@ -72,8 +73,8 @@ async def test_a_proxy_listens_and_is_kept_with_its_port(tmp_path: Path) -> None
 
 async def test_the_end_of_a_peer_names_the_proxies_that_clients_use(tmp_path: Path) -> None:
     class Counting(Outliving):
-        async def stats(self) -> dict[str, dict[str, int]]:
-            return {"pooled": {"active": 2}, "unused": {"active": 0}}
+        async def stats(self) -> dict[str, ProxyStatistics]:
+            return {"pooled": ProxyStatistics(active=2), "unused": ProxyStatistics()}
 
     proxies = made(tmp_path, Counting())
     await proxies.open([(name, "127.0.0.1:0", UP, "", "") for name in ("called", "pooled", "unused")])

@@ -29,6 +29,7 @@ from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.cluster import HaltAnswer, JoinAnswer, JoinBody, Quorum
 from raftchaos.model.api.faults import ActiveFault, SeenFault
 from raftchaos.model.events import Event
+from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.model.resolved import ResolvedOrchestration
 
 TERM = 3
@@ -303,7 +304,9 @@ class FakePeer:
         return [self.proxy_table[name] for name in sorted(self.proxy_table)]
 
     async def add_proxy(self, name: str, listen: str, upstream: str, *files: str, cluster: str = "") -> ProxyRecord:
-        made = ProxyRecord(name, listen, upstream, {"connections": 4, "bytes_up": 100}, *files[:1], cluster=cluster)
+        made = ProxyRecord(
+            name, listen, upstream, ProxyStatistics(connections=4, bytes_up=100), *files[:1], cluster=cluster
+        )
         if self.proxy_table.setdefault(name, made) != made:
             raise Conflict(f"the proxy {name} exists with other addresses")
         return made

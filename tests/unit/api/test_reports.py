@@ -41,7 +41,7 @@ async def test_a_report_has_all_of_the_task_and_names_who_is_missing(
     assert report.task.status == "completed"
     assert [run.node for run in report.task.steps[0].runs] == ["node-1"]
     assert report.experiment is not None
-    assert report.experiment["name"] == "slow-payments"
+    assert report.experiment.name == "slow-payments"
     assert report.anomalies is None, "nobody could tell"
     assert [node.name for node in report.nodes] == ["node-1"]
     assert [(node.name, node.reason) for node in report.missing] == [

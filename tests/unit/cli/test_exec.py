@@ -15,7 +15,7 @@ from tests.unit.cli.conftest import Done
 
 
 def proxy(listen: str, upstream: str, own: str = "") -> ProxyView:
-    return ProxyView(node="a", name="a", listen=listen, upstream=upstream, stats={}, own_certificate=own)
+    return ProxyView(node="a", name="a", listen=listen, upstream=upstream, stats=None, own_certificate=own)
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,7 @@ def test_no_host_is_found_where_a_stranger_says(
 ) -> None:
     become: list[object] = []
     monkeypatch.setattr(elsewhere, "become", lambda *given: become.extend(given))
-    his = ProxyRecord("his", "127.9.9.9:1024", "db.shop.test:1024", {}, called="his")
+    his = ProxyRecord("his", "127.9.9.9:1024", "db.shop.test:1024", None, called="his")
     found = [proxy("127.1.0.1:443", "https://api.pay.test", "PEM"), proxy_view("a", his, {})]
     monkeypatch.setattr(program, "ask", lambda *_, **__: found)
     assert raftchaos("exec", "--", "true").code == 0

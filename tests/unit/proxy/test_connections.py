@@ -35,13 +35,13 @@ async def test_a_connection_to_a_service_that_is_down_ends_in_order(world: World
             writer.write(request_)
             async with asyncio.timeout(10):
                 assert await reader.read() == b""
-        assert (await world.process.stats())["down"]["upstream_errors"] == 2
+        assert (await world.process.stats())["down"].upstream_errors == 2
         run = await world.inject("http_error", "down", match={"path": "/hit"})
         for early in True, False:
             reader, writer = await world.connect("down")
             if not early:
                 async with asyncio.timeout(10):
-                    while (await world.process.stats())["down"]["upstream_errors"] < 4:  # noqa: ASYNC110
+                    while (await world.process.stats())["down"].upstream_errors < 4:  # noqa: ASYNC110
                         await asyncio.sleep(0.01)
             async with asyncio.timeout(10):
                 for _ in range(2):

@@ -6,9 +6,11 @@ import asyncio
 import random
 
 import pytest
+from msgspec.structs import replace
 
 from raftchaos.core.proxied import FaultSpec
 from raftchaos.errors import FaultRefused
+from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.chance import draw
 from tests.unit.proxy.proxy_world import World, boot, read_response, request
 
@@ -21,21 +23,10 @@ async def test_without_faults_everything_passes(world: World) -> None:
     writer.write_eof()
     assert await reader.read() == b""
     stats = await world.process.stats()
-    assert stats["web"]["requests"] == 1
-    assert stats["echo"] | {"active": 0} == {
-        "connections": 1,
-        "active": 0,
-        "refused": 0,
-        "requests": 0,
-        "bytes_up": 8,
-        "bytes_down": 8,
-        "sent_up": 8,
-        "sent_down": 8,
-        "tls": 1,
-        "distrusted": 0,
-        "unread": 0,
-        "upstream_errors": 0,
-    }
+    assert stats["web"].requests == 1
+    assert replace(stats["echo"], active=0) == ProxyStatistics(
+        connections=1, bytes_up=8, bytes_down=8, sent_up=8, sent_down=8, tls=1
+    )
 
 
 @pytest.mark.parametrize(("direction", "least"), [("downstream", 0.1), ("upstream", 0.1), ("both", 0.2)])
@@ -129,7 +120,7 @@ async def test_a_connection_that_was_opened_before_takes_the_fault(world: World)
     reader, writer = await world.connect()
     half = request("POST", "/", b"0123456789")
     writer.write(half[:-5])
-    while (await world.process.stats())["web"]["requests"] == 0:
+    while (await world.process.stats())["web"].requests == 0:
         pass
     run = await world.inject("http_error")
     writer.write(half[-5:] + request("GET", "/"))

@@ -121,7 +121,7 @@ def test_clients_see_what_is_wrong(tmp_path: Path, require: Callable[[bool, str]
                 assert expected in words
             assert "Host:" in said[-1], "who accepts it reaches the service"
             await until(lambda: made.effect() == {"touched": 4, "connections": 4, "refused": 3})
-            assert made.plane.stats()["pay"]["distrusted"] == 0
+            assert made.plane.stats()["pay"].distrusted == 0
             made.plane.revert(["a#0@pay"])
             assert b"200 OK" in await made.asks()
 
@@ -160,9 +160,9 @@ def test_a_client_that_knows_the_real_certificate_is_told_from_one_that_asks_for
             pinned = "--pinnedpubkey", "sha256//AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="
             url = f"https://localhost:{made.port}"
             assert "public key" in await made.says("curl", "-sS", "-4", "--cacert", str(made.trusted), *pinned, url)
-            await until(lambda: made.plane.stats()["pay"]["distrusted"] == 1)
+            await until(lambda: made.plane.stats()["pay"].distrusted == 1)
             assert b"200 OK" in await made.asks()
-            assert made.plane.stats()["pay"]["distrusted"] == 1
+            assert made.plane.stats()["pay"].distrusted == 1
 
     run(check())
 
@@ -177,7 +177,7 @@ def test_who_pins_the_key_passes_unread_and_others_do_not(tmp_path: Path) -> Non
             made.inject("http_error", statusCode=503)
             assert "503" in await made.says(*curl)
             for _ in range(3):  # it looks like the one that has just trusted
-                await until(lambda: made.plane.stats()["pay"]["active"] == 0)
+                await until(lambda: made.plane.stats()["pay"].active == 0)
                 assert "unread_pinned" not in made.effect()
                 assert "public key" in await made.says(*pins)
             await until(lambda: made.effect().get("unread_pinned") == 1)
@@ -195,7 +195,7 @@ def test_a_fault_counts_an_unread_connection_that_is_older(tmp_path: Path) -> No
             connect = partial(asyncio.open_connection, "127.0.0.1", made.port, ssl=context, server_hostname="localhost")
             with pytest.raises(ssl.SSLCertVerificationError):
                 await connect()
-            await until(lambda: made.plane.stats()["pay"]["distrusted"] == 1)
+            await until(lambda: made.plane.stats()["pay"].distrusted == 1)
             reader, writer = await connect()
             made.inject("latency", latencyMs=1)
             assert made.effect()["unread_pinned"] == 1
@@ -216,9 +216,9 @@ def test_a_pool_that_closes_unused_connections_stays_in_the_experiment(tmp_path:
             await reader.read(4096)
             for _ in range(4):
                 (await connect())[1].close()
-                await until(lambda: made.plane.stats()["pay"]["active"] == 1)
+                await until(lambda: made.plane.stats()["pay"].active == 1)
             assert b"200 OK" in await made.asks()
-            assert made.plane.stats()["pay"]["unread"] == 0
+            assert made.plane.stats()["pay"].unread == 0
             used.close()
 
     run(check())

@@ -98,7 +98,7 @@ def test_the_service_is_asked_by_its_own_name(tmp_path: Path) -> None:
             for answer in await made.ask(times=3):
                 assert answer.endswith(b"Host: localhost:%d http/1.1" % made.port)
             await until(lambda: made.service.open == 0)  # a client that has left leaves no connection
-            assert made.plane.stats()["pay"]["requests"] == 3
+            assert made.plane.stats()["pay"].requests == 3
 
     run(check())
 
@@ -124,7 +124,7 @@ def test_a_service_that_does_not_prove_its_name_gets_nothing(
         async with world(tmp_path, name=name, trusted=trusted) as made:
             assert await made.ask() == [b""]
             assert await made.ask() == [b""]
-            assert made.plane.stats()["pay"]["upstream_errors"] == 2
+            assert made.plane.stats()["pay"].upstream_errors == 2
 
     with caplog.at_level(logging.WARNING):
         run(check())
@@ -151,7 +151,7 @@ def test_a_client_with_tls_names_the_service_itself_or_refuses_the_certificate(t
                 assert (await ask(made, str(tmp_path / "tls.crt"))).startswith(b"HTTP/1.1 " + status)
             with pytest.raises(ssl.SSLCertVerificationError):
                 await ask(made, None)
-            await until(lambda: made.plane.stats()["pay"]["distrusted"] == 1)
+            await until(lambda: made.plane.stats()["pay"].distrusted == 1)
             effect = made.plane.revert(["a#0@pay"])["a#0@pay"]
             assert nothing_touched(FAULTS["http_error"], "proxy:pay", effect) == (
                 "clients refused the certificate of the proxy 1 time"

@@ -116,7 +116,7 @@ async def _answers_after_a_revert(clients: int) -> list[bytes]:
         async with asyncio.timeout(10):
             for _, writer in pairs:
                 writer.write(b"x")
-            while plane.stats()["echo"]["bytes_down"] < clients:  # noqa: ASYNC110 - it has come back, and is held
+            while plane.stats()["echo"].bytes_down < clients:  # noqa: ASYNC110 - it has come back, and is held
                 await asyncio.sleep(0.01)
             plane.table.revert("late")
             return [await reader.read(1) for reader, _ in pairs]
@@ -141,7 +141,7 @@ async def _answer_after_a_removal() -> bytes:
     try:
         async with asyncio.timeout(10):
             writer.write(b"x")
-            while not plane.stats()["pod"]["bytes_down"]:  # noqa: ASYNC110 - it has come back, and is held
+            while not plane.stats()["pod"].bytes_down:  # noqa: ASYNC110 - it has come back, and is held
                 await asyncio.sleep(0.01)
             await plane.remove_proxy("pod")
             return await reader.read(1)

@@ -134,7 +134,7 @@ class Stage:
 
     async def counted(self) -> int:
         """Bytes from the service, as the proxy counts them."""
-        return int((await self.process.stats())["bulk"]["bytes_down"])
+        return int((await self.process.stats())["bulk"].bytes_down)
 
     async def connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         reader, writer = await asyncio.open_connection("127.0.0.1", self.port)
@@ -303,6 +303,6 @@ async def test_an_end_amid_bulk_is_passed_on_and_the_other_half_stays_open(proce
             writer.write(data)
             writer.write_eof()
             assert (await reader.read()).decode() == hashlib.sha256(data).hexdigest()
-            assert (await process.stats())["raw"]["bytes_up"] == len(data)
+            assert (await process.stats())["raw"].bytes_up == len(data)
             writer.close()
             await process.remove_proxy("raw")

@@ -10,7 +10,6 @@ from raftchaos.model.api.report import TaskReport
 from raftchaos.model.for_people import experiment_for_people
 from raftchaos.model.loading import load_documents, resolve
 from raftchaos.model.weak_spots import Arm, Cell, Doubt, Findings, Passing, Reach, State, Strain, WeakSpot
-from raftchaos.records.record import to_plain
 from raftchaos.report.weak_spots import summary_of
 from tests.unit.report import reports
 
@@ -72,4 +71,4 @@ def searched(findings: Findings = FINDINGS, document: str = SEARCH) -> TaskRepor
     (wanted,) = resolve(load_documents(document, "search.yaml"))
     report = reports.failed()
     task = replace(report.task, exploration=wanted.explore, findings=findings)
-    return replace(report, task=task, experiment=to_plain(experiment_for_people(wanted)), search=summary_of(task))
+    return replace(report, task=task, experiment=experiment_for_people(wanted), search=summary_of(task))

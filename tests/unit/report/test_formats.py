@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from raftchaos.errors import UsageError
 from raftchaos.model.api.report import TaskReport
+from raftchaos.model.resolved import Stage
 from raftchaos.report import FORMATS, charts, form_of, rendered
 from raftchaos.report.advice import advice
 from tests.unit.report import reports
@@ -133,8 +134,8 @@ def test_there_is_a_report_of_whatever_happened(made: Callable[[], TaskReport], 
 def test_nobody_who_has_searched_for_the_limit_is_told_to() -> None:
     report = reports.passed()
     assert report.experiment is not None
-    steps = [{**step, "stage": {"of": "slow"}} for step in report.experiment["steps"]]
-    searched = replace(report, experiment={**report.experiment, "steps": steps})
+    steps = tuple(replace(step, stage=Stage("slow", "latencyMs", 100.0)) for step in report.experiment.steps)
+    searched = replace(report, experiment=replace(report.experiment, steps=steps))
     assert [any("search" in one.text for one in advice(told)) for told in (report, searched)] == [True, False]
 
 

@@ -74,7 +74,7 @@ def test_a_report_has_no_secrets() -> None:
     }
     report = reports.passed_with(ResolvedProbe("secret", "http", said, {}))
     assert report.experiment is not None
-    assert report.experiment["steadyState"][0]["parameters"] == {
+    assert report.experiment.steady_state[0].parameters == {
         "url": "http://(hidden)@shop:80/a@b?(hidden)",
         "headers": {"Authorization": "(hidden)"},
         "body": "(hidden)",

@@ -19,6 +19,7 @@ from raftchaos.errors import Conflict, ProxyUnavailable
 from raftchaos.http_client import http_session
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.names import is_proxy_name
+from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.peer.caller_proxies import PeerCallerProxies
 from tests.unit.api.toxiproxy.conftest import UP, Api
 from tests.unit.proxy.certificates import write_certificate
@@ -263,8 +264,9 @@ async def test_nor_can_his_toxics_read_or_redirect_it(api: Api, type_: str, attr
 
 
 def test_metrics_name_proxies_as_their_callers_do_with_labels_in_toxiproxy_s_order() -> None:
-    record = ProxyRecord("my-proxy-1", "[::]:1", UP, {"bytes_up": 5}, called='my "proxy"')
-    (line,) = (one for one in exposition([record]).splitlines() if not one.startswith("#"))
+    record = ProxyRecord("my-proxy-1", "[::]:1", UP, ProxyStatistics(bytes_up=5), called='my "proxy"')
+    line, *others = (line for line in exposition([record]).splitlines() if not line.startswith("#"))
+    assert [sample.rpartition(" ")[2] for sample in others] == ["0", "0", "0"]
     labels = f'direction="upstream",listener="[::]:1",proxy="my \\"proxy\\"",upstream="{UP}"'
     assert line == f"toxiproxy_proxy_received_bytes_total{{{labels}}} 5"
 

@@ -1,0 +1,33 @@
+"""The counters that the proxy process reports for each proxy, and that the API passes on to its clients."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+
+class ProxyStatistics(Struct, frozen=True, kw_only=True, rename="camel"):
+    """Counters of one proxy since its process started. "Up" is from the client to the service."""
+
+    connections: int = 0
+    """Connections that were accepted."""
+    active: int = 0
+    """Connections that are open now."""
+    refused: int = 0
+    """Connections that were turned away because too many were open."""
+    requests: int = 0
+    bytes_up: int = 0
+    """Bytes received from clients."""
+    bytes_down: int = 0
+    """Bytes received from the service."""
+    sent_up: int = 0
+    """Bytes passed on to the service: those received, less those that a fault holds or has dropped."""
+    sent_down: int = 0
+    """Bytes passed on to clients."""
+    upstream_errors: int = 0
+    """Failed attempts to connect to the service."""
+    tls: int = 0
+    """Connections whose client speaks TLS with the service, so that the proxy sees no requests in them."""
+    distrusted: int = 0
+    """Handshakes that a client ended because it refused the proxy's certificate."""
+    unread: int = 0
+    """Connections of such clients that were passed on without decryption."""
