@@ -17,6 +17,7 @@ from raftchaos.core.proxied import ProxySpec
 from raftchaos.errors import RaftchaosError
 from raftchaos.identity.tls_services import ServiceTls
 from raftchaos.identity.tls_termination import Termination, wrong
+from raftchaos.model.proxy_faults.http_modify import HttpModifyParameters
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.acceptor import Acceptor, Greeting
 from raftchaos.proxy.cells import Folding
@@ -331,7 +332,7 @@ class Proxy:
 
 def _called(name: str) -> Fault:
     """Clients of the proxy name it as the `Host` of their requests, but the service expects its own name."""
-    return HttpModify.read({"direction": "upstream", "setHeaders": {"Host": name}}, 0)
+    return HttpModify(HttpModifyParameters(direction="upstream", set_headers={"Host": name}), 0)
 
 
 class _Refused(asyncio.Protocol):

@@ -11,14 +11,14 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.errors import NotFound, UsageError
 from raftchaos.model.api.report import TaskReport
+from raftchaos.model.candidate_faults import CandidateFault, decode_candidate, over_grpc, over_http
 from raftchaos.model.documents import API_VERSION, OrchestrationSpec
-from raftchaos.model.faults import FAULTS
 from raftchaos.model.hiding import HIDDEN
 from raftchaos.model.hooks import Hook
 from raftchaos.model.load_document import Load
 from raftchaos.model.part import Part, fields_of
 from raftchaos.model.probes import declared, traffic
-from raftchaos.model.proxy_faults.explore import ON_BYTES, Named, over_grpc, over_http
+from raftchaos.model.proxy_faults.explore import ON_BYTES
 from raftchaos.model.resolved import Askers, Phase, ResolvedOrchestration, ResolvedProbe, TargetRule
 from raftchaos.model.safety import Safety
 from raftchaos.model.steady_state import Probe
@@ -64,7 +64,7 @@ def regression(report: TaskReport, number: int) -> Regression:
     spot, told = found[number - 1], weak_spots(task.exploration, task.findings)[number - 1]
     faults = [task.exploration.candidates[place] for place in spot.faults]
     reach = {one.proxy: one for one in task.findings.reach}
-    written = [_fault(one.proxy, *named) for one in faults for named in _as_injected(one, reach.get(one.proxy))]
+    written = [_fault(one.proxy, fault) for one in faults for fault in _as_injected(one, reach.get(one.proxy))]
     step = {"name": told.name[: limits.NAME].strip(), "durationSeconds": _SECONDS, "faults": written}
     question = f"Does the service survive {' and '.join(map(str, faults))}?"
     spec = _spec(report.experiment, task.exploration, question, step)
@@ -139,19 +139,24 @@ def _nodes(rule: Askers | TargetRule) -> Any:
     return rule.value if isinstance(rule, Askers) else to_plain(rule)
 
 
-def _as_injected(candidate: Candidate, reach: Reach | None) -> list[Named]:
+def _as_injected(candidate: Candidate, reach: Reach | None) -> list[CandidateFault]:
     """A fault for each protocol that its proxy has carried: outside of a search, none stands for another."""
+    fault = decode_candidate(candidate)
     if reach is None or not reach.requests:
-        return [(candidate.type, candidate.parameters)]
-    grpc = over_grpc(candidate) if reach.calls and candidate.type not in ON_BYTES else None
-    return [over_http(candidate)] * (grpc is None or reach.calls < reach.requests) + ([grpc] if grpc else [])
+        return [fault]
+    http = over_http(fault, in_turns=candidate.everybody)
+    grpc = over_grpc(fault) if reach.calls and candidate.type not in ON_BYTES else None
+    if grpc is None:
+        return [http]
+    return [http, grpc] if reach.calls < reach.requests else [grpc]
 
 
-def _fault(proxy: str, type_: str, parameters: Mapping[str, Any]) -> Json:
+def _fault(proxy: str, fault: CandidateFault) -> Json:
     """Its times and its status stay, also if they are the default."""
-    said = _said(FAULTS[type_].parameters, parameters)
+    parameters = fault.parameters.complete()
+    said = _said(type(fault.parameters), parameters)
     strong = {name: value for name, value in parameters.items() if value and name.endswith(("Ms", "Code"))}
-    return {"type": type_, "parameters": {"proxy": proxy, **strong, **said}}
+    return {"type": fault.type, "parameters": {"proxy": proxy, **strong, **said}}
 
 
 def _said(part: type[Part], values: Mapping[str, Any]) -> Json:

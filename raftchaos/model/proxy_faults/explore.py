@@ -8,15 +8,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Annotated, Any, Final
 
-from raftchaos import limits
 from raftchaos.model.parameters.proxied import ProxyFaultType, ProxyParameters
 from raftchaos.model.proxy_faults.grpc import DELAY_MS, HTTP_STATUSES, code_of
 from raftchaos.model.violations import FieldConflict, Violation
 from raftchaos.model.weak_spots import Candidate, Exploration
 from raftchaos.records.record import from_plain
-
-Named = tuple[str, Mapping[str, Any]]
-"""A type of fault with its parameters."""
 
 PER_REQUEST: Final = ("blackhole", "grpc", "http_abort", "http_error", "http_modify", "latency", "reset_peer")
 """The types that a ticket can name: they are injected into one request or call."""
@@ -29,21 +25,6 @@ IN_TURNS: Final = (
 ON_BYTES: Final = ("blackhole", "latency", "reset_peer")
 """If all requests get one of these, calls of gRPC do, too."""
 _CHOOSING: Final = ("proxy", "calls", "match", "sample", "pulse")
-_GRPC_STATUSES: Final = {
-    400: "INVALID_ARGUMENT",
-    401: "UNAUTHENTICATED",
-    403: "PERMISSION_DENIED",
-    404: "NOT_FOUND",
-    408: "DEADLINE_EXCEEDED",
-    409: "ABORTED",
-    429: "RESOURCE_EXHAUSTED",
-    499: "CANCELLED",
-    500: "INTERNAL",
-    501: "UNIMPLEMENTED",
-    502: "UNAVAILABLE",
-    503: "UNAVAILABLE",
-    504: "DEADLINE_EXCEEDED",
-}
 
 
 def validate_candidate(type_: str, parameters: Mapping[str, Any], *, everybody: bool) -> Violation | None:
@@ -61,47 +42,6 @@ def validate_candidate(type_: str, parameters: Mapping[str, Any], *, everybody: 
     return (
         FieldConflict(f"a fault without {chosen[0]}: the search chooses the requests that get it") if chosen else None
     )
-
-
-def over_http(candidate: Candidate) -> Named:
-    """The fault that injects it into a request of HTTP/1.1. One of gRPC that did nothing there would seem to hold."""
-    type_, said = candidate.type, candidate.parameters
-    match type_, said.get("action", "status"):
-        case "reset_peer", _ if not candidate.everybody:  # by the clock it would hit another request, or none
-            return type_, {**said, "since": "firstByte"}
-        case "grpc", "status":
-            status = HTTP_STATUSES[code_of(said.get("status", "UNAVAILABLE"))]
-            return "http_error", {"statusCode": status, "delayMs": said.get("delayMs", 0.0)}
-        case "grpc", "abort":
-            return "http_abort", {}
-        case "grpc", "delay":
-            delay = {"latencyMs": said.get("delayMs", DELAY_MS), "jitterMs": said.get("jitterMs", 0.0)}
-            return "latency", {"direction": said.get("direction", "downstream"), "match": {"path": ["*"]}, **delay}
-    return type_, said
-
-
-def over_grpc(candidate: Candidate) -> Named | None:
-    """The fault that injects it into one call of gRPC; None if a client would not notice."""
-    type_, said = candidate.type, candidate.parameters
-    direction = said.get("direction", "downstream")
-    status = said.get("statusCode") or (said.get("statusCodes") or [503 * (type_ == "http_error")])[0]
-    match type_:
-        case "grpc":
-            return type_, said
-        case "http_error" | "http_modify" if status >= 400:
-            return "grpc", {"status": _GRPC_STATUSES.get(status, "UNKNOWN"), "delayMs": said.get("delayMs", 0.0)}
-        case "reset_peer":
-            return "grpc", {"status": "UNAVAILABLE"}
-        case "latency":
-            points = said.get("quantiles") or [said]
-            median = next((one for one in points if one.get("percent", 50) >= 50), points[-1])
-            delay = {"delayMs": median.get("latencyMs", 100.0), "jitterMs": said.get("jitterMs", 0.0)}
-            return "grpc", {"action": "delay", "direction": direction, **delay}
-        case "blackhole" | "http_abort" if type_ == "blackhole" or said.get("ending") == "stall":
-            return "grpc", {"action": "delay", "direction": direction, "delayMs": 1000 * limits.EXPLORE_HELD}
-        case "http_abort" | "http_modify" if type_ == "http_abort" or {"body", "keepBytes", "corruptRate"} & {*said}:
-            return "grpc", {"action": "abort", "direction": direction}
-    return None
 
 
 class ExploreParameters(ProxyParameters):

@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos.core.tickets import Injected
+from raftchaos.model.candidate_faults import CandidateFault, decode_candidate, over_grpc, over_http
 from raftchaos.model.parameters.proxied import ProxyParameters
 from raftchaos.model.problem_text import format_problem
-from raftchaos.model.proxy_faults.explore import ON_BYTES, Named, over_grpc, over_http, validate_candidate
+from raftchaos.model.proxy_faults.explore import ON_BYTES, validate_candidate
 from raftchaos.model.weak_spots import Candidate
 from raftchaos.proxy.commands import UPSTREAM, Ending
 from raftchaos.proxy.delayline import NEVER
@@ -57,26 +58,29 @@ class PerRequest(NamedTuple):
 
 def per_request(candidate: Candidate, seed: int, tally: Tally) -> PerRequest:
     """The faults for a ticket that names this candidate. Raises ValueError."""
-    _check(candidate)
-    grpc = over_grpc(candidate)
-    return PerRequest(_made(over_http(candidate), seed), grpc and _made(grpc, seed), tally)
+    fault = _decode(candidate)
+    http = over_http(fault, in_turns=candidate.everybody)
+    grpc = over_grpc(fault)
+    return PerRequest(_build(http, seed), grpc and _build(grpc, seed), tally)
 
 
 def for_everybody(candidate: Candidate, seed: int) -> list[Fault]:
     """The faults for a turn of this candidate. Raises ValueError."""
-    _check(candidate)
-    grpc = None if candidate.type in ON_BYTES else over_grpc(candidate)
-    faults = [_made(one, seed) for one in (over_http(candidate), grpc) if one is not None]
+    fault = _decode(candidate)
+    http = over_http(fault, in_turns=candidate.everybody)
+    grpc = None if candidate.type in ON_BYTES else over_grpc(fault)
+    faults = [_build(variant, seed) for variant in (http, grpc) if variant is not None]
     return [*faults, _ResetOthers(ProxyParameters(), seed)] if candidate.type == "http_error" else faults
 
 
-def _check(candidate: Candidate) -> None:
+def _decode(candidate: Candidate) -> CandidateFault:
     if violation := validate_candidate(candidate.type, candidate.parameters, everybody=candidate.everybody):
         raise ValueError(format_problem(f"{candidate.type} as {candidate}", violation))
+    return decode_candidate(candidate)
 
 
-def _made(named: Named, seed: int) -> Fault:
-    return FAULTS[named[0]].read(named[1], seed)
+def _build(fault: CandidateFault, seed: int) -> Fault:
+    return FAULTS[fault.type](fault.parameters, seed)
 
 
 class _ResetOthers(Fault):
