@@ -19,6 +19,7 @@ from raftchaos.errors import InvalidDocument, NotFound, RaftchaosError, Refused,
 from raftchaos.files import absolute
 from raftchaos.hints import InspectWith
 from raftchaos.model.api.faults import SeenFault
+from raftchaos.model.runs import TOUCHED
 
 if TYPE_CHECKING:
     from raftchaos.client import Client
@@ -83,7 +84,7 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     rows = table(*columns, firm=["node", "fault", "set by", "mark"])
     for node, fault in found:
         words = map(plain, (node, fault.run, fault.fault, fault.target, fault.origin))
-        touched = fault.effect.get("touched", "-")
+        touched = fault.effect.get(TOUCHED, "-")
         mark = {"": "active", SeenFault.UNREADABLE: "cannot be read back"}.get(fault.mark, fault.mark)
         rows.add_row(*words, "yes" if fault.journal else "no", plain(mark), str(touched))
     told = [f"{plain(node)} did not answer: {plain(problem)}" for node, problem in silent.items()]

@@ -11,6 +11,7 @@ from raftchaos.address import instead
 from raftchaos.cli.output import harmless
 from raftchaos.cli.unused import unused
 from raftchaos.errors import RaftchaosError
+from raftchaos.model.runs import TOUCHED
 from raftchaos.model.statuses import NO_EVIDENCE, InterruptReason, Verdict
 
 if TYPE_CHECKING:
@@ -49,7 +50,7 @@ async def _corrections(client: Client, view: TaskView, before: Awaitable[_Failur
 
 async def _bypassed(client: Client, view: TaskView) -> list[str]:
     """A clause for each proxy at which a fault touched nothing and that has no client, though it had one lately."""
-    idle = (step for step in view.steps if not any(one.get("touched") for run in step.runs for one in run.effects))
+    idle = (step for step in view.steps if not any(one.get(TOUCHED) for run in step.runs for one in run.effects))
     named = [name for step in idle for fault in step.faults for name in fault.common.proxies]
     return [
         f"the fault at the proxy {one.name} touched nothing: let your service connect to "

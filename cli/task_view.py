@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from raftchaos.cli.output import ago, plain, table, word
 from raftchaos.model.explained import explained, verdict_words
+from raftchaos.model.runs import TOUCHED
 from raftchaos.model.statuses import FINAL, SEARCHED, InterruptReason, TaskStatus, Verdict, exit_code
 from raftchaos.model.weaknesses import look_for
 
@@ -227,13 +228,13 @@ def faults_of(step: StepPart) -> str:
 
 def touched(run: RunView) -> str:
     """What each fault of a run really changed, in its own unit: `120, 65536` of a latency and a bandwidth."""
-    return ", ".join(str(int(effect.get("touched", 0))) for effect in run.effects)
+    return ", ".join(str(int(effect.get(TOUCHED, 0))) for effect in run.effects)
 
 
 def effect_words(run: RunView) -> str:
     """The other counts of each fault of a run: `requests 120, bytes 4096; bytes 4096`."""
     told = (
-        ", ".join(f"{key} {int(value)}" for key, value in effect.items() if key != "touched") for effect in run.effects
+        ", ".join(f"{key} {int(value)}" for key, value in effect.items() if key != TOUCHED) for effect in run.effects
     )
     return "; ".join(words for words in told if words)
 

@@ -27,7 +27,7 @@ from raftchaos.core.interfaces import Lease, Revert, RunExecutor
 from raftchaos.errors import ApiServerFailed, NotFound, RaftchaosError, Refused
 from raftchaos.model.api.faults import ActiveFault
 from raftchaos.model.resolved import ResolvedStep
-from raftchaos.model.runs import RunId, RunStatus
+from raftchaos.model.runs import TOUCHED, RunId, RunStatus
 from raftchaos.model.statuses import InterruptReason
 
 _AGENT_TICK: Final = 0.25  # the agent looks at the clock at least this often
@@ -330,7 +330,7 @@ class Agent:
 
     def _end(self, local: LocalRun, status: RunStatus, reason: str) -> None:
         local.phase, local.status, local.reason = Phase.OFF, status, reason
-        touched = [effect.get("touched", 0) for effect in local.effects]
+        touched = [effect.get(TOUCHED, 0) for effect in local.effects]
         log.info("reverted run=%s status=%s reason=%s touched=%s", local.id, status, reason or "-", touched)
         step, _ = self._step_of(local.id)
         for index, fault in enumerate(step.faults if step is not None else ()):

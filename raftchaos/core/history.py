@@ -26,7 +26,7 @@ from raftchaos.core.progress import Progress
 from raftchaos.model.judged import Judged
 from raftchaos.model.proxy_faults import EXPLORE
 from raftchaos.model.resolved import ResolvedOrchestration
-from raftchaos.model.runs import ANY_NODE, AWAY, Effect, Run, RunId, RunStatus
+from raftchaos.model.runs import ANY_NODE, AWAY, TOUCHED, Effect, Run, RunId, RunStatus
 from raftchaos.model.statuses import CoordinationMode, TaskStatus, Verdict
 from raftchaos.model.weak_spots import Exploration, Findings
 from raftchaos.records.record import Count, Finite, Record, pack, unpack
@@ -238,7 +238,7 @@ def _node(runs: list[Run]) -> FinishedNode:
     outcome = worst(runs)
     reason = next((run.reason for run in runs if str(run.status) == outcome and run.reason), "")
     effects = _sum([effect for run in runs for effect in run.effects])
-    return FinishedNode(outcome, reason, len(runs), effects.get("touched", 0), effects)
+    return FinishedNode(outcome, reason, len(runs), effects.get(TOUCHED, 0), effects)
 
 
 def worst(runs: list[Run]) -> str:
@@ -328,7 +328,7 @@ def _short_steps(task: FinishedTask) -> FinishedTask:
         replace(
             step,
             name=clip(step.name, 24),
-            effects=tuple({"touched": effect.get("touched", 0)} for effect in step.effects),
+            effects=tuple({TOUCHED: effect.get(TOUCHED, 0)} for effect in step.effects),
         )
         for step in task.steps
     )

@@ -76,7 +76,10 @@ ENDED = frozenset(
 )
 
 Effect = dict[str, Integer]
-"""What one fault of a run did, counted where it happened. `touched` is the count that tells whether it did anything."""
+"""What one fault of a run did, counted where it happened. The names are open, because each fault and each plug-in has
+its own; those that other code reads are the constants below."""
+TOUCHED: Final = "touched"
+"""The count that tells whether a fault did anything."""
 AWAY: Final = "away_ms"
 """The count of a one-shot fault that says how long its targets were away: of several, the longest time."""
 

@@ -10,7 +10,7 @@ from raftchaos.model.api.faults import OperationView
 from raftchaos.model.api.report import ReportedProbe, TaskPeriod, TaskReport, TrafficPhase
 from raftchaos.model.api.tasks import AssertionOutcome, FaultView, RunView, StepView
 from raftchaos.model.part import fields_of
-from raftchaos.model.runs import AWAY, ON_PROXY, RunStatus
+from raftchaos.model.runs import AWAY, ON_PROXY, TOUCHED, RunStatus
 from raftchaos.model.statuses import ASSERTION, UNDECIDED, InterruptReason, Verdict
 
 SIGNS: Final = {
@@ -180,7 +180,7 @@ def stopped(report: TaskReport) -> str:
 def touched(run: RunView) -> str:
     """How often each fault of a run did something, and for how long what it ended was away."""
     return ", ".join(
-        many(effect.get("touched", 0)) + (f" (away for {length(effect[AWAY] / 1000)})" if AWAY in effect else "")
+        many(effect.get(TOUCHED, 0)) + (f" (away for {length(effect[AWAY] / 1000)})" if AWAY in effect else "")
         for effect in run.effects
     )
 

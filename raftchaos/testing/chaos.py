@@ -21,6 +21,7 @@ from raftchaos.errors import InjectionFailed, RaftchaosError
 from raftchaos.model.described import untouchable
 from raftchaos.model.problems import nearest
 from raftchaos.model.proxy_faults import PROXY_FAULTS, declared
+from raftchaos.model.runs import TOUCHED
 from raftchaos.model.statuses import FINAL
 from raftchaos.testing.shared_peer import NODE, Member
 
@@ -204,12 +205,12 @@ class Fault:
         if self._touched is not None:
             return self._touched
         active = self._chaos.ask(lambda client: client.active_faults())
-        return sum(one.effect.get("touched", 0) for one in active if one.run.startswith(f"{self.task}/"))
+        return sum(one.effect.get(TOUCHED, 0) for one in active if one.run.startswith(f"{self.task}/"))
 
     def end(self, view: TaskView) -> None:
         """Keeps what its task has come to. Raises InjectionFailed if it was not active until the end."""
         step = view.steps[0]
-        self._touched = sum(effect.get("touched", 0) for effect in step.effects or ())
+        self._touched = sum(effect.get(TOUCHED, 0) for effect in step.effects or ())
         self.unread = next(filter(None, map(untouchable, step.effects or ())), "")
         held = view.reason == _OVER and len(step.runs) == 1
         if not (held or step.faults[0].one_shot):

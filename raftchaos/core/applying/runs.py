@@ -15,7 +15,7 @@ from raftchaos.core.progress import ASSIGNED, Progress, slot_of, slots
 from raftchaos.errors import UsageError
 from raftchaos.model.events import EventType
 from raftchaos.model.nodes import Node, NodeStatus
-from raftchaos.model.runs import ANY_NODE, ON_PROXY, Effect, Run, RunId, RunStatus
+from raftchaos.model.runs import ANY_NODE, ON_PROXY, TOUCHED, Effect, Run, RunId, RunStatus
 from raftchaos.model.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.tasks import Task
 
@@ -218,7 +218,7 @@ def _effects(draft: Draft, run: Run, command: commands.RunFinished) -> tuple[Eff
     most = 0 if task is None else len(task.orchestration.steps[run.id.step].faults)
     kept = []
     for effect in command.effects[:most]:
-        names = sorted(effect, key=lambda name: (name != "touched", name))
+        names = sorted(effect, key=lambda name: (name != TOUCHED, name))
         good = [name for name in names if len(name.encode()) <= limits.EFFECT_NAME and effect[name] >= 0]
         kept.append({name: effect[name] for name in sorted(good[: limits.EFFECT_COUNTS])})
     return tuple(kept)

@@ -12,7 +12,7 @@ from raftchaos.core.progress import FAILING, Progress, SlotState, may_have_happe
 from raftchaos.core.wording.causes import aftermath
 from raftchaos.model.judged import Judged
 from raftchaos.model.resolved import Claim, Phase
-from raftchaos.model.runs import Run, RunStatus
+from raftchaos.model.runs import TOUCHED, Run, RunStatus
 from raftchaos.model.statuses import ASSERTION, NO_EVIDENCE, UNDECIDED, TaskStatus, Verdict
 
 _TELLING: Final = (RunStatus.SUCCEEDED, RunStatus.DONE, RunStatus.FAILED)
@@ -117,7 +117,7 @@ def not_reverted(run: Run) -> str:
 
 def touched(runs: list[Run], fault: int) -> int:
     """How often a fault of a step did something, over the runs of the step."""
-    return sum(run.effects[fault].get("touched", 0) for run in runs if fault < len(run.effects))
+    return sum(run.effects[fault].get(TOUCHED, 0) for run in runs if fault < len(run.effects))
 
 
 def without_evidence(progress: Progress) -> str:

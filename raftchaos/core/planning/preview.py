@@ -30,7 +30,7 @@ from raftchaos.model.api.tasks import (
 )
 from raftchaos.model.for_people import fault_view, load_for_people
 from raftchaos.model.resolved import ResolvedOrchestration
-from raftchaos.model.runs import Run, RunId, RunStatus, Survival
+from raftchaos.model.runs import TOUCHED, Run, RunId, RunStatus, Survival
 from raftchaos.model.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.tasks import Task
 from raftchaos.records.record import from_plain
@@ -122,7 +122,7 @@ def _planned(state: ClusterState, task: Task, now_ms: int) -> list[tuple[RunId, 
         for text, seconds in planned[0].runs:
             run = RunId.parse(text)
             found.append((run, seconds))
-            did = ({"touched": 1},) * len(steps[run.step].faults)
+            did = ({TOUCHED: 1},) * len(steps[run.step].faults)
             ended = Run(run, RunStatus.SUCCEEDED, run.node, ended_ms=now_ms, effects=did, survival=Survival.SURVIVED)
             done.append(ended)
         idle = (RunId.parse(text) for one in commands if isinstance(one, OmitRuns) for text, _ in one.runs)
