@@ -39,7 +39,10 @@ export function Proxies() {
               ["Service", (proxy) => (proxy.upstream ? <code>{proxy.upstream}</code> : "spare")],
               ["Requests a second", (proxy) => (problem ? "–" : rate(proxy))],
               ["Open connections", (proxy) => many(proxy.stats?.active)],
-              ["Service not reached", (proxy) => (proxy.stats?.upstreamErrors ? many(proxy.stats.upstreamErrors) : "–")],
+              [
+                "Service not reached",
+                (proxy) => (proxy.stats?.upstreamErrors ? many(proxy.stats.upstreamErrors) : "–"),
+              ],
               ...(admin ? [["Actions", (proxy) => (proxy.partOf ? `part of ${proxy.partOf}` : drop(proxy))]] : []),
             ]}
           />

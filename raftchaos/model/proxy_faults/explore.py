@@ -9,9 +9,8 @@ from collections.abc import Mapping
 from typing import Annotated, Any, Final
 
 from raftchaos.model.parameters.proxied import ProxyFaultType, ProxyParameters
-from raftchaos.model.proxy_faults.grpc import DELAY_MS, HTTP_STATUSES, code_of
 from raftchaos.model.violations import FieldConflict, Violation
-from raftchaos.model.weak_spots import Candidate, Exploration
+from raftchaos.model.weak_spots import Exploration
 from raftchaos.records.record import from_plain
 
 PER_REQUEST: Final = ("blackhole", "grpc", "http_abort", "http_error", "http_modify", "latency", "reset_peer")
