@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 class CommonParameters(Struct, frozen=True, kw_only=True):
-    """Where and when a fault acts."""
+    """The parameters that choose the place and the timing of a fault."""
 
     proxies: tuple[str, ...]
     """The proxies that the parameter `proxy` names; empty if it is absent."""
