@@ -12,6 +12,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 pytest_plugins = ["tests.leaks"]
+pytest.register_assert_rewrite("tests.support")
 
 # A busy machine is no defect: no example is refused for the time that it takes.
 settings.register_profile("raftchaos", deadline=None, suppress_health_check=[HealthCheck.too_slow])

@@ -13,7 +13,7 @@ from typing import Final
 import pytest
 
 from raftchaos._version import VERSION
-from tests.system.faults.processes.test_selection import Containerd, container
+from tests.support.services.containerd import Containerd, container
 
 __all__ = ["container"]  # a fixture
 

@@ -15,15 +15,15 @@ import pytest
 from raftchaos.address import parse_address
 from raftchaos.identity.local import pid_of
 from raftchaos.subprocesses.launch import free_port
-from tests.system.cluster.test_first_steps import SERVICE
-from tests.system.cluster.test_readme import Terminal
+from tests.support.services.redis_backed_service import REDIS_BACKED_SERVICE
+from tests.support.terminal import UserTerminal
 from tests.system.harness import call, orchestration, wait_until
 from tests.system.servers import redis, running
 
 RUN = "raftchaos run chaos/experiments/slow.yaml"
 
 
-class Laptop(Terminal):
+class Laptop(UserTerminal):
     """A user without a cluster, with what `raftchaos init` has written."""
 
     def __init__(self, folder: Path) -> None:
@@ -96,7 +96,7 @@ def test_a_service_that_does_not_use_its_proxy_is_told_before_the_first_fault(la
         proxy["upstream"] = f"127.0.0.1:{database}"
         laptop.write()
         for address, missing in ((proxy["upstream"], True), (proxy["listen"], False)):
-            program = (sys.executable, "-c", SERVICE, str(port), address.rpartition(":")[2])
+            program = (sys.executable, "-c", REDIS_BACKED_SERVICE, str(port), address.rpartition(":")[2])
             with running(laptop.folder, port, *program):
                 assert told in laptop.type(f"{RUN} --dry-run 2>&1")
                 said = laptop.type(f"{RUN} --wait 2>&1; true")
@@ -104,7 +104,9 @@ def test_a_service_that_does_not_use_its_proxy_is_told_before_the_first_fault(la
                 assert (f"{told} {proxy['upstream']}, then run it again: `{RUN} --wait" in said) is missing, said
                 for when in ("before", "during"):
                     assert re.search(rf"page +{when} the faults +\d+ ms +\d+ ms", said), said
-        with running(laptop.folder, port, sys.executable, "-c", SERVICE, str(port), str(database)):  # it has left again
+        with running(
+            laptop.folder, port, sys.executable, "-c", REDIS_BACKED_SERVICE, str(port), str(database)
+        ):  # it has left again
             last = laptop.type(f"{RUN} --wait 2>&1", code=4).splitlines()[-1]
         assert f"let your service connect to {proxy['listen']} instead of" in last
         laptop.type(f"kill {pid_of(laptop.settings['listen'])}")

@@ -15,10 +15,12 @@ from typing import Any, Final
 import pytest
 import yaml
 
-from tests.system.cluster.test_readme import ROOT, Terminal, commands, listens, page
+from tests.support.doc_pages import read_page, shell_commands
+from tests.support.paths import REPOSITORY_ROOT
+from tests.support.terminal import UserTerminal, accepts_connections
 from tests.system.harness import wait_until
 
-EXAMPLE: Final = ROOT / "examples" / "compose"
+EXAMPLE: Final = REPOSITORY_ROOT / "examples" / "compose"
 PROGRAMS: Final = {"redis:7": "redis-server --port 6379 --save ''", "raftchaos": "raftchaos"}
 """What the images run, with the command of the service behind it."""
 PORTS: Final = {"redis": "6379", "chaos": "16379", "shop": "8080"}
@@ -27,7 +29,7 @@ PORTS: Final = {"redis": "6379", "chaos": "16379", "shop": "8080"}
 class Compose:
     """What `docker compose` does with the example, as far as its page uses it."""
 
-    def __init__(self, terminal: Terminal) -> None:
+    def __init__(self, terminal: UserTerminal) -> None:
         self.terminal, self.folder = terminal, terminal.folder / "compose"
         shutil.copytree(EXAMPLE, self.folder)
         for file in (self.folder / "shop.py", *self.folder.glob("chaos/*")):
@@ -88,20 +90,20 @@ def _needed(services: dict[str, Any], name: str) -> set[str]:
 
 def _listens(port: str) -> bool:
     with suppress(OSError):
-        return listens(port)
+        return accepts_connections(port)
     return False
 
 
 @pytest.fixture
 def compose(tmp_path: Path) -> Iterator[Compose]:
-    terminal = Terminal(tmp_path)
+    terminal = UserTerminal(tmp_path)
     yield Compose(terminal)
     terminal.close()
 
 
 @pytest.mark.timeout(300)
 def test_the_shop_of_the_page_passes_until_it_waits_too_long(compose: Compose) -> None:
-    first, *lines, last = commands(page("how-to/docker-compose"))
+    first, *lines, last = shell_commands(read_page("how-to/docker-compose"))
     assert (first, last) == ("cd examples/compose", "docker compose down")
     told = [said for line in lines if (said := compose.typed(line))]
     assert [re.findall(r"Welcome, customer 1!|verdict \w+", one) for one in told] == [
@@ -114,5 +116,5 @@ def test_the_shop_of_the_page_passes_until_it_waits_too_long(compose: Compose) -
 def test_the_image_of_the_example_is_the_one_that_is_built() -> None:
     chaos = yaml.safe_load((EXAMPLE / "compose.yaml").read_text())["services"]["chaos"]
     context = EXAMPLE / chaos["build"]["context"]
-    assert context.resolve() == ROOT
+    assert context.resolve() == REPOSITORY_ROOT
     assert (context / chaos["build"]["dockerfile"]).exists()

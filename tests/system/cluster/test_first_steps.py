@@ -16,48 +16,26 @@ import yaml
 
 from raftchaos.subprocesses.launch import free_port
 from raftchaos.testing.chaos import Chaos
-from tests.system.cluster.test_readme import ROOT, Terminal, commands, section
+from tests.support.doc_pages import page_section, shell_commands
+from tests.support.paths import REPOSITORY_ROOT
+from tests.support.services.redis_backed_service import REDIS_BACKED_SERVICE
+from tests.support.terminal import UserTerminal
 from tests.system.faults.networks import PORT, TwoHosts, lacking
 from tests.system.harness import wait_until
 from tests.system.servers import redis, running
 from tests.system.traffic import probe
 
-README = (ROOT / "README.md").read_text(encoding="utf-8")
-SERVICE = """
-import http.server, socket, sys
-
-class Handler(http.server.BaseHTTPRequestHandler):
-    kept = None
-
-    def do_GET(self):
-        try:
-            Handler.kept = Handler.kept or socket.create_connection(("127.0.0.1", int(sys.argv[2])), 2)
-            Handler.kept.sendall(b"PING\\r\\n")
-            well = Handler.kept.recv(99) == b"+PONG\\r\\n"
-        except OSError:
-            well = False
-        if not well:
-            Handler.kept = None
-        self.send_response(200 if well else 503)
-        self.send_header("Content-Length", "0")
-        self.end_headers()
-
-    def log_message(self, *_):
-        pass
-
-http.server.HTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
-"""
-"""It keeps its connection to Redis, and cannot do without."""
+README = (REPOSITORY_ROOT / "README.md").read_text(encoding="utf-8")
 
 
 @pytest.fixture
-def terminal(tmp_path: Path) -> Iterator[Terminal]:
-    made = Terminal(tmp_path)
+def terminal(tmp_path: Path) -> Iterator[UserTerminal]:
+    made = UserTerminal(tmp_path)
     yield made
     made.close()
 
 
-def typed(terminal: Terminal, command: str, *answers: str) -> str:
+def typed(terminal: UserTerminal, command: str, *answers: str) -> str:
     """What a command says to somebody who answers its questions in a terminal."""
     ours, theirs = os.openpty()
     process = subprocess.Popen(
@@ -78,17 +56,17 @@ def typed(terminal: Terminal, command: str, *answers: str) -> str:
     return said.decode().replace("\r\n", "\n")
 
 
-def new_machine(terminal: Terminal) -> None:
+def new_machine(terminal: UserTerminal) -> None:
     """Has the files of the repository, and only the programs of the system."""
     copy = 'git ls-files -z | tar --create --null --files-from=- | tar --extract --directory="$0"'
-    subprocess.run(["bash", "-o", "pipefail", "-c", copy, terminal.folder], cwd=ROOT, check=True)
+    subprocess.run(["bash", "-o", "pipefail", "-c", copy, terminal.folder], cwd=REPOSITORY_ROOT, check=True)
     terminal.environment["PATH"] = "/usr/sbin:/usr/bin:/sbin:/bin"
     terminal.environment.pop("VIRTUAL_ENV", None)
 
 
 @pytest.mark.timeout(1200)  # it installs everything, from the package index
-def test_the_first_ten_minutes(terminal: Terminal, tmp_path: Path) -> None:
-    demo, tests = commands(section(README, "See it"))
+def test_the_first_ten_minutes(terminal: UserTerminal, tmp_path: Path) -> None:
+    demo, tests = shell_commands(page_section(README, "See it"))
     assert tests == "make test"
     new_machine(terminal)
     assert "No fault left behind" in terminal.type(demo, seconds=900)
@@ -96,14 +74,14 @@ def test_the_first_ten_minutes(terminal: Terminal, tmp_path: Path) -> None:
     own_service(terminal, tmp_path)
 
 
-def own_service(terminal: Terminal, folder: Path) -> None:
+def own_service(terminal: UserTerminal, folder: Path) -> None:
     """Does what the README says for one's own service. Nobody starts a peer."""
-    activate, init, start, slow = commands(section(README, "Your own service"))
+    activate, init, start, slow = shell_commands(page_section(README, "Your own service"))
     assert activate == "source .venv/bin/activate"
     terminal.environment.pop("RAFTCHAOS_PEER")
     terminal.environment["XDG_CONFIG_HOME"] = str(folder / "config")
     port = free_port()
-    program = (sys.executable, "-c", SERVICE, str(port))
+    program = (sys.executable, "-c", REDIS_BACKED_SERVICE, str(port))
     with redis(folder) as database:
         with running(folder, port, *program, str(database)):
             assert probe(port)[2] == 200  # so it is connected
@@ -127,7 +105,7 @@ def own_service(terminal: Terminal, folder: Path) -> None:
             assert "look for an error that is not caught" in failed
 
 
-def test_doctor_takes_a_running_peer_for_no_obstacle(terminal: Terminal, raftchaos: Chaos) -> None:
+def test_doctor_takes_a_running_peer_for_no_obstacle(terminal: UserTerminal, raftchaos: Chaos) -> None:
     (terminal.folder / "peer.yaml").write_text(f"listen: {raftchaos.peer}\n")
     terminal.environment.pop("RAFTCHAOS_PEER")
     with raftchaos.fault("cpu_load", {"workers": 1, "percent": 5}):  # so no other experiment should begin now
@@ -144,7 +122,7 @@ def two_hosts(require: Callable[[bool, str], None]) -> Iterator[TwoHosts]:
     made.close()
 
 
-def test_a_service_in_a_container_reaches_its_proxies(terminal: Terminal, two_hosts: TwoHosts) -> None:
+def test_a_service_in_a_container_reaches_its_proxies(terminal: UserTerminal, two_hosts: TwoHosts) -> None:
     """`here` is the machine, `there` the container, one port of which Docker publishes. The peer starts as it was
     written: this machine has all its ports."""
     machine, container = two_hosts.HERE[0], two_hosts.THERE[0]

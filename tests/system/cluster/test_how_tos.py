@@ -21,10 +21,11 @@ from redis.backoff import NoBackoff
 from redis.exceptions import RedisClusterException
 from redis.retry import Retry
 
-from tests.system.cluster.test_readme import ENDLESS, Terminal, begin, commands, fenced, page
-from tests.system.faults.processes.test_selection import Containerd, container
-from tests.system.faults.test_kafka import QUIET, Brokers, brokers
-from tests.system.faults.test_redis_clusters import nodes, port_of
+from tests.support.doc_pages import fenced_block, read_page, shell_commands
+from tests.support.services.containerd import Containerd, container
+from tests.support.services.kafka_cluster import KAFKA_CLIENT_OPTIONS, MockKafkaCluster, brokers
+from tests.support.services.redis_cluster import nodes, redis_port
+from tests.support.terminal import LONG_RUNNING_COMMANDS, UserTerminal, start_and_wait
 from tests.system.harness import wait_until
 from tests.system.servers import Postgres, Redis, nginx, postgres, redis
 from tests.unit.proxy.proxy_world import spare_ports
@@ -35,13 +36,13 @@ pytestmark = pytest.mark.timeout(600)  # some minutes of faults, as a person wou
 
 
 @pytest.fixture
-def terminal(tmp_path: Path) -> Iterator[Terminal]:
-    made = Terminal(tmp_path)
+def terminal(tmp_path: Path) -> Iterator[UserTerminal]:
+    made = UserTerminal(tmp_path)
     yield made
     made.close()
 
 
-def followed(terminal: Terminal, text: str) -> dict[str, str]:
+def followed(terminal: UserTerminal, text: str) -> dict[str, str]:
     """Does what a page says: saves its experiments, and types its commands. What each experiment said, by name.
 
     One whose name is `failing` fails, as the tutorial tells.
@@ -51,9 +52,9 @@ def followed(terminal: Terminal, text: str) -> dict[str, str]:
         assert f"`{name}.yaml`" in text
         (terminal.folder / f"{name}.yaml").write_text(terminal.here(experiment))
     told = {}
-    for line in commands(text):
-        if line.startswith(ENDLESS):
-            begin(terminal, line)
+    for line in shell_commands(text):
+        if line.startswith(LONG_RUNNING_COMMANDS):
+            start_and_wait(terminal, line)
             continue
         said = terminal.type(line, seconds=400, code="run failing" in line)
         if started := re.match(r"raftchaos run (\S+)\.yaml", line):
@@ -90,8 +91,8 @@ def service(port: str, ask: Callable[[], object], alone: int) -> Iterator[None]:
         thread.join(5)
 
 
-def test_the_tutorial(terminal: Terminal) -> None:
-    text = page("tutorial")
+def test_the_tutorial(terminal: UserTerminal) -> None:
+    text = read_page("tutorial")
     if not os.environ.get("RAFTCHAOS_SOAK"):
         text = text.partition("\n## How slow")[0]  # a search takes minutes
     told = followed(terminal, text)
@@ -104,29 +105,29 @@ def test_the_tutorial(terminal: Terminal) -> None:
     assert survived < 1000 <= broke
 
 
-def test_a_service_that_goes_on_without_redis(terminal: Terminal, tmp_path: Path) -> None:
+def test_a_service_that_goes_on_without_redis(terminal: UserTerminal, tmp_path: Path) -> None:
     with redis(tmp_path) as port:
         terminal.ports["6379"] = str(port)
         with (
             closing(Redis(int(terminal.ports["16379"]), 0.3)) as kept,
             service(terminal.ports["8080"], kept.ask, alone=200),
         ):
-            assert "verdict passed" in followed(terminal, page("how-to/redis"))["no-cache"]
+            assert "verdict passed" in followed(terminal, read_page("how-to/redis"))["no-cache"]
 
 
-def test_a_service_that_recovers_from_a_failover_of_postgresql(terminal: Terminal) -> None:
+def test_a_service_that_recovers_from_a_failover_of_postgresql(terminal: UserTerminal) -> None:
     with postgres() as port:
         terminal.ports["5432"] = str(port)
         with (
             closing(Postgres(int(terminal.ports["15432"]), 0.3)) as kept,
             service(terminal.ports["8080"], kept.ask, alone=503),
         ):
-            assert "verdict passed" in followed(terminal, page("how-to/postgresql"))["failover"]
+            assert "verdict passed" in followed(terminal, read_page("how-to/postgresql"))["failover"]
 
 
 @pytest.mark.skipif(not os.environ.get("RAFTCHAOS_SOAK"), reason="set RAFTCHAOS_SOAK=1")
-def test_a_service_that_goes_on_while_a_master_of_redis_cluster_dies(terminal: Terminal, nodes: list[Any]) -> None:
-    terminal.ports["7000"] = str(port_of(nodes[0]))
+def test_a_service_that_goes_on_while_a_master_of_redis_cluster_dies(terminal: UserTerminal, nodes: list[Any]) -> None:
+    terminal.ports["7000"] = str(redis_port(nodes[0]))
 
     def ask() -> None:
         with suppress(RedisError, RedisClusterException):
@@ -134,38 +135,38 @@ def test_a_service_that_goes_on_while_a_master_of_redis_cluster_dies(terminal: T
             with RedisCluster(*place, retry=Retry(NoBackoff(), 0), socket_timeout=0.3) as client:
                 client.incr("b")
 
-    text = page("how-to/redis-cluster").replace("127.0.0.1:17001-17008", spare_ports(8)[0])
+    text = read_page("how-to/redis-cluster").replace("127.0.0.1:17001-17008", spare_ports(8)[0])
     with service(terminal.ports["8080"], ask, alone=200):
         assert "verdict passed" in followed(terminal, text)["cluster"]
 
 
 @pytest.mark.skipif(not os.environ.get("RAFTCHAOS_SOAK"), reason="set RAFTCHAOS_SOAK=1")
-def test_a_service_that_goes_on_while_leaders_of_kafka_move(terminal: Terminal, brokers: Brokers) -> None:
+def test_a_service_that_goes_on_while_leaders_of_kafka_move(terminal: UserTerminal, brokers: MockKafkaCluster) -> None:
     terminal.ports["9092"] = brokers.addresses[0].rpartition(":")[2]
     producer = Producer(
-        {"bootstrap.servers": terminal.here("127.0.0.1:19092"), "reconnect.backoff.max.ms": 200, **QUIET}
+        {"bootstrap.servers": terminal.here("127.0.0.1:19092"), "reconnect.backoff.max.ms": 200, **KAFKA_CLIENT_OPTIONS}
     )
-    text = page("how-to/kafka").replace("127.0.0.1:19093-19100", spare_ports(8)[0])
+    text = read_page("how-to/kafka").replace("127.0.0.1:19093-19100", spare_ports(8)[0])
     with service(terminal.ports["8080"], lambda: producer.produce("orders", b"one"), alone=503):
         told = followed(terminal, text)
     assert producer.flush(30) == 0
     assert all("verdict passed" in told[name] for name in ("leader", "twice")), told
 
 
-def test_a_shop_that_goes_on_without_its_payment_provider(terminal: Terminal) -> None:
-    text = page("how-to/payment-provider").partition("\n## In pods")[0]  # tests/system/kubernetes/pods has that
+def test_a_shop_that_goes_on_without_its_payment_provider(terminal: UserTerminal) -> None:
+    text = read_page("how-to/payment-provider").partition("\n## In pods")[0]  # tests/system/kubernetes/pods has that
     assert "verdict passed" in followed(terminal, text)["provider"]
 
 
-def test_a_chat_that_notices_half_an_answer(terminal: Terminal) -> None:
-    assert "verdict passed" in followed(terminal, page("how-to/language-model"))["stream-cut"]
+def test_a_chat_that_notices_half_an_answer(terminal: UserTerminal) -> None:
+    assert "verdict passed" in followed(terminal, read_page("how-to/language-model"))["stream-cut"]
 
 
 @pytest.mark.parametrize(
     ("name", "upstream"),
     [("retries", "max_fails=0"), ("circuit-breaker", "max_fails=5 fail_timeout=8s")],
 )
-def test_an_nginx_with(terminal: Terminal, tmp_path: Path, name: str, upstream: str) -> None:
+def test_an_nginx_with(terminal: UserTerminal, tmp_path: Path, name: str, upstream: str) -> None:
     """It tries once more, with or without a circuit breaker."""
     shop, payments, proxy = (terminal.ports[port] for port in ("8080", "9001", "9101"))
     http = f"""
@@ -173,10 +174,10 @@ def test_an_nginx_with(terminal: Terminal, tmp_path: Path, name: str, upstream: 
         upstream payments {{ {2 * f"server 127.0.0.1:{proxy} {upstream}; "} }}
         server {{ listen 127.0.0.1:{shop}; location / {{ proxy_pass http://payments; }} }}
         server {{ listen 127.0.0.1:{payments}; location / {{ return 200 "paid"; }} }}"""
-    text, _, breaker = page("how-to/retries").partition("\n## Does the circuit breaker")
+    text, _, breaker = read_page("how-to/retries").partition("\n## Does the circuit breaker")
     if name == "circuit-breaker":  # the second experiment alone, with the assertions of that section
         start, _, second = text.split("\n## ")
-        text = start + re.sub(r"^  assertions:.*?(?=^```)", fenced(breaker, "yaml"), second, flags=re.M | re.S)
+        text = start + re.sub(r"^  assertions:.*?(?=^```)", fenced_block(breaker, "yaml"), second, flags=re.M | re.S)
     with nginx(tmp_path, int(shop), http):
         told = followed(terminal, text)
     assert told
@@ -184,7 +185,7 @@ def test_an_nginx_with(terminal: Terminal, tmp_path: Path, name: str, upstream: 
         assert "verdict passed" in said, said
 
 
-def test_a_service_that_goes_on_without_a_container(terminal: Terminal, container: Containerd) -> None:
+def test_a_service_that_goes_on_without_a_container(terminal: UserTerminal, container: Containerd) -> None:
     link, here, there = f"rc{container.name[:8]}", "198.18.7.1", "198.18.7.2"
     inside = f"nsenter --target {container.pid} --net ip"
     for line in (
@@ -204,6 +205,8 @@ def test_a_service_that_goes_on_without_a_container(terminal: Terminal, containe
             answer.read(1000)
 
     wait_until(lambda: ask() is None, 20, "the container answers")
-    text = page("how-to/container").replace("shop-database", f'"{container.name[:12]}"')  # it may look like a number
+    text = read_page("how-to/container").replace(
+        "shop-database", f'"{container.name[:12]}"'
+    )  # it may look like a number
     with service(terminal.ports["8080"], ask, alone=200):
         assert "verdict passed" in followed(terminal, text)["container"]

@@ -8,7 +8,8 @@ import re
 
 import pytest
 
-from tests.system.cluster.test_readme import Terminal, begin, commands, fenced, page, terminal
+from tests.support.doc_pages import fenced_block, read_page, shell_commands
+from tests.support.terminal import UserTerminal, start_and_wait, terminal
 from tests.system.harness import wait_until
 
 __all__ = ["terminal"]  # a fixture
@@ -16,23 +17,23 @@ __all__ = ["terminal"]  # a fixture
 pytestmark = pytest.mark.timeout(600)  # the deadline of the search is four minutes
 
 
-def _commands(terminal: Terminal) -> list[str]:
+def _commands(terminal: UserTerminal) -> list[str]:
     """Those about the demo's shop, once the search is saved."""
-    text = page("how-to/weak-spots").partition("\n## In your own service")[0]
-    (terminal.folder / "weak-spots.yaml").write_text(terminal.here(fenced(text, "yaml")))
-    return commands(text)
+    text = read_page("how-to/weak-spots").partition("\n## In your own service")[0]
+    (terminal.folder / "weak-spots.yaml").write_text(terminal.here(fenced_block(text, "yaml")))
+    return shell_commands(text)
 
 
-def _close_shop(terminal: Terminal) -> None:
+def _close_shop(terminal: UserTerminal) -> None:
     shop = terminal.endless[-1][1]
     shop.terminate()
     assert shop.wait(60) == 0
     wait_until(lambda: not terminal.processes(), 15, "every process of the shop has ended")
 
 
-def test_the_weak_spot_of_the_shop_is_found_and_shown_again(terminal: Terminal) -> None:
+def test_the_weak_spot_of_the_shop_is_found_and_shown_again(terminal: UserTerminal) -> None:
     shop, search, export, again = _commands(terminal)
-    begin(terminal, shop)
+    start_and_wait(terminal, shop)
     found = terminal.type(search, seconds=300, code=1)
     assert re.findall(r"^ (\d)  (.*)", found, re.MULTILINE) == [
         ("1", "prices down + catalogue down breaks GET /checkout")
@@ -43,14 +44,14 @@ def test_the_weak_spot_of_the_shop_is_found_and_shown_again(terminal: Terminal) 
     assert "verdict failed" in terminal.type(again, code=1)
     _close_shop(terminal)
     if os.environ.get("RAFTCHAOS_SOAK"):  # another minute
-        begin(terminal, f"{shop} --fixed")
+        start_and_wait(terminal, f"{shop} --fixed")
         assert "verdict passed" in terminal.type(again)
         _close_shop(terminal)
 
 
-def test_a_dry_run_looks_without_any_fault(terminal: Terminal) -> None:
+def test_a_dry_run_looks_without_any_fault(terminal: UserTerminal) -> None:
     shop, search, *_ = _commands(terminal)
-    begin(terminal, shop)
+    start_and_wait(terminal, shop)
     looked = terminal.type(search.replace("--wait", "--dry-run"), seconds=200)
     assert "one request uses prices together with: stock, payments" in looked
     assert "the search will take: about " in looked

@@ -10,11 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.paths import CONSOLE_SOURCE
 from tests.system.browser import Browser, chromium
 from tests.system.harness import Cluster, Shop
 from tests.system.traffic import Upstream
-
-SOURCE = Path(__file__).parents[3] / "raftchaos" / "console" / "source"
 
 
 @pytest.fixture(scope="module")
@@ -22,7 +21,7 @@ def packages(require: Callable[[bool, str], None], tmp_path_factory: pytest.Temp
     """A copy of the page's source with npm's packages."""
     require(shutil.which("npm") is not None, "npm (install the package npm)")
     copy = tmp_path_factory.mktemp("page") / "source"
-    shutil.copytree(SOURCE, copy, ignore=shutil.ignore_patterns("node_modules"))
+    shutil.copytree(CONSOLE_SOURCE, copy, ignore=shutil.ignore_patterns("node_modules"))
     subprocess.run(["npm", "ci", "--no-audit", "--no-fund", "--prefer-offline"], cwd=copy, check=True, timeout=280)
     return copy
 

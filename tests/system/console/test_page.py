@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 from raftchaos.subprocesses.launch import free_port
+from tests.support.console import ConsoleLinkFactory
 from tests.system.browser import Browser
 from tests.system.harness import Cluster, Shop, orchestration, outage, wait_until
 from tests.system.servers import Redis, redis
-
-Link = Callable[[Cluster], str]
 
 FOCUSED = """(() => {
   let one = document.activeElement;
@@ -40,7 +38,7 @@ def _steady(**more: Any) -> dict[str, Any]:
     return orchestration("parallel", steps, steadyState=[probe], **more)
 
 
-async def test_an_experiment_is_watched_live(lasting: Shop, browser: Browser, link: Link) -> None:
+async def test_an_experiment_is_watched_live(lasting: Shop, browser: Browser, link: ConsoleLinkFactory) -> None:
     cluster = lasting.cluster
     await browser.open(link(cluster))
     await browser.sees("1 of 3 voters")
@@ -61,7 +59,9 @@ async def test_an_experiment_is_watched_live(lasting: Shop, browser: Browser, li
     await browser.sees("What happened when")
 
 
-async def test_a_service_that_breaks_is_told_in_red_and_in_words(lasting: Shop, browser: Browser, link: Link) -> None:
+async def test_a_service_that_breaks_is_told_in_red_and_in_words(
+    lasting: Shop, browser: Browser, link: ConsoleLinkFactory
+) -> None:
     """Which step broke it, and what clients suffer: while it does, and afterwards."""
     cluster = lasting.cluster
     await browser.open(link(cluster))
@@ -93,7 +93,9 @@ async def test_a_service_that_breaks_is_told_in_red_and_in_words(lasting: Shop, 
     await browser.sees("The service did not survive “gone”")
 
 
-async def test_a_search_is_one_row_however_many_strengths_it_has(lasting: Shop, browser: Browser, link: Link) -> None:
+async def test_a_search_is_one_row_however_many_strengths_it_has(
+    lasting: Shop, browser: Browser, link: ConsoleLinkFactory
+) -> None:
     await browser.open(link(lasting.cluster))
     await browser.click("New experiment")
     await browser.click("slow-dependency")
@@ -101,7 +103,7 @@ async def test_a_search_is_one_row_however_many_strengths_it_has(lasting: Shop, 
     assert await browser.value("document.querySelectorAll('.plan > li').length") == 1
 
 
-async def test_an_experiment_is_composed_and_run(lasting: Shop, browser: Browser, link: Link) -> None:
+async def test_an_experiment_is_composed_and_run(lasting: Shop, browser: Browser, link: ConsoleLinkFactory) -> None:
     cluster = lasting.cluster
     await browser.open(link(cluster))
     await browser.click("New experiment")
@@ -133,7 +135,7 @@ async def test_an_experiment_is_composed_and_run(lasting: Shop, browser: Browser
 
 
 async def test_all_is_halted_with_one_key_and_resumed_after_a_question(
-    lasting: Shop, browser: Browser, link: Link
+    lasting: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
     cluster = lasting.cluster
     peer = cluster.running()[0]
@@ -159,7 +161,9 @@ async def test_all_is_halted_with_one_key_and_resumed_after_a_question(
     assert not peer.status()["halted"]
 
 
-async def test_the_focus_stays_where_it_was_after_an_action(lasting: Shop, browser: Browser, link: Link) -> None:
+async def test_the_focus_stays_where_it_was_after_an_action(
+    lasting: Shop, browser: Browser, link: ConsoleLinkFactory
+) -> None:
     await browser.open(f"{link(lasting.cluster)}")
     await browser.click("Nodes")
     await browser.until("document.querySelector('td button')")
@@ -169,7 +173,9 @@ async def test_the_focus_stays_where_it_was_after_an_action(lasting: Shop, brows
         await browser.until(f"{FOCUSED} === {after!r}")
 
 
-async def test_an_experiment_is_written_and_run_by_keyboard(lasting: Shop, browser: Browser, link: Link) -> None:
+async def test_an_experiment_is_written_and_run_by_keyboard(
+    lasting: Shop, browser: Browser, link: ConsoleLinkFactory
+) -> None:
     cluster = lasting.cluster
     await browser.open(link(cluster))
     await browser.sees("Peers that can fail")
@@ -193,7 +199,9 @@ async def test_an_experiment_is_written_and_run_by_keyboard(lasting: Shop, brows
     await asyncio.to_thread(cluster.wait_task, task, 90)
 
 
-async def test_a_checked_text_is_checked_again_and_submitted_once(lasting: Shop, browser: Browser, link: Link) -> None:
+async def test_a_checked_text_is_checked_again_and_submitted_once(
+    lasting: Shop, browser: Browser, link: ConsoleLinkFactory
+) -> None:
     peer = lasting.cluster.running()[0]
     before = len(peer.get("/api/v1/tasks")["tasks"])
     await browser.open(link(lasting.cluster))
@@ -233,7 +241,9 @@ async def test_a_checked_text_is_checked_again_and_submitted_once(lasting: Shop,
     await browser.until("document.querySelector('td[data-head=Touched]')?.innerText.includes(', ')")  # two units
 
 
-async def test_a_sick_node_is_told_whichever_peer_answers(shop: Shop, browser: Browser, link: Link) -> None:
+async def test_a_sick_node_is_told_whichever_peer_answers(
+    shop: Shop, browser: Browser, link: ConsoleLinkFactory
+) -> None:
     """Its service fails by itself: what an experiment that is under way explains is not told."""
     shop.upstream.status = 500
     cluster = shop.start(2).cluster
@@ -242,7 +252,9 @@ async def test_a_sick_node_is_told_whichever_peer_answers(shop: Shop, browser: B
         await browser.sees(f"The health of {name} is ")
 
 
-async def test_every_page_is_for_everybody(lasting: Shop, browser: Browser, link: Link, packages: Path) -> None:
+async def test_every_page_is_for_everybody(
+    lasting: Shop, browser: Browser, link: ConsoleLinkFactory, packages: Path
+) -> None:
     """At any width, light and dark, with a screen reader; and what strangers have written is only text."""
     cluster = lasting.cluster
     steps = [outage("down", 1)]
@@ -308,7 +320,7 @@ async def test_a_colleague_signs_in_with_a_token_and_sees_what_he_may(lasting: S
 
 
 async def test_who_has_signed_in_is_known_to_all_tabs_of_the_console_and_to_no_other_port(
-    lasting: Shop, browser: Browser, link: Link
+    lasting: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
     address = link(lasting.cluster)
     await browser.open(address)
@@ -326,7 +338,9 @@ async def test_who_has_signed_in_is_known_to_all_tabs_of_the_console_and_to_no_o
     browser.complaints.clear()  # Chromium tells of every 401
 
 
-async def test_a_question_about_a_proxy_is_not_about_its_namesake(shop: Shop, browser: Browser, link: Link) -> None:
+async def test_a_question_about_a_proxy_is_not_about_its_namesake(
+    shop: Shop, browser: Browser, link: ConsoleLinkFactory
+) -> None:
     cluster = shop.start(2).cluster
     await browser.open(link(cluster))
     await browser.click("Proxies")
@@ -340,7 +354,7 @@ async def test_a_question_about_a_proxy_is_not_about_its_namesake(shop: Shop, br
 
 
 async def test_commands_are_shown_without_their_values(
-    cluster: Cluster, browser: Browser, link: Link, tmp_path: Path
+    cluster: Cluster, browser: Browser, link: ConsoleLinkFactory, tmp_path: Path
 ) -> None:
     port = free_port()
     with redis(tmp_path) as server, closing(Redis(port, 20)) as client:
@@ -354,7 +368,9 @@ async def test_commands_are_shown_without_their_values(
         assert "visits" not in await browser.value("document.body.innerText")
 
 
-async def test_the_page_claims_no_more_than_is_known(cluster: Cluster, browser: Browser, link: Link) -> None:
+async def test_the_page_claims_no_more_than_is_known(
+    cluster: Cluster, browser: Browser, link: ConsoleLinkFactory
+) -> None:
     first, second = cluster.start(2).running()
     address = link(cluster)
     await browser.open(address)
@@ -384,7 +400,7 @@ async def test_the_page_claims_no_more_than_is_known(cluster: Cluster, browser: 
 
 
 async def test_a_page_without_a_peer_says_since_when_and_offers_only_what_works(
-    cluster: Cluster, browser: Browser, link: Link
+    cluster: Cluster, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
     (peer,) = cluster.start(1).running()
     await browser.open(link(cluster))
@@ -408,7 +424,9 @@ async def test_a_page_without_a_peer_says_since_when_and_offers_only_what_works(
     browser.complaints.clear()  # Chromium tells of every 503
 
 
-async def test_the_leader_is_lost_and_nobody_loads_the_page_again(shop: Shop, browser: Browser, link: Link) -> None:
+async def test_the_leader_is_lost_and_nobody_loads_the_page_again(
+    shop: Shop, browser: Browser, link: ConsoleLinkFactory
+) -> None:
     cluster = shop.start(3).cluster
     leader = cluster.leader()
     await browser.open(link(cluster))

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from raftchaos.model.api.report import TaskReport
 from raftchaos.model.weak_spots import Cell, State
+from tests.support.console import ConsoleLinkFactory
 from tests.system.browser import Browser
-from tests.system.console.test_page import Link
 from tests.system.harness import Shop, orchestration, outage
 from tests.unit.report.searches import FINDINGS, SEARCH, searched
 
@@ -40,7 +40,7 @@ async def shown(browser: Browser, task: str, report: TaskReport, part: str = ".m
     await browser.until(f"document.querySelector('{part}')")
 
 
-async def test_a_matrix_of_80_faults(lasting: Shop, browser: Browser, link: Link, packages: Path) -> None:
+async def test_a_matrix_of_80_faults(lasting: Shop, browser: Browser, link: ConsoleLinkFactory, packages: Path) -> None:
     """It is read by keyboard, without colours, and on a phone."""
     task = await asyncio.to_thread(lasting.cluster.submit, orchestration("parallel", [outage("down", 1)]))
     await browser.open(link(lasting.cluster))

@@ -12,11 +12,11 @@ import pytest
 from grafana.source import kubernetes
 from grafana.source.__main__ import FOLDER
 from raftchaos.telemetry.catalogue import METRICS
+from tests.support.prometheus_rules import prometheus_rules
 from tests.system.dashboards.answers import answer_of
 from tests.system.dashboards.facts import DECOMPOSITIONS, FACTS
 from tests.system.dashboards.watched import Seen, watched
 from tests.unit.dashboards import lint
-from tests.unit.dashboards.test_metrics_used import rules
 
 pytestmark = pytest.mark.timeout(600)
 """The first test plays the story, which takes one to two minutes on a machine that has nothing else to do."""
@@ -127,7 +127,9 @@ def test_the_rules_record_and_only_what_was_wrong_alerts(seen: Seen) -> None:
         found = seen.prometheus.range(expression, seen.story.start, seen.story.end)
         return {series["metric"][label] for series in found}
 
-    assert names('{__name__=~"job:.+"}', "__name__") == {rule["record"] for rule in rules() if "record" in rule}
+    assert names('{__name__=~"job:.+"}', "__name__") == {
+        rule["record"] for rule in prometheus_rules() if "record" in rule
+    }
     fired = names('ALERTS{alertstate="firing"}', "alertname")
     assert "RaftchaosRevertFailed" in fired
     assert not fired & {"RaftchaosNoLeader", "RaftchaosFaultPastItsLease", "RaftchaosNotScraped"}

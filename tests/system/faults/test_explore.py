@@ -25,7 +25,7 @@ from raftchaos.core.tickets import Deal, Result, Seen
 from raftchaos.errors import ProxyUnavailable
 from raftchaos.http_client import http_session
 from raftchaos.proxy.process import ProxyProcess
-from tests.system.faults.test_grpc import Shop
+from tests.support.services.grpc_service import GrpcCartService
 from tests.unit.proxy.certificates import write_certificate
 from tests.unit.proxy.explored import SEED, candidate, deal, member, parameters
 from tests.unit.proxy.proxy_world import boot, echo, listener
@@ -46,7 +46,7 @@ class World:
     proxies: ProxyProcess
     addresses: dict[str, str]
     session: aiohttp.ClientSession
-    stock: Shop
+    stock: GrpcCartService
 
     async def get(self, **headers: str) -> tuple[int, str]:
         async with self.session.get(f"https://{self.addresses['shop']}/", headers=headers, ssl=False) as answer:
@@ -73,7 +73,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
     async with contextlib.AsyncExitStack() as stack:
         sockets = {name: stack.enter_context(listener()) for name in ("shop", "stock", "cache")}
         addresses = {name: format_address(*sock.getsockname()) for name, sock in sockets.items()}
-        server, stock = grpc.aio.server(), Shop()
+        server, stock = grpc.aio.server(), GrpcCartService()
         server.add_generic_rpc_handlers((stock,))
         ports = {"stock": server.add_insecure_port("127.0.0.1:0")}
         await server.start()

@@ -19,6 +19,7 @@ from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.proxy.process import ProxyProcess
+from tests.support.services.grpc_service import GrpcCartService
 from tests.unit.proxy.certificates import write_certificate
 from tests.unit.proxy.engine_driver import complete
 from tests.unit.proxy.proxy_world import boot
@@ -28,47 +29,12 @@ LARGE = 1024 * 1024
 Run = Callable[..., Any]
 
 
-class Shop(grpc.GenericRpcHandler):
-    """Answers without a schema: `/shop.Cart/Echo`, a stream each way and both ways."""
-
-    def __init__(self) -> None:
-        self.calls: list[str] = []
-        self.counted = asyncio.Event()
-
-    def service(self, details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler | None:
-        self.calls.append(details.method)
-        match details.method.rpartition("/")[2]:
-            case "Count":
-                return grpc.unary_stream_rpc_method_handler(self.count)
-            case "Sum":
-                return grpc.stream_unary_rpc_method_handler(self.sum)
-            case "Chat":
-                return grpc.stream_stream_rpc_method_handler(self.chat)
-        return grpc.unary_unary_rpc_method_handler(self.echo)
-
-    async def echo(self, request: bytes, context: Any) -> bytes:
-        return request
-
-    async def count(self, request: bytes, context: Any) -> AsyncIterator[bytes]:
-        context.add_done_callback(lambda _: self.counted.set())
-        for number in range(int(request)):
-            yield b"%d" % number
-            await asyncio.sleep(0)
-
-    async def sum(self, requests: AsyncIterator[bytes], context: Any) -> bytes:
-        return b"%d" % sum([int(request) async for request in requests])
-
-    async def chat(self, requests: AsyncIterator[bytes], context: Any) -> AsyncIterator[bytes]:
-        async for request in requests:
-            yield request
-
-
 @dataclass
 class World:
     """A shop behind a proxy, and a channel to it that stays open."""
 
     process: ProxyProcess
-    shop: Shop
+    shop: GrpcCartService
     channel: grpc.aio.Channel
     number: int = field(default=0)
 
@@ -92,7 +58,7 @@ class World:
 
 @pytest.fixture
 async def world(tmp_path: Path) -> AsyncIterator[World]:
-    server, shop = grpc.aio.server(), Shop()
+    server, shop = grpc.aio.server(), GrpcCartService()
     server.add_generic_rpc_handlers((shop,))
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
@@ -230,7 +196,7 @@ async def test_a_server_that_speaks_tls_is_called_in_plain_text(
 ) -> None:
     certificate, chain, key = files
     server = grpc.aio.server()
-    server.add_generic_rpc_handlers((Shop(),))
+    server.add_generic_rpc_handlers((GrpcCartService(),))
     port = server.add_secure_port("127.0.0.1:0", grpc.ssl_server_credentials([(key, chain)]))
     await server.start()
     process = ProxyProcess(tmp_path / "proxy.sock", SystemClock(), log_path=tmp_path / "proxy.log")

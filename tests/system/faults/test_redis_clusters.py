@@ -7,7 +7,7 @@ import itertools
 import json
 import shutil
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -17,13 +17,13 @@ from redis.retry import Retry
 
 from raftchaos.first_steps.clusters import clusters_among
 from raftchaos.first_steps.experiments import proxies
-from raftchaos.subprocesses.launch import free_port
 from raftchaos.testing.chaos import Chaos
+from tests.support.services.redis_cluster import LOOPBACK, nodes, redis_port, start_redis
 from tests.system.harness import wait_until
-from tests.system.servers import running
 from tests.unit.proxy.proxy_world import spare_ports
 
-HERE = "127.0.0.1"
+__all__ = ["nodes"]  # a fixture
+
 NODE_CLIENTS = ("ioredis@6.2.0", "redis@6.4.0")
 NODE_SCRIPT = """
 const net = require("net"), ports = [], connect = net.Socket.prototype.connect;
@@ -41,39 +41,6 @@ const clients = process.argv[1] === "cluster"
   process.stdout.write(JSON.stringify(ports), () => process.exit());
 })();
 """
-
-
-def node(stack: contextlib.ExitStack, folder: Path, *options: str) -> redis.Redis:
-    """A server, and a client that is connected to it directly."""
-    port = free_port()
-    where = ["--port", str(port), "--bind", HERE, "--dbfilename", f"{port}.rdb"]
-    stack.enter_context(running(folder, port, "redis-server", *(one.format(port) for one in options), *where))
-    return stack.enter_context(redis.Redis(HERE, port, decode_responses=True, protocol=2))
-
-
-def port_of(server: redis.Redis) -> int:
-    return int(server.get_connection_kwargs()["port"])
-
-
-@pytest.fixture
-def nodes(tmp_path: Path) -> Iterator[list[redis.Redis]]:
-    """Three masters and their replicas, by their ports."""
-    options = ["--cluster-enabled", "yes", "--cluster-config-file", "{}.conf", "--repl-diskless-sync-delay", "0"]
-    with contextlib.ExitStack() as stack:
-        made = [node(stack, tmp_path, *options, "--save", "", "--cluster-port", str(free_port())) for _ in range(6)]
-        made.sort(key=port_of)
-        addresses = [f"{HERE}:{port_of(one)}" for one in made]
-        create = ["redis-cli", "--cluster", "create", *addresses, "--cluster-replicas", "1", "--cluster-yes"]
-        subprocess.run(create, check=True, capture_output=True, timeout=60)
-        for one in made:
-            wait_until(lambda one=one: agrees(one), 60, "the cluster is up")
-        yield made
-
-
-def agrees(server: redis.Redis) -> bool:
-    """Whether it is up, and knows who the replicas are."""
-    flags = [one["flags"] for one in server.cluster("nodes").values()]
-    return server.cluster("info")["cluster_state"] == "ok" and sum("slave" in one for one in flags) == 3
 
 
 @pytest.fixture(scope="module")
@@ -98,22 +65,22 @@ def test_no_client_leaves_the_proxies_of_a_cluster(
 ) -> None:
     """While a slot migrates and masters fail over; each answer with addresses is the server's but for these."""
     cluster, ports = spare_ports(7)
-    ours = dict(zip(map(port_of, nodes), ports, strict=False))
+    ours = dict(zip(map(redis_port, nodes), ports, strict=False))
     with (
-        raftchaos.proxy("redis", f"{HERE}:{port_of(nodes[0])}", cluster=cluster) as proxy,
+        raftchaos.proxy("redis", f"{LOOPBACK}:{redis_port(nodes[0])}", cluster=cluster) as proxy,
         redis.RedisCluster(proxy.host, proxy.port) as client,
     ):
         for protocol, word in itertools.product((2, 3), ("SLOTS", "SHARDS", "NODES")):
-            told, true = (spoken(port, protocol, "CLUSTER", word) for port in (proxy.port, port_of(nodes[0])))
+            told, true = (spoken(port, protocol, "CLUSTER", word) for port in (proxy.port, redis_port(nodes[0])))
             assert [told.count(str(ours[port])) for port in ours] == [true.count(str(port)) for port in ours]
             assert not any(f"{port}{end}" in told for port in ours for end in ',@]"')
         listed = {one.name: one.upstream for one in raftchaos.ask(lambda peer: peer.proxies()) if one.part_of}
-        assert list(listed.values()) == [*(f"{HERE}:{port}" for port in ours), ""]
+        assert list(listed.values()) == [*(f"{LOOPBACK}:{port}" for port in ours), ""]
 
         slot = client.keyslot("b")  # of the first master
         nodes[1].execute_command("CLUSTER SETSLOT", slot, "IMPORTING", nodes[0].execute_command("CLUSTER MYID"))
         nodes[0].execute_command("CLUSTER SETSLOT", slot, "MIGRATING", nodes[1].execute_command("CLUSTER MYID"))
-        assert f"ASK {slot} {HERE}:{ports[1]}" in spoken(proxy.port, 2, "GET", "b")
+        assert f"ASK {slot} {LOOPBACK}:{ports[1]}" in spoken(proxy.port, 2, "GET", "b")
         assert client.get("b") is None
         for one in nodes[:2]:
             one.execute_command("CLUSTER SETSLOT", slot, "STABLE")
@@ -149,21 +116,21 @@ def test_no_client_leaves_the_proxies_of_sentinels(
 ) -> None:
     """Neither one that asks for the primary, nor one that listens for a failover."""
     with contextlib.ExitStack() as stack:
-        primary = node(stack, tmp_path, "--save", "", "--repl-diskless-sync-delay", "0")
-        replica = node(stack, tmp_path, "--save", "", "--replicaof", HERE, str(port_of(primary)))
+        primary = start_redis(stack, tmp_path, "--save", "", "--repl-diskless-sync-delay", "0")
+        replica = start_redis(stack, tmp_path, "--save", "", "--replicaof", LOOPBACK, str(redis_port(primary)))
         wait_until(lambda: replica.info()["master_link_status"] == "up", 60, "the replica has its data")
-        (tmp_path / "sentinel.conf").write_text(f"sentinel monitor shop {HERE} {port_of(primary)} 1\n")
-        true = node(stack, tmp_path, str(tmp_path / "sentinel.conf"), "--sentinel")
+        (tmp_path / "sentinel.conf").write_text(f"sentinel monitor shop {LOOPBACK} {redis_port(primary)} 1\n")
+        true = start_redis(stack, tmp_path, str(tmp_path / "sentinel.conf"), "--sentinel")
         cluster, (first, second) = spare_ports(2)
-        proxy = stack.enter_context(raftchaos.proxy("redis", f"{HERE}:{port_of(true)}", cluster=cluster))
+        proxy = stack.enter_context(raftchaos.proxy("redis", f"{LOOPBACK}:{redis_port(true)}", cluster=cluster))
         sentinel = redis.Sentinel([(proxy.host, proxy.port)], retry=Retry(NoBackoff(), 0), socket_timeout=20)
         stack.enter_context(sentinel.sentinels[0])
 
-        assert sentinel.discover_master("shop") == (HERE, first)
+        assert sentinel.discover_master("shop") == (LOOPBACK, first)
         assert first in (reached := node_clients("sentinel", proxy.port))
         assert set(reached) <= {proxy.port, first, second}
-        wait_until(lambda: sentinel.discover_slaves("shop") == [(HERE, second)], 60, "the replica is known")
-        assert json.loads(spoken(proxy.port, 3, "SENTINEL", "replicas", "shop"))[0]["name"] == f"{HERE}:{second}"
+        wait_until(lambda: sentinel.discover_slaves("shop") == [(LOOPBACK, second)], 60, "the replica is known")
+        assert json.loads(spoken(proxy.port, 3, "SENTINEL", "replicas", "shop"))[0]["name"] == f"{LOOPBACK}:{second}"
         events = stack.enter_context(sentinel.sentinels[0].pubsub(ignore_subscribe_messages=True))
         events.psubscribe("*")
         wait_until(lambda: "OK" in spoken(proxy.port, 2, "SENTINEL", "failover", "shop"), 60, "a failover begins")
@@ -172,9 +139,12 @@ def test_no_client_leaves_the_proxies_of_sentinels(
             heard[event["channel"]] = event["data"].decode()
             if b"+switch-master" in heard:
                 break
-        assert heard[b"+switch-master"] == f"shop {HERE} {first} {HERE} {second}"
-        assert heard[b"+promoted-slave"] == f"slave {HERE}:{second} {HERE} {second} @ shop {HERE} {first}"
-        assert json.loads(spoken(proxy.port, 2, "SENTINEL", "get-master-addr-by-name", "shop")) == [HERE, str(second)]
+        assert heard[b"+switch-master"] == f"shop {LOOPBACK} {first} {LOOPBACK} {second}"
+        assert heard[b"+promoted-slave"] == f"slave {LOOPBACK}:{second} {LOOPBACK} {second} @ shop {LOOPBACK} {first}"
+        assert json.loads(spoken(proxy.port, 2, "SENTINEL", "get-master-addr-by-name", "shop")) == [
+            LOOPBACK,
+            str(second),
+        ]
         with sentinel.master_for("shop") as client:
             client.set("stock", 3)
         assert replica.get("stock") == "3"
@@ -185,8 +155,8 @@ async def test_init_finds_clusters_and_gives_them_ports(tmp_path: Path) -> None:
     with contextlib.ExitStack() as stack:
         (tmp_path / "sentinel.conf").touch()
         kinds = [["--cluster-enabled", "yes"], [str(tmp_path / "sentinel.conf"), "--sentinel"], []]
-        addresses = [f"{HERE}:{port_of(node(stack, tmp_path, *options))}" for options in kinds]
+        addresses = [f"{LOOPBACK}:{redis_port(start_redis(stack, tmp_path, *options))}" for options in kinds]
         found = await clusters_among(addresses)
     assert found == {addresses[0]: "Redis Cluster", addresses[1]: "Redis Sentinel"}
-    made = proxies([("redis", one) for one in addresses], HERE, set(), clusters=set(found))
+    made = proxies([("redis", one) for one in addresses], LOOPBACK, set(), clusters=set(found))
     assert [(one.name, bool(one.cluster)) for one in made] == [("redis", True), ("redis-13", True), ("redis-14", False)]

@@ -9,7 +9,7 @@ import yaml
 
 from raftchaos.subprocesses.launch import free_port
 from tests.system.harness import Cluster, orchestration
-from tests.system.probes.test_servers import running
+from tests.system.servers import running
 
 NGINX = """
 daemon off; master_process off; pid {folder}/pid; error_log stderr;

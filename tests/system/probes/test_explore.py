@@ -2,56 +2,19 @@
 
 from __future__ import annotations
 
-import contextlib
-import http.client
-import threading
-from collections.abc import Callable, Iterator
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-
 from raftchaos.subprocesses.launch import free_port
+from tests.support.services.baggage_service import baggage_service, get_with_baggage
 from tests.system.harness import Cluster, wait_until
-
-
-@contextlib.contextmanager
-def serving(status_for: Callable[[str], int]) -> Iterator[int]:
-    """A service that answers with the status for the baggage of a request; its port."""
-
-    class Handler(BaseHTTPRequestHandler):
-        def do_GET(self) -> None:
-            self.send_response(status_for(self.headers.get("baggage", "")))
-            self.send_header("Content-Length", "0")
-            self.end_headers()
-
-        def log_message(self, *_: object) -> None:
-            return
-
-    class Server(ThreadingHTTPServer):
-        request_queue_size = 256
-
-    with Server(("127.0.0.1", 0), Handler) as server:
-        thread = threading.Thread(target=server.serve_forever, args=(0.05,))
-        thread.start()
-        try:
-            yield server.server_port
-        finally:
-            server.shutdown()
-            thread.join()
-
-
-def ask(port: int, baggage: str) -> int:
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=30)) as connection:
-        connection.request("GET", "/", headers={"baggage": baggage} if baggage else {})
-        return connection.getresponse().status
 
 
 def test_it_finds_what_the_shop_needs_and_knows_it_after_a_restart(cluster: Cluster) -> None:
     ports = {name: free_port() for name in ("shop", "stock", "mail")}
 
     def checkout(baggage: str) -> int:
-        ask(ports["mail"], baggage)
-        return ask(ports["stock"], baggage)
+        get_with_baggage(ports["mail"], baggage)
+        return get_with_baggage(ports["stock"], baggage)
 
-    with serving(lambda _: 200) as behind, serving(checkout) as shop:
+    with baggage_service(lambda _: 200) as behind, baggage_service(checkout) as shop:
         proxies = [
             {"name": name, "listen": f"127.0.0.1:{port}", "upstream": f"127.0.0.1:{shop if name == 'shop' else behind}"}
             for name, port in ports.items()

@@ -16,11 +16,11 @@ from raftchaos.model.ledger import Ledger
 from raftchaos.model.load import LoadParameters
 from raftchaos.subprocesses.launch import free_port
 from raftchaos.testing.chaos import Chaos
+from tests.support.ledgers import anomaly_ranges, write_and_verify
+from tests.support.services.kafka_cluster import MockKafkaCluster, consume_values, kafka_consumer
+from tests.support.services.redis_cluster import redis_port, start_redis
 from tests.system import servers
-from tests.system.faults.test_kafka import Brokers, consuming, values
-from tests.system.faults.test_redis_clusters import node, port_of
 from tests.system.harness import Cluster, orchestration, wait_until
-from tests.unit.probes.test_ledgers import compared, numbers
 from tests.unit.proxy.certificates import write_certificate
 from tests.unit.proxy.proxy_world import spare_ports
 
@@ -57,9 +57,11 @@ async def test_rows_of_postgresql(database: int, login: str) -> None:
     harm = """delete from raftchaos_ledger where number = 3;
         update raftchaos_ledger set position = default where number = 5;
         insert into raftchaos_ledger (book, number) select book, 7 from raftchaos_ledger where number = 8"""
-    found = await compared(load_of(url), between=lambda: _sql(database, harm))
-    assert numbers(found) == [((3, 3),), ((7, 7),), ((5, 5),), ()]
-    assert "28P01 password authentication failed" in (await compared(load_of(url.replace("p%40", "x")), 1)).trouble
+    found = await write_and_verify(load_of(url), between=lambda: _sql(database, harm))
+    assert anomaly_ranges(found) == [((3, 3),), ((7, 7),), ((5, 5),), ()]
+    assert (
+        "28P01 password authentication failed" in (await write_and_verify(load_of(url.replace("p%40", "x")), 1)).trouble
+    )
 
 
 @pytest.mark.parametrize("login", ["", "requirepass secret"])
@@ -70,8 +72,8 @@ async def test_a_redis_behind_a_sentinel(tmp_path: Path, login: str) -> None:
         (tmp_path / "sentinel.conf").write_text(f"port {port}\nsentinel monitor shop 127.0.0.1 {primary} 1\n{login}\n")
         with servers.running(tmp_path, port, "redis-server", "sentinel.conf", "--sentinel"):
             load = load_of(f"redis+sentinel://:secret@127.0.0.1:{port}/shop")
-            found = await compared(load, between=lambda: client.rpop(client.keys()[0], 2))
-        assert numbers(found) == [((9, 10),), (), (), ()]
+            found = await write_and_verify(load, between=lambda: client.rpop(client.keys()[0], 2))
+        assert anomaly_ranges(found) == [((9, 10),), (), (), ()]
         assert client.ttl(client.keys()[0]) > 3600
 
 
@@ -80,8 +82,8 @@ async def test_a_redis_with_tls(tmp_path: Path) -> None:
     tls = ["--tls-port", str(port), "--tls-cert-file", certificate, "--tls-key-file", key, "--tls-auth-clients", "no"]
     with servers.running(tmp_path, port, "redis-server", "--port", "0", "--save", "", *tls):
         load = load_of(f"rediss://127.0.0.1:{port}/2")
-        assert numbers(await compared(load)) == [(), (), (), ()]
-        assert "see caFile and verify: self" in (await compared(replace(load, verify=True), 1)).trouble
+        assert anomaly_ranges(await write_and_verify(load)) == [(), (), (), ()]
+        assert "see caFile and verify: self" in (await write_and_verify(replace(load, verify=True), 1)).trouble
 
 
 async def test_a_cluster_of_redis_tells_where_the_list_belongs(tmp_path: Path) -> None:
@@ -89,36 +91,46 @@ async def test_a_cluster_of_redis_tells_where_the_list_belongs(tmp_path: Path) -
     options = ["--cluster-enabled", "yes", "--cluster-config-file", "{}.conf", "--save", ""]
     with contextlib.ExitStack() as stack:
         bus = free_port()
-        first, owner = (node(stack, tmp_path, *options, "--cluster-port", str(port)) for port in (free_port(), bus))
-        owner.execute_command("CLUSTER ADDSLOTSRANGE", 0, 16383)
-        first.execute_command("CLUSTER MEET", "127.0.0.1", port_of(owner), bus)
-        wait_until(lambda: all(one.cluster("info")["cluster_state"] == "ok" for one in (first, owner)), 60, "it is up")
-        found = await compared(
-            load_of(f"redis://127.0.0.1:{port_of(first)}"), between=lambda: owner.lpop(*owner.keys())
+        first, owner = (
+            start_redis(stack, tmp_path, *options, "--cluster-port", str(port)) for port in (free_port(), bus)
         )
-    assert (found.confirmed, numbers(found)) == (10, [((1, 1),), (), (), ()])
+        owner.execute_command("CLUSTER ADDSLOTSRANGE", 0, 16383)
+        first.execute_command("CLUSTER MEET", "127.0.0.1", redis_port(owner), bus)
+        wait_until(lambda: all(one.cluster("info")["cluster_state"] == "ok" for one in (first, owner)), 60, "it is up")
+        found = await write_and_verify(
+            load_of(f"redis://127.0.0.1:{redis_port(first)}"), between=lambda: owner.lpop(*owner.keys())
+        )
+    assert (found.confirmed, anomaly_ranges(found)) == (10, [((1, 1),), (), (), ()])
 
 
 async def test_a_producer_of_kafka_writes_twice_after_a_lost_answer(raftchaos: Chaos) -> None:
     """The broker has written what it says has timed out. A real consumer, which checks sums, finds the same."""
     with (
-        contextlib.closing(Brokers()) as brokers,
+        contextlib.closing(MockKafkaCluster()) as brokers,
         raftchaos.proxy("kafka", brokers.addresses[0], cluster=spare_ports(4)[0]) as proxy,
     ):
         brokers.do("topic_create", b"ledger", 2, 3)
         load = replace(load_of(f"kafka://{proxy.address}/ledger"), ledger=Ledger(settle_seconds=0, retries=1))
-        assert numbers(await compared(load, 3)) == [(), (), (), ()]
+        assert anomaly_ranges(await write_and_verify(load, 3)) == [(), (), (), ()]
         with proxy.kafka_error(error="request_timed_out"):
-            found = await compared(replace(load, timeout_seconds=30), 2)
+            found = await write_and_verify(replace(load, timeout_seconds=30), 2)
         assert (found.failed, found.trouble) == (2, "no write was confirmed: REQUEST_TIMED_OUT")
         with proxy.kafka_error(error="request_timed_out", probability=0.5) as fault:
-            found = await compared(replace(load, timeout_seconds=30), 40)
+            found = await write_and_verify(replace(load, timeout_seconds=30), 40)
         assert found.findings is not None
         assert (found.findings.lost.count, found.findings.unconfirmed.count) == (0, found.failed)
         assert found.findings.doubled.count == fault.touched - found.failed > 0
-        with consuming(proxy, **{"check.crcs": True}) as consumer:
+        with kafka_consumer(proxy, **{"check.crcs": True}) as consumer:
             consumer.assign([confluent_kafka.TopicPartition("ledger", 0, 0)])
-            assert [value[-2:] for value in values(consumer, 7)] == [b"-1", b"-2", b"-3", b"-1", b"-1", b"-2", b"-2"]
+            assert [value[-2:] for value in consume_values(consumer, 7)] == [
+                b"-1",
+                b"-2",
+                b"-3",
+                b"-1",
+                b"-1",
+                b"-2",
+                b"-2",
+            ]
 
 
 def test_a_failover_loses_what_was_confirmed(cluster: Cluster, tmp_path: Path, database: int) -> None:

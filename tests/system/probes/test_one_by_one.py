@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from raftchaos.subprocesses.launch import free_port
+from tests.support.services.baggage_service import baggage_service, get_with_baggage
 from tests.system.harness import Cluster
-from tests.system.probes.test_explore import ask, serving
 
 
 def test_it_finds_two_proxies_on_two_nodes_that_are_each_others_fallback(cluster: Cluster) -> None:
     ports = {name: free_port() for name in ("shop", "prices", "catalogue")}
 
     def checkout(_: str) -> int:
-        return 200 if any(ask(ports[name], "") == 200 for name in ("prices", "catalogue")) else 503
+        return 200 if any(get_with_baggage(ports[name], "") == 200 for name in ("prices", "catalogue")) else 503
 
-    with serving(lambda _: 200) as behind, serving(checkout) as shop:
+    with baggage_service(lambda _: 200) as behind, baggage_service(checkout) as shop:
         proxies = [
             {"name": name, "listen": f"127.0.0.1:{port}", "upstream": f"127.0.0.1:{shop if name == 'shop' else behind}"}
             for name, port in ports.items()

@@ -9,13 +9,13 @@ import ssl
 import subprocess
 import time
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
 import pytest
 from cryptography import x509
 
 from raftchaos.identity.certificates import split, validity
+from tests.support.secure_cluster import curl, write_trusted_cas
 from tests.system.harness import ApiError, Cluster, PeerProcess, wait_until
 
 
@@ -28,13 +28,6 @@ def short_lived(cluster: Cluster, count: int, seconds: float) -> Cluster:
 def certificate(peer: PeerProcess) -> x509.Certificate:
     """The peer's present one."""
     return split((peer.data / "identity" / "peer.pem").read_bytes())[0]
-
-
-def authorities(peer: PeerProcess, file: Path) -> Path:
-    """The trusted CAs as a file."""
-    found = wait_until(lambda: peer.get("/api/v1/authority")["authorities"], 15, "the CA is known")
-    file.write_text("".join(one["certificate"] for one in found))
-    return file
 
 
 def test_certificates_are_renewed_while_the_leader_is_killed(cluster: Cluster) -> None:
@@ -104,7 +97,7 @@ def test_the_ca_is_replaced_while_the_cluster_works(cluster: Cluster) -> None:
 def test_a_removed_peer_and_a_stolen_key_get_nowhere(cluster: Cluster) -> None:
     cluster.start(3)
     victim, asked = cluster["node-3"], cluster["node-1"]
-    trusted = authorities(asked, cluster.root / "ca.pem")
+    trusted = write_trusted_cas(asked, cluster.root / "ca.pem")
     victim.kill()
     stolen = cluster.root / "stolen.pem"
     shutil.copy(victim.data / "identity" / "peer.pem", stolen)
@@ -133,21 +126,12 @@ def test_keys_that_others_may_read_are_refused_with_what_to_type(cluster: Cluste
     wait_until(peer.ready, 20, "it starts once the key is private")
 
 
-def curl(peer: PeerProcess, trusted: Path, *words: str, path: str = "/healthz") -> tuple[int, str]:
-    """Status and answer, as curl sees it; the status is 0 if there is none."""
-    url = f"https://127.0.0.1:{peer.api}{path}"
-    command = ["curl", "-sS", "-m", "10", "-w", "\n%{http_code}", "--cacert", str(trusted), *words, url]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=20)
-    body, _, status = done.stdout.rpartition("\n")
-    return int(status), body + done.stderr
-
-
 def test_curl_and_openssl_see_tls_13_only_and_the_right_chain(
     cluster: Cluster, require: Callable[[bool, str], None]
 ) -> None:
     require(shutil.which("curl") is not None and shutil.which("openssl") is not None, "curl and openssl")
     peer = cluster.start(1)["node-1"]
-    trusted = authorities(peer, cluster.root / "ca.pem")
+    trusted = write_trusted_cas(peer, cluster.root / "ca.pem")
     status, body = curl(peer, trusted)
     assert (status, json.loads(body)) == (200, {"live": True, "ready": True})
     for port in (peer.api, peer.raft):
@@ -164,7 +148,7 @@ def test_a_plain_client_on_a_tls_port_and_the_other_way_round(cluster: Cluster) 
     with socket.create_connection(("127.0.0.1", peer.api), timeout=10) as plain:
         plain.sendall(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
         assert b"HTTP/1.1 200" not in plain.recv(100)
-    trusted = authorities(peer, cluster.root / "ca.pem")
+    trusted = write_trusted_cas(peer, cluster.root / "ca.pem")
     peer.stop()
     peer.start(extra=("--insecure",))
     wait_until(peer.ready, 20, "it runs insecurely")
@@ -185,7 +169,7 @@ def test_a_thousand_half_handshakes_hold_nothing_up(cluster: Cluster, port: str)
         half.sendall(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03")
         silent.append(half)
     leader.post("/api/v1/nodes/node-1/drain")
-    trusted = authorities(leader, cluster.root / "ca.pem")
+    trusted = write_trusted_cas(leader, cluster.root / "ca.pem")
     context = ssl.create_default_context(cafile=str(trusted))
     with (
         socket.create_connection(("127.0.0.1", leader.api), timeout=10) as raw,
@@ -199,7 +183,7 @@ def test_a_thousand_half_handshakes_hold_nothing_up(cluster: Cluster, port: str)
 
 def test_a_viewer_that_submits_is_refused(cluster: Cluster) -> None:
     peer = cluster.start(1)["node-1"]
-    trusted = authorities(peer, cluster.root / "ca.pem")
+    trusted = write_trusted_cas(peer, cluster.root / "ca.pem")
     token = peer.post("/api/v1/tokens", {"name": "ci", "role": "viewer"})["token"]
     header = f"Authorization: Bearer {token}"
     assert curl(peer, trusted, "-H", header, path="/api/v1/status")[0] == 200

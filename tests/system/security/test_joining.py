@@ -13,7 +13,6 @@ import subprocess
 import threading
 import time
 from pathlib import Path
-from typing import Any
 
 import psutil
 import pytest
@@ -27,6 +26,7 @@ from raftchaos.model.api.cluster import JoinBody
 from raftchaos.peer.joining import ask_with_token
 from raftchaos.peer.start import JOIN_TOKEN
 from raftchaos.subprocesses.launch import free_port
+from tests.support.secure_cluster import assert_join_refused, create_join_token
 from tests.system.harness import ApiError, Cluster, PeerProcess, wait_until
 
 
@@ -35,11 +35,6 @@ def founder(cluster: Cluster) -> PeerProcess:
     peer = cluster.start(1)["node-1"]
     wait_until(lambda: peer.get("/api/v1/authority")["authorities"], 10, "the cluster knows its CA")
     return peer
-
-
-def join_token(peer: PeerProcess, **body: Any) -> str:
-    """A new token of this peer's cluster."""
-    return str(peer.post("/api/v1/tokens/join", body)["token"])
 
 
 def reachable(peer: PeerProcess) -> tuple[str, ...]:
@@ -59,14 +54,6 @@ def join(cluster: Cluster, name: str, port: int, token: str, *, far: bool = Fals
         os.environ.pop(JOIN_TOKEN)
         if before is not None:
             os.environ[JOIN_TOKEN] = before
-
-
-def refused(peer: PeerProcess, *words: str) -> None:
-    """It ends and says why, without the secret."""
-    assert peer.wait_exit(30) == 5, peer.output()
-    for word in words:
-        assert word in peer.output()
-    assert "Traceback" not in peer.output()
 
 
 def test_the_founder_prints_at_its_terminal_only_how_others_join(cluster: Cluster) -> None:
@@ -104,14 +91,16 @@ def test_the_founder_prints_at_its_terminal_only_how_others_join(cluster: Cluste
 
 
 def test_a_token_is_used_by_one_or_by_many_until_it_ends(cluster: Cluster, founder: PeerProcess) -> None:
-    single, many = join_token(founder, single=True), join_token(founder)
-    revoked, ended = join_token(founder), join_token(founder, seconds=0.5)
+    single, many = create_join_token(founder, single=True), create_join_token(founder)
+    revoked, ended = create_join_token(founder), create_join_token(founder, seconds=0.5)
     founder.delete(f"/api/v1/tokens/{read_join_token(revoked).id}")
     for name, token in (("node-2", single), ("node-3", many)):
         wait_until(join(cluster, name, founder.api, token).ready, 40, f"{name} is ready")
-    refused(join(cluster, "late-1", founder.api, single), "node-2 has used it", "raftchaos token create --join")
-    refused(join(cluster, "late-2", founder.api, revoked), "revoked")
-    refused(join(cluster, "late-3", founder.api, ended), "expired")
+    assert_join_refused(
+        join(cluster, "late-1", founder.api, single), "node-2 has used it", "raftchaos token create --join"
+    )
+    assert_join_refused(join(cluster, "late-2", founder.api, revoked), "revoked")
+    assert_join_refused(join(cluster, "late-3", founder.api, ended), "expired")
     nodes = {node["name"] for node in founder.get("/api/v1/nodes")["nodes"]}
     assert nodes == {"node-1", "node-2", "node-3"}
     tokens = founder.get("/api/v1/tokens")
@@ -123,7 +112,7 @@ def test_a_token_is_used_by_one_or_by_many_until_it_ends(cluster: Cluster, found
 
 
 def test_a_join_token_gets_nobody_the_certificate_of_a_peer(cluster: Cluster, founder: PeerProcess) -> None:
-    single = join_token(founder, single=True)
+    single = create_join_token(founder, single=True)
     second = join(cluster, "node-2", founder.api, single)
     wait_until(second.ready, 40, "node-2 is ready")
     for victim in (founder, second):
@@ -134,7 +123,7 @@ def test_a_join_token_gets_nobody_the_certificate_of_a_peer(cluster: Cluster, fo
         before = founder.get(f"/api/v1/nodes/{victim.name}")
         request = request_for(new_key(), victim.name).decode()
         body = JoinBody(victim.name, subject.id, "127.0.0.1:1", "127.0.0.1:2", request=request)
-        for token in (single, join_token(founder)):
+        for token in (single, create_join_token(founder)):
             with pytest.raises(RaftchaosError) as error:
                 asyncio.run(ask_with_token(f"127.0.0.1:{founder.api}", read_join_token(token), body, now=time.time()))
             assert isinstance(error.value, Conflict | Unauthenticated), error.value
@@ -143,11 +132,11 @@ def test_a_join_token_gets_nobody_the_certificate_of_a_peer(cluster: Cluster, fo
 
 
 def test_a_wrong_fingerprint_is_told_before_anything_is_said(cluster: Cluster, founder: PeerProcess) -> None:
-    good = read_join_token(join_token(founder))
+    good = read_join_token(create_join_token(founder))
     wrong = new_join_token("0" * 64)
-    refused(join(cluster, "node-2", founder.api, wrong.text), "nothing was sent")
+    assert_join_refused(join(cluster, "node-2", founder.api, wrong.text), "nothing was sent")
     mixed = f"{JOIN_PREFIX}.{good.fingerprint}.{wrong.text.split('.')[2]}"
-    refused(join(cluster, "node-3", founder.api, mixed), "the join token is not known")
+    assert_join_refused(join(cluster, "node-3", founder.api, mixed), "the join token is not known")
 
 
 class Impostor:
@@ -192,7 +181,7 @@ class Impostor:
 def test_a_man_in_the_middle_hears_nothing(cluster: Cluster, founder: PeerProcess, shows_the_true_ca: bool) -> None:
     true = founder.get("/api/v1/authority")["authorities"][0]["certificate"].encode()
     between = Impostor(cluster.root, true if shows_the_true_ca else b"")
-    peer = join(cluster, "node-2", between.port, join_token(founder))
+    peer = join(cluster, "node-2", between.port, create_join_token(founder))
     assert peer.wait_exit(40) in (3, 5), peer.output()
     words = "CA that is not trusted" if shows_the_true_ca else "nothing was sent"
     assert words in peer.output()

@@ -7,8 +7,8 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
+from tests.support.secure_cluster import assert_join_refused, create_join_token
 from tests.system.harness import Cluster, PeerProcess, wait_until
-from tests.system.security.test_joining import join_token, refused
 
 
 def openssl(*words: str) -> None:
@@ -58,7 +58,7 @@ def two_peers(cluster: Cluster, own: OwnCa, token: Path) -> tuple[PeerProcess, P
     first.start(extra=own.sign("node-1"))
     wait_until(first.ready, 20, "the founder is ready")
     token.touch(mode=0o600)
-    token.write_text(join_token(first))
+    token.write_text(create_join_token(first))
     second = cluster.peers["node-2"] = PeerProcess("node-2", cluster.root)
     second.start(join=first.api, extra=(*own.sign("node-2"), "--token-file", str(token)))
     cluster.wait_ready()
@@ -81,7 +81,7 @@ def test_peers_with_certificates_of_ones_own_ca(
     key.chmod(0o644)
     second.kill()
     second.start(extra=("--tls-cert", str(tmp_path / "node-2.crt"), "--tls-key", str(key), "--tls-ca", str(own.ca)))
-    refused(second, f"chmod 600 {key}")
+    assert_join_refused(second, f"chmod 600 {key}")
 
 
 def test_peers_join_by_token_where_an_intermediate_ca_signs(

@@ -23,10 +23,8 @@ from raftchaos.identity.local import socket_of
 from raftchaos.records.files import read_record
 from raftchaos.records.formats import DATA_DIRECTORY
 from raftchaos.records.wire import SIZE
+from tests.support.secure_cluster import create_join_token, curl, run_cli, write_trusted_cas
 from tests.system.harness import Cluster, PeerProcess, orchestration, wait_until
-from tests.system.security.test_callers import cli
-from tests.system.security.test_certificates import authorities, curl
-from tests.system.security.test_joining import join_token
 from tests.system.torture.machines import build_wall_clock
 
 YEAR = 365 * 86_400
@@ -72,7 +70,7 @@ def test_peers_whose_clocks_are_years_apart_join_come_back_and_lead(
     wait_until(lambda: founder.get("/api/v1/authority")["authorities"], 10, "the cluster knows its CA")
     token = cluster.root / "token"
     token.touch(mode=0o600)
-    token.write_text(join_token(founder))
+    token.write_text(create_join_token(founder))
     clock(-3 * YEAR)
     late = cluster.peers["node-2"] = PeerProcess("node-2", cluster.root)
     late.start(founder.api, ("--token-file", str(token)))
@@ -131,7 +129,7 @@ def raft_context(trusted: Path, chain: Path) -> ssl.SSLContext:
 def test_a_member_cannot_speak_as_another_one(cluster: Cluster) -> None:
     cluster.start(3)
     first, second, third = (cluster[f"node-{number}"] for number in (1, 2, 3))
-    trusted = authorities(first, cluster.root / "ca.pem")
+    trusted = write_trusted_cas(first, cluster.root / "ca.pem")
     context = raft_context(trusted, second.data / "identity" / "peer.pem")
     theirs = read_record(third.data / "identity.msgpack", DATA_DIRECTORY, dict)
     lies = {
@@ -151,7 +149,7 @@ def test_a_member_cannot_speak_as_another_one(cluster: Cluster) -> None:
 
 def test_certificates_of_another_cluster_open_neither_port(cluster: Cluster, tmp_path: Path) -> None:
     peer = cluster.start(1)["node-1"]
-    trusted = authorities(peer, cluster.root / "ca.pem")
+    trusted = write_trusted_cas(peer, cluster.root / "ca.pem")
     (tmp_path / "other").mkdir()
     other = cluster.peers["other"] = PeerProcess("node-1", tmp_path / "other")
     other.start()
@@ -169,7 +167,7 @@ def test_certificates_of_another_cluster_open_neither_port(cluster: Cluster, tmp
 
 def test_an_ended_token_opens_nothing(cluster: Cluster) -> None:
     peer = cluster.start(1)["node-1"]
-    trusted = authorities(peer, cluster.root / "ca.pem")
+    trusted = write_trusted_cas(peer, cluster.root / "ca.pem")
     made = peer.post("/api/v1/tokens", {"name": "ci", "role": "viewer", "seconds": 5})
     header = f"Authorization: Bearer {made['token'].partition('@')[0]}"
     assert curl(peer, trusted, "-H", header, path="/api/v1/status")[0] == 200
@@ -183,9 +181,9 @@ def test_an_ended_certificate_of_a_caller_opens_nothing(
     clock(0)
     peer = cluster.start(1)["node-1"]
     monkeypatch.undo()  # only the peer's clock is set below
-    trusted, ci = authorities(peer, cluster.root / "ca.pem"), tmp_path / "ci.pem"
+    trusted, ci = write_trusted_cas(peer, cluster.root / "ca.pem"), tmp_path / "ci.pem"
     here = f"127.0.0.1:{peer.api}"
-    cli(tmp_path, "token", "create", "ci", "--certificate", str(ci), "--for", "1d", "--peer", here)
+    run_cli(tmp_path, "token", "create", "ci", "--certificate", str(ci), "--for", "1d", "--peer", here)
     assert curl(peer, trusted, "--cert", str(ci), path="/api/v1/status")[0] == 200
     with (tmp_path / "offset0").open("r+b") as file:  # the peer has it mapped
         file.write(struct.pack("<q", 86_400 + 60))
@@ -209,7 +207,7 @@ def test_pages_of_other_sites_are_refused_even_with_a_good_token(
 ) -> None:
     require(shutil.which("curl") is not None, "curl")
     peer = cluster.start(1)["node-1"]
-    trusted = authorities(peer, cluster.root / "ca.pem")
+    trusted = write_trusted_cas(peer, cluster.root / "ca.pem")
     token = peer.post("/api/v1/tokens", {"name": "ci", "role": "admin"})["token"].partition("@")[0]
     header = ("-H", f"Authorization: Bearer {token}")
     path_of_socket = str(socket_of(f"127.0.0.1:{peer.api}"))

@@ -15,10 +15,10 @@ from raftchaos.core.reasons import REPLACED
 from raftchaos.errors import Refused
 from raftchaos.model.resolved import Pod, ResolvedOrchestration
 from raftchaos.model.runs import RunStatus
+from tests.support.core_tasks import pod_step
 from tests.unit.agent.lease_cluster import Cluster, Peer
 from tests.unit.agent.virtual_time import run_virtually
 from tests.unit.core.core_world import orchestration
-from tests.unit.core.test_pods import pods
 from tests.waiting import until
 
 
@@ -60,7 +60,7 @@ async def both_pods_ended(kubernetes: Kubernetes, status: str = "interrupted") -
         cluster.elect("a")
         await until(lambda: all(peer.registration.registered for peer in peers.values()))
         leader = peers["a"]
-        old = replace(pods("one", "a", "b"), retarget=True)
+        old = replace(pod_step("one", "a", "b"), retarget=True)
         steps = [replace(old, name=name) for name in ("one", "two", "three")]
         await leader.this.write(SubmitTask("t", orchestration("parallel", *steps)))
         await end_runs(leader, status, REPLACED if status == "interrupted" else "")
@@ -103,7 +103,7 @@ def test_after_a_minute_it_goes_on_with_those_that_there_are() -> None:
 def test_it_waits_only_once_for_pods_that_never_come() -> None:
     async def main() -> None:
         kubernetes = Kubernetes()
-        kubernetes.running = pods("new", "b").pods
+        kubernetes.running = pod_step("new", "b").pods
         async with both_pods_ended(kubernetes, "succeeded") as (_, leader):
             began = leader.clock.boot()
             await until(lambda: leader.state().tasks["t"].pods_ms > 0, seconds=90)
@@ -118,7 +118,7 @@ def test_it_waits_only_once_for_pods_that_never_come() -> None:
 def test_what_an_old_leader_has_found_does_not_count() -> None:
     async def main() -> None:
         kubernetes = Kubernetes(takes=5)
-        kubernetes.running = pods("new", "a", "b").pods
+        kubernetes.running = pod_step("new", "a", "b").pods
         async with both_pods_ended(kubernetes) as (cluster, _):
             await asyncio.sleep(2)
             cluster.elect("b")

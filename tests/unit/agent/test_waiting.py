@@ -9,16 +9,16 @@ from raftchaos.agent.waiting import Waiting
 from raftchaos.core import commands as c
 from raftchaos.model.resolved import SafetyLimits, TargetRule
 from raftchaos.model.runs import RunId
+from tests.support.core_tasks import plan_first_run, start_run
 from tests.unit.agent.agent_world import ShiftedClock
 from tests.unit.core.core_world import World
-from tests.unit.core.test_core_runs import planned, start
 
 
 def test_a_run_that_has_to_wait_is_asked_for_now_and_then_until_it_may_start() -> None:
     world, clock = World(3), ShiftedClock()
     waiting = Waiting(clock)
-    limited = planned(world, "sequential", "limited", limits=SafetyLimits(max_nodes=1))
-    other = planned(world, "leaderAssigned", "other", targets=TargetRule(names=("n2",)))
+    limited = plan_first_run(world, "sequential", "limited", limits=SafetyLimits(max_nodes=1))
+    other = plan_first_run(world, "leaderAssigned", "other", targets=TargetRule(names=("n2",)))
     run = RunId.parse(limited)
 
     def needless() -> bool:
@@ -26,9 +26,9 @@ def test_a_run_that_has_to_wait_is_asked_for_now_and_then_until_it_may_start() -
 
     def ask() -> dict[str, Any]:
         waiting.asks(run, ("proxy:web",))
-        return start(world, limited)
+        return start_run(world, limited)
 
-    assert start(world, other, node="n2", directory="dir-n2")["granted"]
+    assert start_run(world, other, node="n2", directory="dir-n2")["granted"]
     assert not needless()  # nobody has asked yet
     ask()
     assert needless()
@@ -45,8 +45,8 @@ def test_a_run_that_has_to_wait_is_asked_for_now_and_then_until_it_may_start() -
 def test_a_peer_that_has_just_started_asks_at_once() -> None:
     """Who has asked before it, and how long ago, it cannot know."""
     world = World(3)
-    limited = planned(world, "sequential", "limited", limits=SafetyLimits(max_nodes=1))
-    other = planned(world, "leaderAssigned", "other", targets=TargetRule(names=("n2",)))
-    assert start(world, other, node="n2", directory="dir-n2")["granted"]
-    start(world, limited)
+    limited = plan_first_run(world, "sequential", "limited", limits=SafetyLimits(max_nodes=1))
+    other = plan_first_run(world, "leaderAssigned", "other", targets=TargetRule(names=("n2",)))
+    assert start_run(world, other, node="n2", directory="dir-n2")["granted"]
+    start_run(world, limited)
     assert not Waiting(ShiftedClock()).needless(world.state, RunId.parse(limited), "n1")

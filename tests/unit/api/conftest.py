@@ -6,25 +6,12 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from raftchaos.api import ApiServer
-from raftchaos.api.callers import Door
-from raftchaos.clock import SystemClock
 from raftchaos.http_client import http_session
-from tests.unit.api.fake_peer import FakePeer, Served, SharedLog
-from tests.unit.api.plain_http import plain
+from tests.support.api_servers import served
+from tests.unit.api.fake_peer import Served
 from tests.unit.api.secured import Secured, secured_peer
 
-
-@pytest.fixture
-async def served() -> AsyncIterator[Served]:
-    log = SharedLog()
-    peers = [FakePeer(log, name) for name in log.nodes]
-    servers = [ApiServer(peer, SystemClock()) for peer in peers]
-    addresses = [await server.start("127.0.0.1", 0, Door(insecure=True)) for server in servers]
-    async with plain(addresses, timeout=20.0) as client:
-        yield Served(log, peers, servers, addresses, client)
-    for server in servers:
-        await server.stop()
+__all__ = ["served"]  # a fixture
 
 
 @pytest.fixture

@@ -3,66 +3,47 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from raftchaos.cli.main import main
 from raftchaos.core.commands import UpdateProxies
-from tests.unit.api.conftest import served  # noqa: F401 - a fixture
+from tests.support.api_servers import served
+from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner, CliResult
 from tests.unit.api.fake_peer import Served
 
-
-@dataclass(frozen=True)
-class Done:
-    """What a command left: its exit code and what it wrote."""
-
-    code: int
-    out: str
-    err: str
+__all__ = ["served"]  # a fixture
 
 
 @pytest.fixture
-def raftchaos(capsys: pytest.CaptureFixture[str]) -> Callable[..., Done]:
+def raftchaos(capsys: pytest.CaptureFixture[str]) -> Callable[..., CliResult]:
     """Runs the command line as the entry point does, errors and exit codes included."""
 
-    def run(*words: str) -> Done:
+    def run(*words: str) -> CliResult:
         try:
             code = main(words)
         except SystemExit as ended:
             code = int(ended.code or 0)
         out, err = capsys.readouterr()
         assert "Traceback" not in out + err
-        return Done(code, out, err)
+        return CliResult(code, out, err)
 
     return run
 
 
-Ask = Callable[..., Awaitable[Done]]
-
-EXPERIMENT = """\
-apiVersion: raftchaos.io/v1
-kind: ChaosOrchestration
-metadata: {name: slow-payments}
-spec:
-  targetNodes: {names: [node-1, node-2]}
-  steps: [{name: slow, scenario: latency, durationSeconds: 10}]
-"""
-
-
 @pytest.fixture
-async def ask(served: Served, capsys: pytest.CaptureFixture[str]) -> Ask:  # noqa: F811
+async def ask(served: Served, capsys: pytest.CaptureFixture[str]) -> AsyncCliRunner:
     """Runs the command line against the served peers, beside the loop that serves them."""
     for name in served.log.nodes:  # `run` waits for seconds to see whether a proxy gets its first client
         served.log.append(UpdateProxies(name, 1, ["payments"], called=["payments"]))
 
-    async def run(*words: str) -> Done:
+    async def run(*words: str) -> CliResult:
         code = await asyncio.to_thread(main, [*words, "--insecure", "--peer", ",".join(served.addresses)])
         out, err = capsys.readouterr()
         assert "Traceback" not in out + err
-        return Done(code, out, err)
+        return CliResult(code, out, err)
 
     return run
 
@@ -70,5 +51,5 @@ async def ask(served: Served, capsys: pytest.CaptureFixture[str]) -> Ask:  # noq
 @pytest.fixture
 def experiment(tmp_path: Path) -> str:
     file = tmp_path / "experiment.yaml"
-    file.write_text(EXPERIMENT)
+    file.write_text(LATENCY_EXPERIMENT)
     return str(file)

@@ -13,11 +13,11 @@ from raftchaos import limits
 from raftchaos.cli.main import main, with_peer
 from raftchaos.core import commands
 from raftchaos.model.api.faults import SeenFault
+from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
 from tests.unit.api.fake_peer import TERM, Served, TaskDriver
-from tests.unit.cli.conftest import EXPERIMENT, Ask
 
 
-async def test_a_hint_leads_to_the_peer_that_was_asked(served: Served, ask: Ask) -> None:
+async def test_a_hint_leads_to_the_peer_that_was_asked(served: Served, ask: AsyncCliRunner) -> None:
     done = await ask("node", "show", "none")
     peers = f"--peer http://{','.join(served.addresses)}"
     assert done.err.endswith(f"; to see the nodes: `raftchaos node list {peers}`\n")
@@ -31,7 +31,7 @@ def test_a_hint_names_the_peer_before_it_redirects() -> None:
     assert with_peer("\\`raftchaos halt\\`", "b:1") == "\\`raftchaos halt\\`", "in Markdown that is no command"
 
 
-async def test_a_fault_is_put_on_as_a_task_and_taken_back(served: Served, ask: Ask) -> None:
+async def test_a_fault_is_put_on_as_a_task_and_taken_back(served: Served, ask: AsyncCliRunner) -> None:
     settings = ["--set", "latencyMs=250", "--set", "proxy=payments", "--set", "pulse.activeSeconds=5"]
     settings += ["--set", "pulse.dormantSeconds=2", "--duration", "30"]
     done = await ask("fault", "inject", "latency", "--node", "node-2", *settings, "-o", "json")
@@ -50,13 +50,13 @@ async def test_a_fault_is_put_on_as_a_task_and_taken_back(served: Served, ask: A
 
 
 @pytest.mark.parametrize("setting", ["latencyMs", "=5", "pulse..x=1"])
-async def test_a_setting_that_is_none(served: Served, ask: Ask, setting: str) -> None:
+async def test_a_setting_that_is_none(served: Served, ask: AsyncCliRunner, setting: str) -> None:
     done = await ask("fault", "inject", "latency", "--node", "node-2", "--set", setting)
     assert done.code == 2
     assert "expected NAME=VALUE" in done.err
 
 
-async def test_a_parameter_that_is_none_is_refused_with_where_to_look(served: Served, ask: Ask) -> None:
+async def test_a_parameter_that_is_none_is_refused_with_where_to_look(served: Served, ask: AsyncCliRunner) -> None:
     done = await ask("fault", "inject", "latency", "--node", "node-2", "--set", "latncyMs=5")
     assert done.code == 2
     assert "did you mean latencyMs?" in done.err
@@ -64,12 +64,12 @@ async def test_a_parameter_that_is_none_is_refused_with_where_to_look(served: Se
     assert not served.peers[0].state.tasks
 
 
-async def test_a_problem_of_typed_words_is_told_in_these_words(served: Served, ask: Ask) -> None:
+async def test_a_problem_of_typed_words_is_told_in_these_words(served: Served, ask: AsyncCliRunner) -> None:
     done = await ask("fault", "inject", "latency", "--node", "node-2", "--set", "latencyMs=fast")
     assert done.err.startswith('error: latencyMs: found the text "fast", expected a number; ')
 
 
-async def test_a_fault_by_hand_is_looked_at_before_it_is_put_on(served: Served, ask: Ask) -> None:
+async def test_a_fault_by_hand_is_looked_at_before_it_is_put_on(served: Served, ask: AsyncCliRunner) -> None:
     unnamed = await ask("fault", "inject", "latency", "--dry-run")
     assert (unnamed.code, "expected one or more of node-1, node-2, node-3" in unnamed.err) == (2, True)
     done = await ask("fault", "inject", "latency", "--node", "node-2", "--dry-run")
@@ -77,7 +77,7 @@ async def test_a_fault_by_hand_is_looked_at_before_it_is_put_on(served: Served, 
     assert not served.peers[0].state.tasks
 
 
-async def test_what_is_on_is_listed_with_what_differs(served: Served, ask: Ask) -> None:
+async def test_what_is_on_is_listed_with_what_differs(served: Served, ask: AsyncCliRunner) -> None:
     for number, peer in enumerate(served.peers):  # a registered address has no port of the test
         served.log.append(commands.RegisterNode(peer.name, 2, "d" * 32, "h:1", served.addresses[number]))
     assert (await ask("fault", "list")).out == "no active faults\n"
@@ -97,7 +97,7 @@ async def test_what_is_on_is_listed_with_what_differs(served: Served, ask: Ask) 
     assert (await ask("fault", "list", "--node", "nobody")).code == 2
 
 
-async def test_a_node_that_is_silent_is_not_taken_for_one_without_faults(served: Served, ask: Ask) -> None:
+async def test_a_node_that_is_silent_is_not_taken_for_one_without_faults(served: Served, ask: AsyncCliRunner) -> None:
     for number, peer in enumerate(served.peers):
         address = served.addresses[number] if number != 1 else "127.0.0.1:1"
         served.log.append(commands.RegisterNode(peer.name, 2, "d" * 32, "h:1", address))
@@ -109,11 +109,13 @@ async def test_a_node_that_is_silent_is_not_taken_for_one_without_faults(served:
 @pytest.fixture
 def nightly(tmp_path: Path) -> str:
     file = tmp_path / "nightly.yaml"
-    file.write_text(f'{EXPERIMENT}  schedule: "0 2 * * *"\n')
+    file.write_text(f'{LATENCY_EXPERIMENT}  schedule: "0 2 * * *"\n')
     return str(file)
 
 
-async def test_a_schedule_is_shown_with_the_verdicts_of_its_tasks(served: Served, ask: Ask, nightly: str) -> None:
+async def test_a_schedule_is_shown_with_the_verdicts_of_its_tasks(
+    served: Served, ask: AsyncCliRunner, nightly: str
+) -> None:
     assert (await ask("run", nightly)).code == 0
     orchestration = served.peers[0].state.schedules["slow-payments"].orchestration
     due = served.peers[0].state.schedules["slow-payments"].next_ms
@@ -132,7 +134,7 @@ async def test_a_schedule_is_shown_with_the_verdicts_of_its_tasks(served: Served
     assert "(UTC), skipped while its last task runs" in shown.out
 
 
-async def test_status(served: Served, ask: Ask) -> None:
+async def test_status(served: Served, ask: AsyncCliRunner) -> None:
     done = await ask("status")
     assert done.code == 0, done.err
     for word in (served.peers[0].cluster, "node-1 in term 3", "3 of 3 voters", "leader", "payments"):
@@ -142,7 +144,7 @@ async def test_status(served: Served, ask: Ask) -> None:
     assert [node["name"] for node in data["nodeList"]] == ["node-1", "node-2", "node-3"]
 
 
-async def test_without_a_quorum_reads_answer_and_writes_say_who_is_missing(served: Served, ask: Ask) -> None:
+async def test_without_a_quorum_reads_answer_and_writes_say_who_is_missing(served: Served, ask: AsyncCliRunner) -> None:
     for peer in served.peers:
         peer.quorum = False
     done = await ask("status")
@@ -159,7 +161,7 @@ async def test_without_a_quorum_reads_answer_and_writes_say_who_is_missing(serve
     assert "no quorum" in done.out
 
 
-async def test_nodes(ask: Ask) -> None:
+async def test_nodes(ask: AsyncCliRunner) -> None:
     listed = await ask("node", "list")
     assert "node-3" in listed.out
     assert not listed.err
@@ -177,7 +179,7 @@ async def test_nodes(ask: Ask) -> None:
     assert "node-9" in missing.err
 
 
-async def test_proxies(ask: Ask) -> None:
+async def test_proxies(ask: AsyncCliRunner) -> None:
     added = await ask("proxy", "add", "web", "127.0.0.1:9101", "127.0.0.1:9001")
     assert added.code == 0, added.err
     assert "127.0.0.1:9101" in (await ask("proxy", "list")).out
@@ -188,7 +190,7 @@ async def test_proxies(ask: Ask) -> None:
     assert (await ask("proxy", "remove", "web")).code == 2
 
 
-async def test_halt_and_resume(ask: Ask, experiment: str) -> None:
+async def test_halt_and_resume(ask: AsyncCliRunner, experiment: str) -> None:
     assert (await ask("halt", "--reason", "customers [all] complain")).code == 0
     status = await ask("status")
     assert "customers [all] complain" in status.out
@@ -199,14 +201,14 @@ async def test_halt_and_resume(ask: Ask, experiment: str) -> None:
     assert (await ask("run", experiment)).code == 0
 
 
-async def test_as_many_tasks_can_be_listed_as_a_peer_gives(ask: Ask) -> None:
+async def test_as_many_tasks_can_be_listed_as_a_peer_gives(ask: AsyncCliRunner) -> None:
     assert (await ask("task", "list", "--limit", str(limits.PAGE))).code == 0
     assert (await ask("task", "list", "--limit", str(limits.PAGE + 1))).code == 2
 
 
 async def test_tab_completes_what_the_peer_knows(
     served: Served,
-    ask: Ask,
+    ask: AsyncCliRunner,
     experiment: str,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],

@@ -10,7 +10,7 @@ import pytest
 from raftchaos.cli.error_text import complete_hint, format_error
 from raftchaos.errors import NotFound, Refused, UsageError, error_of_problem
 from raftchaos.hints import DidYouMean, Hint, InspectWith, RunCommand, ValidChoices, decode_hint
-from tests.unit.cli.conftest import Done
+from tests.support.cli import CliResult
 
 LINES: list[tuple[Hint, str]] = [
     ("", "it failed"),
@@ -57,7 +57,7 @@ def test_help_is_offered_only_in_place_of_a_specific_hint() -> None:
     assert complete_hint(NotFound("missing", hint="create it"), ["run"], "raftchaos run") == "create it"
 
 
-def test_json_output_has_the_code_and_the_facts(raftchaos: Callable[..., Done]) -> None:
+def test_json_output_has_the_code_and_the_facts(raftchaos: Callable[..., CliResult]) -> None:
     problem = json.loads(raftchaos("status", "--peeer", "a:1", "-o", "json").out)
     assert problem["hintDetails"] == {
         "code": "did-you-mean",

@@ -11,7 +11,7 @@ from raftchaos.cli import exec as program
 from raftchaos.core.service_records import ProxyRecord
 from raftchaos.model.api.faults import ProxyView
 from raftchaos.subprocesses import elsewhere
-from tests.unit.cli.conftest import Done
+from tests.support.cli import CliResult
 
 
 def proxy(listen: str, upstream: str, own: str = "") -> ProxyView:
@@ -32,7 +32,7 @@ def proxy(listen: str, upstream: str, own: str = "") -> ProxyView:
     ],
 )
 def test_hosts_are_found_at(
-    raftchaos: Callable[..., Done],
+    raftchaos: Callable[..., CliResult],
     monkeypatch: pytest.MonkeyPatch,
     listen: str,
     upstream: str,
@@ -48,7 +48,7 @@ def test_hosts_are_found_at(
 
 
 def test_all_ports_of_a_host_are_at_one_address(
-    raftchaos: Callable[..., Done], monkeypatch: pytest.MonkeyPatch
+    raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     become: list[object] = []
     monkeypatch.setattr(elsewhere, "become", lambda *given: become.extend(given))
@@ -63,7 +63,7 @@ def test_all_ports_of_a_host_are_at_one_address(
 
 
 def test_no_host_is_found_where_a_stranger_says(
-    raftchaos: Callable[..., Done], monkeypatch: pytest.MonkeyPatch
+    raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     become: list[object] = []
     monkeypatch.setattr(elsewhere, "become", lambda *given: become.extend(given))

@@ -21,7 +21,7 @@ from raftchaos.files import open_lock
 from raftchaos.first_steps import peer
 from raftchaos.first_steps.dependencies import Socket
 from raftchaos.subprocesses.launch import free_port
-from tests.unit.cli.conftest import Done
+from tests.support.cli import CliResult
 
 GIVEN = ("--service", "127.0.0.1:1", "--depends-on", "127.0.0.1:2", "--below-ms", "500")
 
@@ -45,14 +45,14 @@ class Terminal(io.StringIO):
 
 
 def test_without_a_terminal_every_missing_option_is_named(
-    raftchaos: Callable[..., Done], monkeypatch: pytest.MonkeyPatch
+    raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO())
     done = raftchaos("init", "--below-ms", "5")
     assert (done.code, "to ask for --service, --depends-on;" in done.err) == (2, True), done.err
 
 
-def test_what_is_written_can_be_used_and_is_not_replaced(raftchaos: Callable[..., Done], tmp_path: Path) -> None:
+def test_what_is_written_can_be_used_and_is_not_replaced(raftchaos: Callable[..., CliResult], tmp_path: Path) -> None:
     done = raftchaos("init", *GIVEN, "-o", "json")
     assert done.code == 0, done.err
     assert "the service is not healthy" in done.err
@@ -80,7 +80,7 @@ def test_what_is_written_can_be_used_and_is_not_replaced(raftchaos: Callable[...
     ],
 )
 def test_one_wrong_value_is_one_line_and_the_command_to_repeat(
-    raftchaos: Callable[..., Done], field: str, written: str, told: str
+    raftchaos: Callable[..., CliResult], field: str, written: str, told: str
 ) -> None:
     step = {"name": "slow", "scenario": "latency", "durationSeconds": 3, "parameters": {"latencyMs": 1}}
     text = re.sub(f'"{field}": [^,}}]+', f'"{field}": "{written}"', json.dumps({"steps": [step]}))
@@ -119,7 +119,7 @@ AGAIN = f"raftchaos run {SLOW}"
     ],
 )
 def test_a_mistake_is_one_sentence_that_ends_in_the_command_to_type(
-    raftchaos: Callable[..., Done], words: str, edit: tuple[str, str] | None, found: str, command: str
+    raftchaos: Callable[..., CliResult], words: str, edit: tuple[str, str] | None, found: str, command: str
 ) -> None:
     assert raftchaos("init", *GIVEN).code == 0
     if edit:
@@ -131,7 +131,7 @@ def test_a_mistake_is_one_sentence_that_ends_in_the_command_to_type(
 
 
 def test_the_peer_to_start_is_that_of_the_project(
-    raftchaos: Callable[..., Done], monkeypatch: pytest.MonkeyPatch
+    raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("raftchaos.client.ways.peers_here", list)  # those of other tests
     assert raftchaos("status", "--peer", "127.0.0.1:1").err.endswith("`raftchaos peer`\n")
@@ -139,7 +139,7 @@ def test_the_peer_to_start_is_that_of_the_project(
     assert raftchaos("status", "--peer", "127.0.0.1:1").err.endswith("`raftchaos peer --config chaos/peer.yaml`\n")
 
 
-def test_several_problems_keep_a_line_each(raftchaos: Callable[..., Done]) -> None:
+def test_several_problems_keep_a_line_each(raftchaos: Callable[..., CliResult]) -> None:
     assert raftchaos("init", *GIVEN).code == 0
     Path(SLOW).write_text(Path(SLOW).read_text().replace(": 200\n", ": 200ms\n").replace(": 30\n", ": 30s\n"))
     head, *problems, hint = raftchaos("run", SLOW).err.splitlines()
@@ -147,7 +147,7 @@ def test_several_problems_keep_a_line_each(raftchaos: Callable[..., Done]) -> No
     assert hint == f"hint: correct the file, then run it again: `{AGAIN}`"
 
 
-def test_a_further_dependency_leaves_the_peer_as_it_is(raftchaos: Callable[..., Done]) -> None:
+def test_a_further_dependency_leaves_the_peer_as_it_is(raftchaos: Callable[..., CliResult]) -> None:
     assert raftchaos("init", *GIVEN).code == 0
     file = Path("chaos/peer.yaml")
     file.write_text(file.read_text().replace("10002", "10077") + "listen: 127.0.0.1:7999\n")
@@ -158,7 +158,7 @@ def test_a_further_dependency_leaves_the_peer_as_it_is(raftchaos: Callable[..., 
     assert config["listen"] == "127.0.0.1:7999"
 
 
-def test_a_peer_that_runs_is_to_be_restarted(raftchaos: Callable[..., Done]) -> None:
+def test_a_peer_that_runs_is_to_be_restarted(raftchaos: Callable[..., CliResult]) -> None:
     assert raftchaos("init", *GIVEN).code == 0
     data = peer_settings({}, read_config(Path("chaos/peer.yaml"))).data_dir
     (data / "raft").mkdir(parents=True)
@@ -169,14 +169,16 @@ def test_a_peer_that_runs_is_to_be_restarted(raftchaos: Callable[..., Done]) -> 
     assert (done.code, "1. Restart the peer" in done.out) == (0, True), done
 
 
-def test_a_proxy_that_others_may_reach_is_told(raftchaos: Callable[..., Done]) -> None:
+def test_a_proxy_that_others_may_reach_is_told(raftchaos: Callable[..., CliResult]) -> None:
     Path("chaos").mkdir()
     proxy = '{name: cache, listen: "0.0.0.0:10002", upstream: "127.0.0.1:2"}'
     Path("chaos/peer.yaml").write_text(f"proxies: [{proxy}]\n")
     assert "anyone who can connect to 0.0.0.0:10002" in raftchaos("init", *GIVEN, "--force").err
 
 
-def test_ports_that_others_have_are_left_to_them(raftchaos: Callable[..., Done], quiet_machine: list[Socket]) -> None:
+def test_ports_that_others_have_are_left_to_them(
+    raftchaos: Callable[..., CliResult], quiet_machine: list[Socket]
+) -> None:
     quiet_machine += [Socket(("::", port), None, None) for port in (7481, 7483, 10002)]
     assert raftchaos("init", *GIVEN).code == 0
     config = read_config(Path("chaos/peer.yaml"))
@@ -186,7 +188,7 @@ def test_ports_that_others_have_are_left_to_them(raftchaos: Callable[..., Done],
 
 @pytest.mark.parametrize("connected", [True, False])
 def test_the_questions(
-    raftchaos: Callable[..., Done], monkeypatch: pytest.MonkeyPatch, quiet_machine: list[Socket], connected: bool
+    raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch, quiet_machine: list[Socket], connected: bool
 ) -> None:
     if connected:
         quiet_machine += [Socket(("127.0.0.1", 6379), None, None)]
@@ -206,7 +208,7 @@ def test_the_questions(
 
 
 def test_a_user_without_a_home_has_the_data_beside_the_config(
-    raftchaos: Callable[..., Done], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """As in many containers."""
 
@@ -224,7 +226,7 @@ def test_a_user_without_a_home_has_the_data_beside_the_config(
     assert (done.code, "set the variable HOME" in done.out) == (5, True), done
 
 
-def test_doctor(raftchaos: Callable[..., Done], tmp_path: Path) -> None:
+def test_doctor(raftchaos: Callable[..., CliResult], tmp_path: Path) -> None:
     config = tmp_path / "peer.yaml"
     config.write_text(f"listen: 127.0.0.1:{free_port()}\nraft-listen: 127.0.0.1:{free_port()}\n")
     done = raftchaos("doctor", "--config", str(config))
@@ -236,7 +238,9 @@ def test_doctor(raftchaos: Callable[..., Done], tmp_path: Path) -> None:
     assert [one["name"] for one in told["checks"] if one["state"] == "failed"] == ["peer 127.0.0.1:1"]
 
 
-def test_a_search_is_offered_where_it_makes_sense_and_written_when_asked_for(raftchaos: Callable[..., Done]) -> None:
+def test_a_search_is_offered_where_it_makes_sense_and_written_when_asked_for(
+    raftchaos: Callable[..., CliResult],
+) -> None:
     few = ["--service", "http://127.0.0.1:1/cart?a=b", *GIVEN[4:], "--depends-on", "prices=127.0.0.1:2"]
     few += ["--depends-on", "127.0.0.1:6379"]
     assert "--weak-spots" not in raftchaos("init", *few).out

@@ -11,9 +11,9 @@ import pytest
 
 from raftchaos.cli.main import main
 from raftchaos.config import peer_settings
-from tests.unit.cli.conftest import Done
+from tests.support.cli import CliResult
 
-Command = Callable[..., Done]
+Command = Callable[..., CliResult]
 
 
 def test_a_user_without_a_home_is_told_what_to_set(raftchaos: Command, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,12 +13,12 @@ import pytest
 from junitparser import JUnitXml
 
 from raftchaos.client import Client
+from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
 from tests.unit.api.fake_peer import Served, TaskDriver
-from tests.unit.cli.conftest import EXPERIMENT, Ask
 from tests.waiting import until
 
 
-async def test_a_dry_run_submits_nothing(served: Served, ask: Ask, experiment: str) -> None:
+async def test_a_dry_run_submits_nothing(served: Served, ask: AsyncCliRunner, experiment: str) -> None:
     done = await ask("run", experiment, "--dry-run")
     assert done.code == 0, done.err
     assert "node-1, node-2" in done.out
@@ -28,15 +28,15 @@ async def test_a_dry_run_submits_nothing(served: Served, ask: Ask, experiment: s
     assert not served.peers[0].state.tasks
 
 
-async def test_a_dry_run_of_what_would_be_refused(ask: Ask, tmp_path: Path) -> None:
+async def test_a_dry_run_of_what_would_be_refused(ask: AsyncCliRunner, tmp_path: Path) -> None:
     file = tmp_path / "nobody.yaml"
-    file.write_text(EXPERIMENT.replace("node-1, node-2", "node-9"))
+    file.write_text(LATENCY_EXPERIMENT.replace("node-1, node-2", "node-9"))
     done = await ask("run", str(file), "--dry-run")
     assert done.code == 5
     assert "node-9" in done.out
 
 
-async def test_run_wait_follows_the_task_to_its_verdict(served: Served, ask: Ask, experiment: str) -> None:
+async def test_run_wait_follows_the_task_to_its_verdict(served: Served, ask: AsyncCliRunner, experiment: str) -> None:
     waiting = asyncio.create_task(ask("run", experiment, "--wait", "--keep-running", "-o", "json"))
     state = served.peers[0]
     await until(lambda: state.state.tasks)
@@ -56,7 +56,7 @@ async def test_run_wait_follows_the_task_to_its_verdict(served: Served, ask: Ask
     assert task["id"] in (await ask("task", "list")).out
 
 
-async def test_waiting_has_an_end_and_the_task_goes_on(ask: Ask, experiment: str) -> None:
+async def test_waiting_has_an_end_and_the_task_goes_on(ask: AsyncCliRunner, experiment: str) -> None:
     done = await ask("run", experiment, "--wait", "--keep-running", "--timeout", "0.2", "-o", "json")
     assert done.code == 4
     assert "task cancel" in done.err
@@ -64,9 +64,11 @@ async def test_waiting_has_an_end_and_the_task_goes_on(ask: Ask, experiment: str
     assert json.loads((await ask("task", "show", task, "-o", "json")).out)["id"] == task
 
 
-async def test_a_wait_for_several_tasks_names_those_that_were_not_waited_for(ask: Ask, tmp_path: Path) -> None:
+async def test_a_wait_for_several_tasks_names_those_that_were_not_waited_for(
+    ask: AsyncCliRunner, tmp_path: Path
+) -> None:
     file = tmp_path / "two.yaml"
-    file.write_text(EXPERIMENT + "---\n" + EXPERIMENT.replace("slow-payments", "slower-payments"))
+    file.write_text(LATENCY_EXPERIMENT + "---\n" + LATENCY_EXPERIMENT.replace("slow-payments", "slower-payments"))
     done = await ask("run", str(file), "--together", "--wait", "--keep-running", "--timeout", "0.2", "-o", "json")
     assert done.code == 4
     problem = json.loads(done.out)
@@ -77,7 +79,7 @@ async def test_a_wait_for_several_tasks_names_those_that_were_not_waited_for(ask
 
 async def test_a_wait_whose_peers_are_gone_says_that_the_task_goes_on(
     served: Served,
-    ask: Ask,
+    ask: AsyncCliRunner,
     experiment: str,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -123,7 +125,7 @@ async def test_ctrl_c_ends_the_wait_and_says_how_to_end_the_task(served: Served,
     assert task in served.peers[0].state.tasks
 
 
-async def test_pause_resume_and_cancel(ask: Ask, served: Served, experiment: str) -> None:
+async def test_pause_resume_and_cancel(ask: AsyncCliRunner, served: Served, experiment: str) -> None:
     assert (await ask("run", experiment)).code == 0
     task = next(iter(served.peers[0].state.tasks))
     TaskDriver(served.log, task).plan("node-1")
@@ -137,7 +139,7 @@ async def test_pause_resume_and_cancel(ask: Ask, served: Served, experiment: str
 
 async def test_watch_writes_events_as_they_come(
     served: Served,
-    ask: Ask,
+    ask: AsyncCliRunner,
     experiment: str,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -165,12 +167,12 @@ async def test_watch_writes_events_as_they_come(
 
 
 async def test_several_run_one_after_another_and_end_in_one_table_and_one_report(
-    served: Served, ask: Ask, tmp_path: Path
+    served: Served, ask: AsyncCliRunner, tmp_path: Path
 ) -> None:
     (tmp_path / "peer.yaml").write_text("name: shop\n")
     touches = {"slow-payments": 3, "slower-payments": 0}
     for name in touches:
-        (tmp_path / f"{name}.yaml").write_text(EXPERIMENT.replace("slow-payments", name))
+        (tmp_path / f"{name}.yaml").write_text(LATENCY_EXPERIMENT.replace("slow-payments", name))
     reports = tmp_path / "report.xml"
     waiting = asyncio.create_task(ask("run", str(tmp_path), "--report", str(reports)))
 
@@ -198,9 +200,9 @@ async def test_several_run_one_after_another_and_end_in_one_table_and_one_report
     assert (refused.code, "JUnit (.xml) can hold all" in refused.err) == (2, True)
 
 
-async def test_two_orchestrations_together(served: Served, ask: Ask, tmp_path: Path) -> None:
+async def test_two_orchestrations_together(served: Served, ask: AsyncCliRunner, tmp_path: Path) -> None:
     file = tmp_path / "two.yaml"
-    file.write_text(EXPERIMENT + "---\n" + EXPERIMENT.replace("slow-payments", "slower-payments"))
+    file.write_text(LATENCY_EXPERIMENT + "---\n" + LATENCY_EXPERIMENT.replace("slow-payments", "slower-payments"))
     done = await ask("run", str(file), "--together", "-o", "json")
     assert done.code == 0, done.err
     assert len(json.loads(done.out)["tasks"]) == 2
@@ -208,11 +210,11 @@ async def test_two_orchestrations_together(served: Served, ask: Ask, tmp_path: P
 
 
 async def test_run_wait_leaves_nothing_behind_if_only_a_part_is_accepted(
-    served: Served, ask: Ask, tmp_path: Path
+    served: Served, ask: AsyncCliRunner, tmp_path: Path
 ) -> None:
     file = tmp_path / "two.yaml"
-    refused = EXPERIMENT.replace("slow-payments", "slower-payments").replace("node-1, node-2", "node-9")
-    file.write_text(f"{EXPERIMENT}---\n{refused}")
+    refused = LATENCY_EXPERIMENT.replace("slow-payments", "slower-payments").replace("node-1, node-2", "node-9")
+    file.write_text(f"{LATENCY_EXPERIMENT}---\n{refused}")
     waiting = asyncio.create_task(ask("run", str(file), "--wait", "--together"))
     state = served.peers[0]
     await until(lambda: any(task.status == "reverting" for task in state.state.tasks.values()))
@@ -224,10 +226,10 @@ async def test_run_wait_leaves_nothing_behind_if_only_a_part_is_accepted(
 
 
 async def test_who_waits_for_a_schedule_is_told_that_it_does_not_run_now(
-    served: Served, ask: Ask, tmp_path: Path
+    served: Served, ask: AsyncCliRunner, tmp_path: Path
 ) -> None:
     file = tmp_path / "nightly.yaml"
-    file.write_text(f"{EXPERIMENT}  schedule: 0 2 * * *\n")
+    file.write_text(f"{LATENCY_EXPERIMENT}  schedule: 0 2 * * *\n")
     done = await ask("run", str(file), "--wait")
     assert (done.code, "raftchaos schedule trigger slow-payments" in done.err) == (2, True)
     assert not served.peers[0].state.schedules
@@ -235,7 +237,7 @@ async def test_who_waits_for_a_schedule_is_told_that_it_does_not_run_now(
     assert list(served.peers[0].state.schedules) == ["slow-payments"]
 
 
-async def test_a_file_of_scenarios_alone_runs_nothing(ask: Ask, tmp_path: Path) -> None:
+async def test_a_file_of_scenarios_alone_runs_nothing(ask: AsyncCliRunner, tmp_path: Path) -> None:
     file = tmp_path / "scenarios.yaml"
     file.write_text(
         "apiVersion: raftchaos.io/v1\nkind: ChaosScenario\nmetadata: {name: slow}\n"
@@ -248,7 +250,7 @@ async def test_a_file_of_scenarios_alone_runs_nothing(ask: Ask, tmp_path: Path) 
 
 async def test_scenarios_of_another_file_travel_with_the_orchestration(
     served: Served,
-    ask: Ask,
+    ask: AsyncCliRunner,
     tmp_path: Path,
 ) -> None:
     scenarios, experiment = tmp_path / "scenarios.yaml", tmp_path / "experiment.yaml"
@@ -256,13 +258,13 @@ async def test_scenarios_of_another_file_travel_with_the_orchestration(
         "apiVersion: raftchaos.io/v1\nkind: ChaosScenario\nmetadata: {name: treacle}\n"
         "spec: {faults: [{type: latency, parameters: {latencyMs: 321}}]}\n"
     )
-    experiment.write_text(EXPERIMENT.replace("scenario: latency", "scenario: treacle"))
+    experiment.write_text(LATENCY_EXPERIMENT.replace("scenario: latency", "scenario: treacle"))
     assert (await ask("run", str(experiment), str(scenarios))).code == 0
     (task,) = served.peers[0].state.tasks.values()
     assert task.orchestration.steps[0].faults[0].parameters["latencyMs"] == 321
 
 
-async def test_a_task_is_found_by_the_beginning_of_its_id(served: Served, ask: Ask, experiment: str) -> None:
+async def test_a_task_is_found_by_the_beginning_of_its_id(served: Served, ask: AsyncCliRunner, experiment: str) -> None:
     first, second = [json.loads((await ask("run", experiment, "-o", "json")).out)["tasks"][0]["id"] for _ in range(2)]
     several = await ask("task", "cancel", "slow-")
     assert (several.code, "found 2 tasks that begin with 'slow-'" in several.err) == (2, True)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.cli.conftest import Done
+from tests.support.cli import CliResult
 
 PODS = """\
 apiVersion: chaos-mesh.org/v1alpha1
@@ -19,7 +19,7 @@ spec: {action: pod-kill, mode: one, selector: {labelSelectors: {app: web}}, dura
 
 @pytest.mark.parametrize(("extra", "code"), [("", 0), ("  remoteThing: 1\n", 4)])
 def test_the_exit_code_says_whether_anything_was_lost(
-    raftchaos: Callable[..., Done], tmp_path: Path, extra: str, code: int
+    raftchaos: Callable[..., CliResult], tmp_path: Path, extra: str, code: int
 ) -> None:
     file = tmp_path / "kills.yaml"
     file.write_text(PODS.replace("}}, duration", "}}, " + (extra.strip() + ", " if extra else "") + "duration"))
@@ -29,7 +29,9 @@ def test_the_exit_code_says_whether_anything_was_lost(
     assert ("remoteThing" in done.err) == bool(extra)
 
 
-def test_a_file_that_is_no_experiment_does_not_keep_others_back(raftchaos: Callable[..., Done], tmp_path: Path) -> None:
+def test_a_file_that_is_no_experiment_does_not_keep_others_back(
+    raftchaos: Callable[..., CliResult], tmp_path: Path
+) -> None:
     (tmp_path / "kills.yaml").write_text(PODS)
     (tmp_path / "service.yaml").write_text("apiVersion: v1\nkind: Service\nmetadata: {name: web}\n")
     done = raftchaos("import", *map(str, sorted(tmp_path.iterdir())))
@@ -50,7 +52,7 @@ def test_a_file_that_is_no_experiment_does_not_keep_others_back(raftchaos: Calla
     ],
 )
 def test_an_unsupported_format_is_refused_with_a_link_to_the_equivalents(
-    raftchaos: Callable[..., Done], tmp_path: Path, command: str, tool: str, text: str
+    raftchaos: Callable[..., CliResult], tmp_path: Path, command: str, tool: str, text: str
 ) -> None:
     file = tmp_path / "foreign.yaml"
     file.write_text(text)
@@ -61,7 +63,7 @@ def test_an_unsupported_format_is_refused_with_a_link_to_the_equivalents(
     assert "docs/migrating.md" in message
 
 
-def test_an_unsupported_document_among_others_is_reported(raftchaos: Callable[..., Done], tmp_path: Path) -> None:
+def test_an_unsupported_document_among_others_is_reported(raftchaos: Callable[..., CliResult], tmp_path: Path) -> None:
     file = tmp_path / "mixed.yaml"
     file.write_text(f"{PODS}---\napiVersion: litmuschaos.io/v1alpha1\nkind: ChaosEngine\n")
     result = raftchaos("import", str(file))

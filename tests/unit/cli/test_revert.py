@@ -11,11 +11,11 @@ import pytest
 
 from raftchaos.faults import by_hand
 from raftchaos.faults.undo_journal import UndoJournal
-from tests.unit.cli.conftest import Done
+from tests.support.cli import CliResult
 from tests.unit.faults.proxy_stub import ProxyThread
 
 RUN = "t/1/0/a/1"
-Command = Callable[..., Done]
+Command = Callable[..., CliResult]
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ import pytest
 
 from raftchaos import scenarios
 from raftchaos.model.loading import load_documents
-from tests.unit.cli.conftest import EXPERIMENT, Ask, Done
+from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner, CliResult
 
 
 def _write(file: str | Path, text: str) -> str:
@@ -26,34 +26,38 @@ def test_built_in_scenarios_ask_a_question_and_have_a_steady_state(name: str) ->
     assert document.data["spec"]["steadyState"]
 
 
-def test_list_has_every_built_in_scenario(raftchaos: Callable[..., Done]) -> None:
+def test_list_has_every_built_in_scenario(raftchaos: Callable[..., CliResult]) -> None:
     assert json.loads(raftchaos("scenario", "list", "-o", "json").out) == {"builtIn": scenarios.questions()}
     assert "flapping" in raftchaos("scenario", "list").out
 
 
-def test_show_prints_the_file_or_its_documents(raftchaos: Callable[..., Done]) -> None:
+def test_show_prints_the_file_or_its_documents(raftchaos: Callable[..., CliResult]) -> None:
     assert raftchaos("scenario", "show", "flapping").out == scenarios.text("flapping")
     [document] = json.loads(raftchaos("scenario", "show", "flapping", "-o", "json").out)
     assert document["metadata"]["name"] == "flapping"
 
 
-def test_show_rejects_an_unknown_name(raftchaos: Callable[..., Done]) -> None:
+def test_show_rejects_an_unknown_name(raftchaos: Callable[..., CliResult]) -> None:
     result = raftchaos("scenario", "show", "missing", "-o", "json")
     assert result.code == 2
     assert json.loads(result.out)["code"] == "not-found"
 
 
-def test_without_a_cluster_a_wrong_name_is_still_a_wrong_name(raftchaos: Callable[..., Done], tmp_path: Path) -> None:
-    file = _write(tmp_path / "experiment.yaml", EXPERIMENT.replace("latency", "bad-day"))
+def test_without_a_cluster_a_wrong_name_is_still_a_wrong_name(
+    raftchaos: Callable[..., CliResult], tmp_path: Path
+) -> None:
+    file = _write(tmp_path / "experiment.yaml", LATENCY_EXPERIMENT.replace("latency", "bad-day"))
     done = raftchaos("run", file, "--peer", "127.0.0.1:9")
     assert done.code == 2
     assert "bad-day" in done.err
 
 
-async def test_an_orchestration_that_is_a_step_of_another_is_not_run_by_itself(ask: Ask, tmp_path: Path) -> None:
-    nested = EXPERIMENT.replace("slow-payments", "week").partition("  steps:")[0]
+async def test_an_orchestration_that_is_a_step_of_another_is_not_run_by_itself(
+    ask: AsyncCliRunner, tmp_path: Path
+) -> None:
+    nested = LATENCY_EXPERIMENT.replace("slow-payments", "week").partition("  steps:")[0]
     nested += "  steps: [{name: monday, orchestration: slow-payments}]\n"
-    inner = EXPERIMENT.replace("  targetNodes: {names: [node-1, node-2]}\n", "")
+    inner = LATENCY_EXPERIMENT.replace("  targetNodes: {names: [node-1, node-2]}\n", "")
     own = _write(tmp_path / "own.yaml", f"{nested}---\n{inner}")
     [preview] = json.loads((await ask("run", own, "--dry-run", "-o", "json")).out)["previews"]
     assert preview["name"] == "week"

@@ -12,9 +12,9 @@ from raftchaos.core.wording.mishaps import pods_away
 from raftchaos.model.nodes import NodeStatus
 from raftchaos.model.pod_probes import SPARED, PodProbe
 from raftchaos.model.resolved import Pod, ResolvedFault
+from tests.support.search_cluster import SearchCluster, search_experiment
 from tests.unit.core.core_checks import active_run
 from tests.unit.core.core_world import START_MS, World, orchestration, step
-from tests.unit.core.test_searching import Shop, search
 
 LOAD = ResolvedFault("cpu_load", {})
 
@@ -116,9 +116,9 @@ def test_faults_of_others_at_the_same_time_also_of_those_that_have_ended() -> No
 
 @pytest.mark.parametrize("look_only", [True, False])
 def test_a_search_that_only_looked_is_not_to_blame(look_only: bool) -> None:
-    shop = Shop().begin(search({"lookOnly": look_only}))
+    shop = SearchCluster().begin(search_experiment({"lookOnly": look_only}))
     shop.find().finish("t")
-    shop.accept("next", search())
+    shop.accept("next", search_experiment())
     assert ("faults of 't'" in said(shop, "next")) != look_only
 
 

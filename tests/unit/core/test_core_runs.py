@@ -9,37 +9,25 @@ import pytest
 from raftchaos import limits
 from raftchaos.core import commands as c
 from raftchaos.model.resolved import ResolvedFault, SafetyLimits, TargetRule
+from tests.support.core_tasks import plan_first_run, start_run
 from tests.unit.core.core_checks import active_run, refused
 from tests.unit.core.core_world import World, orchestration, step
 
 # ---- start
 
 
-def planned(world: World, mode: str = "parallel", task: str = "t", **changes: Any) -> str:
-    """Submits a task and plans its first runs; the id of the first one."""
-    world.accept(task, orchestration(mode, **changes))
-    world.plan()
-    return str(world.state.runs_of(task)[0].id)
-
-
-def start(world: World, run: str, **changes: Any) -> dict[str, Any]:
-    """Asks for a run as n1 does, but for `changes`."""
-    values: dict[str, Any] = {"node": "n1", "incarnation": 1, "directory": "dir-n1", "targets": ["proxy:web"]}
-    return world.do(c.StartRun(run, **{**values, **changes}))
-
-
 def test_a_run_is_granted_once() -> None:
     world = World(1)
-    run = planned(world)
-    assert start(world, run)["granted"]
-    refused(start(world, run), "refused", "the run is granted")
+    run = plan_first_run(world)
+    assert start_run(world, run)["granted"]
+    refused(start_run(world, run), "refused", "the run is granted")
 
 
 def test_a_node_that_has_got_an_environment_since_the_submit_takes_only_what_is_meant_for_it() -> None:
     world = World(1)
-    run = planned(world)
+    run = plan_first_run(world)
     world.must(world.registration("n1", incarnation=2, environment="prod"))
-    refused(start(world, run, incarnation=2), "refused", "takes only those for prod")
+    refused(start_run(world, run, incarnation=2), "refused", "takes only those for prod")
 
 
 @pytest.mark.parametrize(
@@ -53,77 +41,77 @@ def test_a_node_that_has_got_an_environment_since_the_submit_takes_only_what_is_
 )
 def test_a_run_is_granted_to_the_registered_start_of_its_node(changes: dict[str, Any], words: str) -> None:
     world = World(2)
-    refused(start(world, planned(world), **changes), "refused", words)
+    refused(start_run(world, plan_first_run(world), **changes), "refused", words)
 
 
 def test_a_run_is_granted_to_an_active_undrained_node() -> None:
     world = World(2)
-    run = planned(world)
+    run = plan_first_run(world)
     world.must(c.NodeDegraded(1, "n1", 1, ["late"]))
-    assert refused(start(world, run), "refused", "degraded")["retryable"]
+    assert refused(start_run(world, run), "refused", "degraded")["retryable"]
     world.must(c.NodeDegraded(1, "n1", 1, []))
     world.must(c.DrainNode("n1", True))
-    refused(start(world, run), "refused", "drained")
+    refused(start_run(world, run), "refused", "drained")
     world.must(c.DrainNode("n1", False))
-    assert start(world, run)["granted"]
+    assert start_run(world, run)["granted"]
 
 
 def test_nothing_is_granted_while_halted_paused_or_over() -> None:
     world = World(2)
-    first, second = planned(world, task="a"), planned(world, task="b")
+    first, second = plan_first_run(world, task="a"), plan_first_run(world, task="b")
     world.must(c.PauseTask("a"))
-    refused(start(world, first), "refused", "paused")
+    refused(start_run(world, first), "refused", "paused")
     world.must(c.Halt("h", "", "n1"))
-    refused(start(world, second), "halted")
+    refused(start_run(world, second), "halted")
     world.must(c.Resume(["h"]))
-    refused(start(world, second), "refused", "reverting")
+    refused(start_run(world, second), "refused", "reverting")
     world.settle()
-    refused(start(world, second), "not-found")
+    refused(start_run(world, second), "not-found")
 
 
 def test_a_limit_counts_every_node_that_may_be_under_a_fault() -> None:
     world = World(3)
     one = SafetyLimits(max_nodes=1)
-    limited = planned(world, "sequential", "limited", limits=one)
-    other = planned(world, "leaderAssigned", "other", targets=TargetRule(names=("n2",)))
-    assert start(world, other, node="n2", directory="dir-n2")["granted"]
+    limited = plan_first_run(world, "sequential", "limited", limits=one)
+    other = plan_first_run(world, "leaderAssigned", "other", targets=TargetRule(names=("n2",)))
+    assert start_run(world, other, node="n2", directory="dir-n2")["granted"]
     world.now_ms += 500
-    result = refused(start(world, limited), "refused", "limit: 2 nodes", "limited allows 1")
+    result = refused(start_run(world, limited), "refused", "limit: 2 nodes", "limited allows 1")
     assert result["retryable"]
     assert world.run(limited).asked_ms == world.now_ms
     assert world.run(limited).reason.startswith("limit: ")
     world.must(c.RunFinished(other, "n2", 1, "revertFailed", "stuck"))
-    refused(start(world, limited), "refused", "limit")
+    refused(start_run(world, limited), "refused", "limit")
     world.nodes["n2"].incarnation = 2
     world.must(world.registration("n2", incarnation=2))  # it has reverted everything
-    assert start(world, limited)["granted"]
+    assert start_run(world, limited)["granted"]
     assert world.run(limited).reason == ""
 
 
 def test_the_limit_of_every_running_task_holds() -> None:
     world = World(3)
-    strict = planned(world, "leaderAssigned", "strict", limits=SafetyLimits(max_nodes=1))
-    loose = planned(world, "leaderAssigned", "loose", targets=TargetRule(names=("n2",)))
-    assert start(world, strict)["granted"]
-    refused(start(world, loose, node="n2", directory="dir-n2"), "refused", "the task strict allows 1")
+    strict = plan_first_run(world, "leaderAssigned", "strict", limits=SafetyLimits(max_nodes=1))
+    loose = plan_first_run(world, "leaderAssigned", "loose", targets=TargetRule(names=("n2",)))
+    assert start_run(world, strict)["granted"]
+    refused(start_run(world, loose, node="n2", directory="dir-n2"), "refused", "the task strict allows 1")
 
 
 def test_two_runs_do_not_share_a_target() -> None:
     world = World(1)
-    first, second = planned(world, task="a"), planned(world, task="b")
-    assert start(world, first, targets=["proxy:web", "proxy:api"])["granted"]
-    assert refused(start(world, second), "refused", "overlapping target", "proxy:web")["retryable"]
-    assert start(world, second, targets=["proxy:other"])["granted"]
+    first, second = plan_first_run(world, task="a"), plan_first_run(world, task="b")
+    assert start_run(world, first, targets=["proxy:web", "proxy:api"])["granted"]
+    assert refused(start_run(world, second), "refused", "overlapping target", "proxy:web")["retryable"]
+    assert start_run(world, second, targets=["proxy:other"])["granted"]
 
 
 def test_faults_of_different_types_compose_on_a_target() -> None:
     world = World(1)
     errors = step("one", faults=(ResolvedFault("http_error", {"proxy": ["web"]}),))
-    first, second = planned(world, task="a"), planned(world, task="b", steps=(errors,))
-    assert start(world, first, targets=["proxy:web"])["granted"]
-    assert start(world, second, targets=["proxy:web"])["granted"]
-    third = planned(world, task="c", steps=(errors,))
-    assert refused(start(world, third), "refused", "overlapping target", "proxy:web")["retryable"]
+    first, second = plan_first_run(world, task="a"), plan_first_run(world, task="b", steps=(errors,))
+    assert start_run(world, first, targets=["proxy:web"])["granted"]
+    assert start_run(world, second, targets=["proxy:web"])["granted"]
+    third = plan_first_run(world, task="c", steps=(errors,))
+    assert refused(start_run(world, third), "refused", "overlapping target", "proxy:web")["retryable"]
 
 
 def test_faults_of_one_type_share_a_proxy_if_their_matchers_differ() -> None:
@@ -131,7 +119,7 @@ def test_faults_of_one_type_share_a_proxy_if_their_matchers_differ() -> None:
 
     def asked(task: str, **said: Any) -> dict[str, Any]:
         errors = step("one", faults=(ResolvedFault("http_error", {"proxy": ["web"], **said}),))
-        return start(world, planned(world, task=task, steps=(errors,)))
+        return start_run(world, plan_first_run(world, task=task, steps=(errors,)))
 
     assert asked("a", match={"path": ["/a"], "method": ["GET"]})["granted"]
     assert asked("b", match={"path": ["/b"], "method": ["GET"]})["granted"]
@@ -143,18 +131,18 @@ def test_a_sequential_task_is_on_one_node_even_if_its_runs_were_planned() -> Non
     world = World(2)
     world.accept("t", orchestration("sequential"))
     world.must(c.PlanRuns(1, "t", [("t/1/0/n1/1", 1.0), ("t/1/0/n2/1", 1.0)]))
-    assert start(world, "t/1/0/n1/1")["granted"]
+    assert start_run(world, "t/1/0/n1/1")["granted"]
     other = {"node": "n2", "directory": "dir-n2"}
-    assert refused(start(world, "t/1/0/n2/1", **other), "refused", "sequential")["retryable"]
+    assert refused(start_run(world, "t/1/0/n2/1", **other), "refused", "sequential")["retryable"]
     world.must(c.RunFinished("t/1/0/n1/1", "n1", 1, "succeeded"))
-    assert start(world, "t/1/0/n2/1", **other)["granted"]
+    assert start_run(world, "t/1/0/n2/1", **other)["granted"]
 
 
 def test_a_node_that_cannot_do_it_any_more_is_refused() -> None:
     world = World(1)
-    run = planned(world)
+    run = plan_first_run(world)
     world.must(c.UpdateProxies("n1", 1, []))
-    refused(start(world, run), "refused", "it has no proxy web")
+    refused(start_run(world, run), "refused", "it has no proxy web")
 
 
 # ---- active and finished
@@ -162,9 +150,9 @@ def test_a_node_that_cannot_do_it_any_more_is_refused() -> None:
 
 def test_only_a_granted_run_becomes_active() -> None:
     world = World(1)
-    run = planned(world)
+    run = plan_first_run(world)
     refused(world.do(c.RunActive(run, "n1", 1)), "refused", "not granted to this start")
-    start(world, run)
+    start_run(world, run)
     refused(world.do(c.RunActive(run, "n1", 2)), "refused", "not granted to this start")
     world.must(c.RunActive(run, "n1", 1))
     assert world.do(c.RunActive(run, "n1", 1))["existing"]
@@ -183,7 +171,7 @@ def test_a_run_is_ended_by_its_own_node_only() -> None:
 
 def test_a_planned_run_is_not_finished() -> None:
     world = World(1)
-    refused(world.do(c.RunFinished(planned(world), "n1", 1, "succeeded")), "refused")
+    refused(world.do(c.RunFinished(plan_first_run(world), "n1", 1, "succeeded")), "refused")
 
 
 def test_effects_are_kept_within_their_bounds() -> None:
@@ -207,8 +195,8 @@ def test_a_fault_that_cannot_be_taken_back_ends_its_task_and_goes_on_counting() 
     assert result.status == "revertFailed"
     assert "t/1/0/n1/1" in result.reason
     assert [str(key) for key in world.state.unreverted] == ["t/1/0/n1/1"]
-    again = planned(world, task="u")
-    refused(start(world, again), "refused", "overlapping target")
+    again = plan_first_run(world, task="u")
+    refused(start_run(world, again), "refused", "overlapping target")
     assert world.must(c.RunFinished("t/1/0/n1/1", "n1", 1, "revertFailed"))["existing"]
     assert world.must(c.RunFinished("t/1/0/n1/1", "n1", 1, "succeeded"))["reverted"]
-    assert start(world, again)["granted"]
+    assert start_run(world, again)["granted"]

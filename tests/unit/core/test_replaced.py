@@ -10,9 +10,9 @@ from raftchaos.core import admission, reasons
 from raftchaos.core.commands import ReplacePods, RunFinished
 from raftchaos.model.resolved import SafetyLimits, Stage
 from raftchaos.model.runs import RunStatus
+from tests.support.core_tasks import pod_step
 from tests.unit.core.core_checks import refused
 from tests.unit.core.core_world import BAD, GOOD, World, orchestration, probe, step
-from tests.unit.core.test_pods import pods
 
 
 def target_ends(world: World) -> None:
@@ -61,7 +61,7 @@ def test_room_is_reserved_for_the_runs_on_what_comes_after() -> None:
 
 def test_a_replaced_pod_is_looked_up_before_the_step_goes_on() -> None:
     world = World(3)
-    here, there = pods("one", "n1"), pods("one", "n2")
+    here, there = pod_step("one", "n1"), pod_step("one", "n2")
     world.accept("t", orchestration("parallel", replace(here, retarget=True, duration_seconds=10.0)))
     world.pass_time(4)
     target_ends(world)
@@ -80,14 +80,14 @@ def test_a_replaced_pod_is_looked_up_before_the_step_goes_on() -> None:
 
 def replace_all(world: World, *nodes: str) -> None:
     """The pods of all steps are on these nodes from now on."""
-    found = pods("any", *nodes).pods
+    found = pod_step("any", *nodes).pods
     world.must(ReplacePods(1, "t", [found for _ in world.state.tasks["t"].orchestration.steps], world.now_ms))
 
 
 @pytest.mark.parametrize("mode", ["parallel", "sequential"])
 def test_the_next_step_is_done_to_the_pods_that_there_are_by_then(mode: str) -> None:
     world = World(2)
-    steps = [replace(pods(name, "n1"), retarget=True, duration_seconds=5.0) for name in ("one", "two")]
+    steps = [replace(pod_step(name, "n1"), retarget=True, duration_seconds=5.0) for name in ("one", "two")]
     world.accept("t", orchestration(mode, *steps))
     world.pass_time(8)
     assert [line.split()[1] for line in world.timeline("planned")] == ["1/0/n1/1"]
@@ -98,7 +98,7 @@ def test_the_next_step_is_done_to_the_pods_that_there_are_by_then(mode: str) -> 
 
 def test_each_iteration_is_done_to_the_pods_that_there_are_by_then() -> None:
     world = World(3)
-    world.accept("t", orchestration("parallel", replace(pods("one", "n1"), retarget=True), iterations=3))
+    world.accept("t", orchestration("parallel", replace(pod_step("one", "n1"), retarget=True), iterations=3))
     for node in ("n2", "n3"):
         world.pass_time(12)
         replace_all(world, node)
@@ -108,7 +108,7 @@ def test_each_iteration_is_done_to_the_pods_that_there_are_by_then() -> None:
 
 def test_what_was_lost_is_not_forgotten_because_pods_are_replaced() -> None:
     world = World(3)
-    world.accept("t", orchestration("parallel", replace(pods("one", "n1", "n2"), retarget=True), iterations=2))
+    world.accept("t", orchestration("parallel", replace(pod_step("one", "n1", "n2"), retarget=True), iterations=2))
     world.pass_time(4)
     world.fail("n2")
     world.must(RunFinished("t/1/0/n1/1", "n1", 1, "succeeded", "", [{"touched": 1}]))
@@ -118,7 +118,7 @@ def test_what_was_lost_is_not_forgotten_because_pods_are_replaced() -> None:
 
 def test_pods_under_a_fault_stay_those_of_their_run() -> None:
     world = World(3)
-    world.accept("t", orchestration("parallel", replace(pods("one", "n1", "n2"), retarget=True)))
+    world.accept("t", orchestration("parallel", replace(pod_step("one", "n1", "n2"), retarget=True)))
     world.pass_time(4)
     run = world.run("t/1/0/n1/1")
     world.must(RunFinished(str(run.id), "n1", 1, "interrupted", reasons.REPLACED, [{"touched": 1}]))
@@ -136,7 +136,7 @@ def test_pods_under_a_fault_stay_those_of_their_run() -> None:
 
 def test_pods_that_end_during_a_look_up_are_looked_up_again() -> None:
     world = World(4)
-    old = replace(pods("one", "n1", "n2"), retarget=True)
+    old = replace(pod_step("one", "n1", "n2"), retarget=True)
     world.accept("t", orchestration("parallel", old))
     world.pass_time(4)
     target_ends(world)
@@ -150,7 +150,7 @@ def test_pods_that_end_during_a_look_up_are_looked_up_again() -> None:
 
 def test_another_node_asks_the_probes_once_pods_are_on_the_one_that_did() -> None:
     world = World(3)
-    old = replace(pods("one", "n1"), retarget=True, duration_seconds=30.0)
+    old = replace(pod_step("one", "n1"), retarget=True, duration_seconds=30.0)
     world.accept("t", orchestration("parallel", old, steady_state=(probe(),)))
     world.until(lambda: bool(world.timeline("active")))
     world.pass_time(4)
@@ -161,7 +161,7 @@ def test_another_node_asks_the_probes_once_pods_are_on_the_one_that_did() -> Non
 
 def test_a_service_that_breaks_together_with_its_pod_has_not_borne_the_stage() -> None:
     world = World(3)
-    stage = replace(pods("slow 100", "n1"), retarget=True, stage=Stage("slow", "latencyMs", 100.0))
+    stage = replace(pod_step("slow 100", "n1"), retarget=True, stage=Stage("slow", "latencyMs", 100.0))
     world.accept("t", orchestration("parallel", stage, steady_state=(probe(),)))
     world.until(lambda: bool(world.timeline("active")))
     world.pass_time(4)
@@ -174,7 +174,7 @@ def test_a_service_that_breaks_together_with_its_pod_has_not_borne_the_stage() -
 
 def test_a_node_gets_no_more_pods_than_may_have_faults_at_once() -> None:
     world = World(3)
-    old = replace(pods("one", "n1", "n2"), retarget=True)
+    old = replace(pod_step("one", "n1", "n2"), retarget=True)
     world.accept("t", orchestration("sequential", old, limits=SafetyLimits(max_pods=1)))
     world.pass_time(4)
     target_ends(world)
@@ -186,7 +186,7 @@ def test_a_node_gets_no_more_pods_than_may_have_faults_at_once() -> None:
 def test_pods_that_are_gone_before_their_run_begins_are_looked_up_again() -> None:
     world = World(2)
     world.nodes["n1"].asks = False  # as a node does that does not find them
-    world.accept("t", orchestration("parallel", replace(pods("one", "n1"), retarget=True)))
+    world.accept("t", orchestration("parallel", replace(pod_step("one", "n1"), retarget=True)))
     world.pass_time(limits.OFFER_TIMEOUT + 1)
     replace_all(world, "n2")
     assert world.finish("t").verdict == "observed"
@@ -196,7 +196,7 @@ def test_pods_that_are_gone_before_their_run_begins_are_looked_up_again() -> Non
 def test_pods_that_never_have_a_run_fail_their_step() -> None:
     world = World(1)
     world.nodes["n1"].asks = False
-    world.accept("t", orchestration("parallel", replace(pods("one", "n1"), retarget=True)))
+    world.accept("t", orchestration("parallel", replace(pod_step("one", "n1"), retarget=True)))
     while "t" in world.state.tasks:
         world.pass_time(1)
         if "t" in world.state.tasks and world.state.runs_of("t")[-1].ended:
@@ -207,7 +207,7 @@ def test_pods_that_never_have_a_run_fail_their_step() -> None:
 
 def test_runs_on_more_and_more_nodes_are_reserved_for() -> None:
     world = World(6)
-    world.accept("t", orchestration("parallel", replace(pods("one", "n1"), retarget=True, duration_seconds=60.0)))
+    world.accept("t", orchestration("parallel", replace(pod_step("one", "n1"), retarget=True, duration_seconds=60.0)))
     first = world.state.tasks["t"].reserved
     for node in ("n2", "n3", "n4", "n5", "n6"):
         world.pass_time(1)

@@ -13,8 +13,8 @@ from raftchaos.core.commands import ReplacePods, RunFinished
 from raftchaos.core.progress import Progress
 from raftchaos.model.resolved import Pod, ResolvedOrchestration
 from raftchaos.model.runs import RunStatus
+from tests.support.core_tasks import pod_step
 from tests.unit.core.core_world import World, orchestration
-from tests.unit.core.test_pods import pods
 
 NODES = ("n1", "n2", "n3", "n4")
 
@@ -23,7 +23,7 @@ def experiment(chance: random.Random) -> ResolvedOrchestration:
     """Up to three steps, each on pods of up to three nodes."""
     steps = [
         replace(
-            pods(name, *chance.sample(NODES, chance.randint(1, 3))),
+            pod_step(name, *chance.sample(NODES, chance.randint(1, 3))),
             retarget=True,
             duration_seconds=chance.choice((2.0, 6.0)),
         )

@@ -16,18 +16,15 @@ from raftchaos.core.exploring.nodes import may_deal
 from raftchaos.core.exploring.writing import is_due
 from raftchaos.core.history import FinishedTask
 from raftchaos.model.events import EventType
-from raftchaos.model.explained import verdict_words
-from raftchaos.model.loading import parse_submission
-from raftchaos.model.resolved import ResolvedOrchestration
-from raftchaos.model.runs import RunStatus
 from raftchaos.model.weak_spots import Arm, Cell, Doubt, Ending, Findings, Passing, Reach, State, WeakSpot
-from tests.unit.core.core_world import SimNode, World
-
-PROXIES = {"n1": ["shop"], "n2": ["stock", "mail"], "n3": ["other"]}
-SETS = [(0,), (1,), (2,), (3,), (0, 2), (0, 3), (1, 2), (1, 3)]
-ARRIVES = (Reach("stock", Passing.ARRIVES, 900, 90), Reach("mail", Passing.ARRIVES, 900, 90))
-HELD = tuple(Cell(faults, State.HELD, 150, 0) for faults in SETS)
-SETTLED = Findings(660.0, 330_000, 16_500, cells=HELD, reach=ARRIVES, ending=Ending.SETTLED, memory=b"mine")
+from tests.support.search_cluster import (
+    FAULT_SETS,
+    HELD_CELLS,
+    REACHED_PROXIES,
+    SETTLED_FINDINGS,
+    SearchCluster,
+    search_experiment,
+)
 
 
 def spot(*faults: int) -> WeakSpot:
@@ -35,63 +32,19 @@ def spot(*faults: int) -> WeakSpot:
     return WeakSpot(faults, ("GET /checkout",), arms, 20.0)
 
 
-def search(explore: dict[str, Any] | None = None, **safety: Any) -> ResolvedOrchestration:
-    said = {"entry": "shop", "proxies": ["stock", "mail"], **(explore or {})}
-    spec = {"explore": said, "safety": {"deadlineSeconds": 200, **safety}}
-    document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "x"}, "spec": spec}
-    return parse_submission(document, "x.yaml")
-
-
-class Shop(World):
-    """Its nodes have different proxies. `others` are the requests of a second that have drawn no fault, and how many of
-    them fail."""
-
-    def __init__(self, proxies: dict[str, list[str]] = PROXIES) -> None:
-        super().__init__(0)
-        self.proxies, self.others = proxies, (100, 0)
-        for name in proxies:
-            self.nodes[name] = SimNode()
-            self.must(self.registration(name))
-
-    def registration(self, name: str, **changes: Any) -> c.RegisterNode:
-        return super().registration(name, capabilities=["explore"], proxies=self.proxies[name])
-
-    def observe(self) -> None:
-        if "t" in self.state.tasks and self.state.tasks["t"].orchestration.steady_state and not self.now_ms % 1000:
-            self.tell("t", 0, *self.others)
-
-    def begin(self, wanted: ResolvedOrchestration | None = None) -> Shop:
-        self.accept("t", wanted or search())
-        self.until(self.active)
-        self.pass_time(10)
-        return self
-
-    def active(self) -> list[str]:
-        return [run.node for run in self.state.runs_of("t") if run.status is RunStatus.ACTIVE]
-
-    def find(self, findings: Findings = SETTLED, **changes: Any) -> Shop:
-        self.must(c.RecordFindings(self.term, "t", replace(findings, **changes)))
-        return self
-
-    def ending(self) -> tuple[str, str]:
-        """Its status, and the last line that a user reads."""
-        ended = self.finish("t")
-        return str(ended.status), f"{ended.verdict}: {verdict_words(find_task(self.state, 't', self.now_ms))}"
-
-
 def test_the_nodes_take_part_that_have_a_proxy_and_one_that_nobody_has_is_refused() -> None:
-    shop = Shop()
-    refused = shop.submit("u", search({"proxies": ["stock", "male"]}))
+    shop = SearchCluster()
+    refused = shop.submit("u", search_experiment({"proxies": ["stock", "male"]}))
     assert refused["error"] == "no target of the search has the proxy male (they have: mail, other, shop, stock)"
-    assert "would inject faults on 2 nodes" in shop.submit("v", search(maxNodes=1))["error"]
+    assert "would inject faults on 2 nodes" in shop.submit("v", search_experiment(maxNodes=1))["error"]
     assert shop.begin().active() == ["n1", "n2"]
     assert shop.state.tasks["t"].seed != replace(shop.state.tasks["t"], id="u").seed
 
 
 def test_nothing_is_dealt_before_approval_or_while_a_node_is_about_to_take_part() -> None:
-    shop = Shop()
+    shop = SearchCluster()
     shop.nodes["n2"].asks = False
-    shop.accept("t", search(requireApproval=True))
+    shop.accept("t", search_experiment(requireApproval=True))
     shop.pass_time(20)
     assert not shop.state.runs
     assert shop.do(c.ApproveTask("t"), by="another")["ok"]
@@ -103,7 +56,7 @@ def test_nothing_is_dealt_before_approval_or_while_a_node_is_about_to_take_part(
 
 
 def test_weak_spots_fail_it_and_each_is_announced_once() -> None:
-    shop = Shop().begin()
+    shop = SearchCluster().begin()
     shop.find(weak_spots=(spot(1, 3),), ending=Ending.NONE).find(weak_spots=(spot(1, 3), spot(0)), failed=143)
     assert shop.ending() == (
         "completed",
@@ -112,17 +65,17 @@ def test_weak_spots_fail_it_and_each_is_announced_once() -> None:
     events = [one.data["faults"] for one in shop.machine.events.after(0, 0) if one.type is EventType.WEAK_SPOT_FOUND]
     assert events == [["stock slow", "mail slow"], ["stock down"]]
     view = find_task(shop.state, "t", shop.now_ms)
-    assert view.findings == replace(SETTLED, weak_spots=(spot(1, 3), spot(0)), failed=143, memory=b"")
+    assert view.findings == replace(SETTLED_FINDINGS, weak_spots=(spot(1, 3), spot(0)), failed=143, memory=b"")
     assert view.steps[0].status == "succeeded"
     assert view.ended_ms - view.started_ms < 40_000
 
 
 def with_cell(faults: tuple[int, ...], state: State, doubt: Doubt = Doubt.NONE) -> tuple[Cell, ...]:
-    return tuple(Cell(faults, state, 3, 0, doubt) if cell.faults == faults else cell for cell in HELD)
+    return tuple(Cell(faults, state, 3, 0, doubt) if cell.faults == faults else cell for cell in HELD_CELLS)
 
 
 def passing(found: Passing) -> tuple[Reach, ...]:
-    return ARRIVES[0], replace(ARRIVES[1], passing=found)
+    return REACHED_PROXIES[0], replace(REACHED_PROXIES[1], passing=found)
 
 
 @pytest.mark.parametrize(
@@ -133,10 +86,10 @@ def passing(found: Passing) -> tuple[Reach, ...]:
         ({}, {"cells": with_cell((0,), State.NEVER_TOGETHER)}, "passed", "held, 1 not reached without another fault"),
         ({}, {"unsearched": ("POST /buy",), "unsearched_share": 0.01}, "passed", "to be searched: POST /buy"),
         ({}, {"unsearched_share": 0.4}, "inconclusive", "40 % of the requests went to endpoints too rare"),
-        ({"atOnce": 1}, {"cells": HELD[:4]}, "passed", "4 of 4 faults held"),
-        ({"known": [["stock.down"]]}, {"cells": (*HELD[1:4], *HELD[6:])}, "passed", "no new weak spot"),
+        ({"atOnce": 1}, {"cells": HELD_CELLS[:4]}, "passed", "4 of 4 faults held"),
+        ({"known": [["stock.down"]]}, {"cells": (*HELD_CELLS[1:4], *HELD_CELLS[6:])}, "passed", "no new weak spot"),
         ({"everybody": ["mail"]}, {"reach": passing(Passing.NOT_HTTP)}, "passed", "8 of 8"),
-        ({"everybody": ["stock", "mail"]}, {"cells": HELD[:4]}, "passed", "not tried together: stock, mail"),
+        ({"everybody": ["stock", "mail"]}, {"cells": HELD_CELLS[:4]}, "passed", "not tried together: stock, mail"),
         ({}, {"cells": with_cell((2,), State.UNDECIDED, Doubt.NO_EFFECT)}, "inconclusive", "as they were"),
         ({}, {"reach": passing(Passing.DROPPED)[1:]}, "inconclusive", "check that shop is the proxy in front"),
         ({"atOnce": 3}, {"ending": Ending.NONE}, "inconclusive", "it was not finished: the deadline"),
@@ -144,9 +97,19 @@ def passing(found: Passing) -> tuple[Reach, ...]:
         ({}, {"ending": Ending.FULL}, "inconclusive", "it was not finished: the log has no room"),
         ({"atOnce": 3}, {"ending": Ending.NONE, "weak_spots": (spot(0),)}, "failed", "may be more, as it was not fin"),
         ({}, {"cells": (), "ending": Ending.NONE, "weak_spots": (spot(0),)}, "failed", "undecided, such as stock slow"),
-        ({}, {"cells": tuple(Cell(one, State.NEVER_TOGETHER, 0, 0) for one in SETS)}, "inconclusive", "no fault has"),
+        (
+            {},
+            {"cells": tuple(Cell(one, State.NEVER_TOGETHER, 0, 0) for one in FAULT_SETS)},
+            "inconclusive",
+            "no fault has",
+        ),
         ({}, {"cells": (), "reach": (), "ending": Ending.NONE}, "inconclusive", "but 8 of 8 faults and pairs are"),
-        ({}, {"cells": HELD[:-1]}, "inconclusive", "1 of 8 faults and pairs is undecided, stock slow + mail slow"),
+        (
+            {},
+            {"cells": HELD_CELLS[:-1]},
+            "inconclusive",
+            "1 of 8 faults and pairs is undecided, stock slow + mail slow",
+        ),
         ({}, {"cells": with_cell((2,), State.UNDECIDED, Doubt.ERROR_TEXT)}, "inconclusive", "`errorTexts`"),
         ({}, {"cells": with_cell((2,), State.UNDECIDED, Doubt.RARE)}, "inconclusive", "too few requests"),
         ({}, {"cells": (), "ending": Ending.BUDGET}, "inconclusive", "`failedRequestsAtMost`"),
@@ -155,7 +118,7 @@ def passing(found: Passing) -> tuple[Reach, ...]:
         ({}, {"reach": passing(Passing.REWRITTEN)}, "inconclusive", "rewritten on the way to mail"),
         ({}, {"reach": passing(Passing.SOMETIMES)}, "inconclusive", "only some requests"),
         ({}, {"reach": passing(Passing.NOT_HTTP)}, "inconclusive", "`everybody`"),
-        ({}, {"reach": ARRIVES[:1]}, "inconclusive", "no request used mail"),
+        ({}, {"reach": REACHED_PROXIES[:1]}, "inconclusive", "no request used mail"),
         ({"lookOnly": True}, {"cells": (), "ending": Ending.LOOKED}, "observed", "without any fault"),
         (
             {"lookOnly": True},
@@ -168,13 +131,13 @@ def passing(found: Passing) -> tuple[Reach, ...]:
 def test_it_passes_only_with_an_answer_for_everything(
     explore: dict[str, Any], changes: dict[str, Any], verdict: str, words: str
 ) -> None:
-    status, line = Shop().begin(search(explore)).find(**changes).ending()
+    status, line = SearchCluster().begin(search_experiment(explore)).find(**changes).ending()
     assert (status, line.partition(":")[0]) == ("completed", verdict), line
     assert words in line
 
 
 def test_few_other_customers_are_no_reason_to_doubt() -> None:
-    shop = Shop().begin(search(customersPercent=99))
+    shop = SearchCluster().begin(search_experiment(customersPercent=99))
     shop.others = 0, 0
     shop.pass_time(55)
     shop.find().others = 100, 0
@@ -182,7 +145,7 @@ def test_few_other_customers_are_no_reason_to_doubt() -> None:
 
 
 def test_if_all_take_part_nobody_misses_the_others() -> None:
-    shop = Shop().begin(search(customersPercent=100))
+    shop = SearchCluster().begin(search_experiment(customersPercent=100))
     shop.others = 0, 0
     shop.pass_time(120)
     assert shop.active()
@@ -191,7 +154,11 @@ def test_if_all_take_part_nobody_misses_the_others() -> None:
 
 @pytest.mark.parametrize(("over", "words"), [(False, "while"), (True, "after")])
 def test_it_fails_if_the_others_suffer_and_names_what_everybody_had(over: bool, words: str) -> None:
-    shop = Shop().begin(search({"everybody": ["mail"]})).find(ending=Ending.NONE, turn=2, weak_spots=(spot(0),))
+    shop = (
+        SearchCluster()
+        .begin(search_experiment({"everybody": ["mail"]}))
+        .find(ending=Ending.NONE, turn=2, weak_spots=(spot(0),))
+    )
     shop.others = 100, 100
     shop.pass_time(2)
     if over:
@@ -205,7 +172,7 @@ def test_it_fails_if_the_others_suffer_and_names_what_everybody_had(over: bool, 
 
 
 def test_a_lost_node_does_not_end_it_and_takes_part_again() -> None:
-    shop = Shop().begin()
+    shop = SearchCluster().begin()
     shop.fail("n2")
     shop.pass_time(90)
     assert shop.active() == ["n1"]
@@ -217,7 +184,7 @@ def test_a_lost_node_does_not_end_it_and_takes_part_again() -> None:
 
 
 def test_a_proxy_whose_node_is_lost_is_waited_for_and_not_believed_to_be_unused() -> None:
-    shop = Shop({"n1": ["shop", "stock"], "n2": ["mail"]}).begin()
+    shop = SearchCluster({"n1": ["shop", "stock"], "n2": ["mail"]}).begin()
     shop.fail("n2")
     dealt = []
     for _ in range(2):
@@ -230,7 +197,7 @@ def test_a_proxy_whose_node_is_lost_is_waited_for_and_not_believed_to_be_unused(
 
 
 def test_it_ends_when_no_entry_is_left() -> None:
-    shop = Shop().begin(search(customersPercent=100)).find(cells=(), ending=Ending.NONE)
+    shop = SearchCluster().begin(search_experiment(customersPercent=100)).find(cells=(), ending=Ending.NONE)
     shop.fail("n1")
     shop.pass_time(50)
     assert shop.active() == ["n2"]
@@ -241,7 +208,7 @@ def test_it_ends_when_no_entry_is_left() -> None:
 
 
 def test_it_continues_after_a_pause() -> None:
-    shop = Shop().begin().find(weak_spots=(spot(0),), ending=Ending.NONE)
+    shop = SearchCluster().begin().find(weak_spots=(spot(0),), ending=Ending.NONE)
     shop.must(c.PauseTask("t"))
     shop.pass_time(5)
     assert not shop.active()
@@ -255,7 +222,7 @@ def test_it_continues_after_a_pause() -> None:
     [(c.CancelTask("t"), "cancelled"), (c.Halt("h", "fire", "n1"), "halted"), (c.PauseTask("t"), "failed")],
 )
 def test_findings_are_kept_however_it_ends(command: c.Command, status: str) -> None:
-    shop = Shop().begin().find(weak_spots=(spot(0),), ending=Ending.NONE)
+    shop = SearchCluster().begin().find(weak_spots=(spot(0),), ending=Ending.NONE)
     assert snapshot.unpack(shop.machine.snapshot()).state.tasks["t"].searched == shop.state.tasks["t"].searched
     shop.must(command)
     ended, line = shop.ending()
@@ -265,7 +232,7 @@ def test_findings_are_kept_however_it_ends(command: c.Command, status: str) -> N
 
 
 def test_findings_that_do_not_fit_the_search_or_its_room_are_refused() -> None:
-    shop = Shop().begin()
+    shop = SearchCluster().begin()
     for wrong in (Findings(weak_spots=(spot(4),)), Findings(turn=4), Findings(memory=bytes(limits.EXPLORE_FINDINGS))):
         assert not shop.do(c.RecordFindings(shop.term, "t", wrong))["ok"]
     before = len(shop.machine.snapshot())
@@ -281,7 +248,7 @@ def names(ended: FinishedTask) -> list[list[str]]:
 @pytest.mark.parametrize(("count", "all_fit"), [(6, True), (20, True), (39, False)])
 def test_the_summary_keeps_weak_spots_as_long_as_they_fit(count: int, all_fit: bool) -> None:
     proxies = [f"service-number-{number}" for number in range(40)]
-    shop = Shop({"n1": ["shop", *proxies]}).begin(search({"proxies": proxies}))
+    shop = SearchCluster({"n1": ["shop", *proxies]}).begin(search_experiment({"proxies": proxies}))
     cells = tuple(Cell(faults, State.HELD, 150, 0) for faults in combinations(range(80), 2))
     shop.find(weak_spots=tuple(spot(2 * number, 79) for number in range(count)), cells=cells)
     found = names(shop.finish("t"))
@@ -290,7 +257,7 @@ def test_the_summary_keeps_weak_spots_as_long_as_they_fit(count: int, all_fit: b
 
 
 def test_counts_alone_are_written_seldom_if_they_are_many_and_news_at_once() -> None:
-    task = Shop().begin().find(ending=Ending.NONE, memory=bytes(40_000)).state.tasks["t"]
+    task = SearchCluster().begin().find(ending=Ending.NONE, memory=bytes(40_000)).state.tasks["t"]
     known = task.searched.findings
     counted = replace(known, requests=known.requests + 1)
     assert [is_due(task, counted, seconds) for seconds in (1, 4, 6)] == [False, False, True]

@@ -3,24 +3,16 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
-
-import yaml
 
 from grafana.source.__main__ import built
 from raftchaos.telemetry.catalogue import BY_NAME
+from tests.support.prometheus_rules import prometheus_rules
 from tests.unit.dashboards import lint
 from tests.unit.dashboards.promql import selectors
 
-RULES = Path(__file__).parents[3] / "deploy" / "prometheus" / "rules"
 PARTS = ("_bucket", "_count", "_sum")
 ITS_OWN = {"up"}
 """What Prometheus itself says of a target."""
-
-
-def rules() -> list[dict[str, str]]:
-    files = [yaml.safe_load(file.read_text()) for file in sorted(RULES.iterdir())]
-    return [rule for file in files for group in file["groups"] for rule in group["rules"]]
 
 
 def family(series: str) -> str:
@@ -36,14 +28,14 @@ def used() -> dict[str, set[str]]:
         for title, expression in lint.expressions(json.loads(text)):
             for selector in selectors(expression):
                 places.setdefault(family(selector.name), set()).add(f"{name}: {title}")
-    for rule in rules():
+    for rule in prometheus_rules():
         for selector in selectors(rule["expr"]):
             places.setdefault(family(selector.name), set()).add(rule.get("alert") or rule["record"])
     return places
 
 
 def test_every_metric_that_is_used_is_exported() -> None:
-    recorded = {rule["record"] for rule in rules() if "record" in rule}
+    recorded = {rule["record"] for rule in prometheus_rules() if "record" in rule}
     assert {name: where for name, where in used().items() if name not in {*BY_NAME, *recorded, *ITS_OWN}} == {}
 
 

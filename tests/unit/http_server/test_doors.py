@@ -23,9 +23,9 @@ from raftchaos.operator.port import serving
 from raftchaos.operator.registration import Registration
 from raftchaos.operator.rights import Rights
 from raftchaos.operator.troubles import Troubles
+from tests.support.toxiproxy_api import ToxiproxyApiDriver
+from tests.support.webhook_registry import FakeWebhookRegistry
 from tests.unit.api.secured import secured_peer
-from tests.unit.api.toxiproxy.conftest import Api
-from tests.unit.operator.test_registration import Server
 
 PROVING = {"POST /api/v1/join", "POST /api/v1/session"}
 OPEN = {"/healthz", "/readyz", "/metrics", "/", "/console/{file}"}
@@ -47,11 +47,11 @@ async def door(
     monkeypatch.setattr(HttpPort, "listen", noted)
     async with AsyncExitStack() as stack:
         if request.param == "toxiproxy":
-            api = Api(tmp_path)
+            api = ToxiproxyApiDriver(tmp_path)
             await api.server.start("127.0.0.1", 0)
             stack.push_async_callback(api.server.stop)
         elif request.param == "operator":
-            server, clock = Server(), SystemClock()
+            server, clock = FakeWebhookRegistry(), SystemClock()
             registration = Registration(server, clock, Troubles(), None)
             await registration.look()
             admission = Admission(server, Bounds(), Rights(server, []), clock)

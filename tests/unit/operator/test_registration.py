@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import base64
-import re
 import ssl
 import time
 from pathlib import Path
@@ -14,11 +12,10 @@ import pytest
 from raftchaos.errors import ApiServerFailed, MachineUnusable
 from raftchaos.identity.certificates import self_signed, split
 from raftchaos.kubernetes import Json
-from raftchaos.operator.kubernetes import ApiServer
 from raftchaos.operator.registration import Registration
 from raftchaos.operator.troubles import Troubles
+from tests.support.webhook_registry import FakeWebhookRegistry
 
-SERVICE = {"name": "raftchaos-operator", "namespace": "chaos"}
 DAY = 24 * 3600.0
 
 
@@ -31,31 +28,6 @@ class Clock:
 
     def wall(self) -> float:
         return self.now
-
-
-class Server(ApiServer):
-    """Has the webhook."""
-
-    def __init__(self) -> None:
-        super().__init__("http://unused")
-        self.config: Json = {"service": SERVICE}
-        self.writes = 0
-
-    async def get(self, path: str) -> Json:
-        return {"metadata": {"resourceVersion": "1"}, "webhooks": [{"name": "check", "clientConfig": self.config}]}
-
-    async def change(self, path: str, found: Json, change: Json, *, by_name: bool = False) -> Json:
-        assert by_name
-        ((one),) = change["webhooks"]
-        self.config = {**self.config, **one["clientConfig"]}
-        for segment in self.config["service"]["path"].split("/")[1:]:
-            assert re.fullmatch(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?", segment), "Kubernetes refuses other paths"
-        self.writes += 1
-        return {}
-
-    @property
-    def bundle(self) -> str:
-        return base64.b64decode(self.config["caBundle"]).decode()
 
 
 def shake(server: ssl.SSLContext, trusted: str, host: str) -> None:
@@ -76,7 +48,7 @@ def shake(server: ssl.SSLContext, trusted: str, host: str) -> None:
 
 
 async def test_two_operators_are_both_trusted_and_renew_before_their_end() -> None:
-    server, clock = Server(), Clock()
+    server, clock = FakeWebhookRegistry(), Clock()
     both = [Registration(server, clock, Troubles(), None) for _ in range(2)]
     for one in both:
         await one.look()
@@ -95,7 +67,7 @@ async def test_two_operators_are_both_trusted_and_renew_before_their_end() -> No
 
 
 async def test_the_files_of_cert_manager_are_used_and_read_again(tmp_path: Path) -> None:
-    server, clock = Server(), Clock()
+    server, clock = FakeWebhookRegistry(), Clock()
     registration = Registration(server, clock, Troubles(), tmp_path)
     with pytest.raises(MachineUnusable, match="no usable"):
         await registration.look()
@@ -115,8 +87,8 @@ async def test_without_a_webhook_the_port_has_a_certificate(monkeypatch: pytest.
     async def missing(*_: object) -> Json:
         raise ApiServerFailed("no such thing", 404)
 
-    monkeypatch.setattr(Server, "get", missing)
-    registration = Registration(Server(), Clock(), Troubles(), None)
+    monkeypatch.setattr(FakeWebhookRegistry, "get", missing)
+    registration = Registration(FakeWebhookRegistry(), Clock(), Troubles(), None)
     await registration.look()
     with pytest.raises(ssl.SSLCertVerificationError, match="self-signed"):
         shake(registration.context, self_signed(["a"], now=time.time(), seconds=DAY)[1].decode(), "localhost")

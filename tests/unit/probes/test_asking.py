@@ -9,7 +9,6 @@ import errno
 import os
 import signal
 import socket
-import ssl
 import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -60,10 +59,9 @@ from raftchaos.probes.asking import Allowed
 from raftchaos.probes.messages import ProbeResult
 from raftchaos.probes.reaching import Way
 from raftchaos.probes.serving import QUESTIONS, Asker, question_of, reading
-from tests.unit.proxy.certificates import write_certificate
+from tests.support.services.https_services import https_server
 from tests.waiting import until
 
-Handler = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 Answering = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 NOTHING = Allowed()
@@ -76,18 +74,6 @@ def probe(type_: str, parameters: dict[str, Any], expect: dict[str, Any] | None 
 async def asked(probe: ResolvedProbe, allowed: Allowed = NOTHING) -> ProbeFailure | None:
     result = await reading("key", probe, question_of(probe, allowed))
     return result.failure
-
-
-@contextlib.asynccontextmanager
-async def proved(answer: Handler, folder: Path) -> AsyncIterator[dict[str, str]]:
-    """How to ask a server whose certificate, in this folder, proves that it is localhost."""
-    certificate, key = write_certificate(folder, "localhost")
-    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(certificate, key)
-    service = RawTestServer(answer, host="127.0.0.1")
-    await service.start_server(ssl=tls)
-    async with service:
-        yield {"url": f"https://localhost:{service.port}/", "caFile": certificate}
 
 
 @contextlib.asynccontextmanager
@@ -476,7 +462,7 @@ async def test_a_secret_that_the_service_repeats_is_told_to_nobody(tmp_path: Pat
         said = request.headers["Authorization"].removeprefix(scheme)
         return web.Response(text=f"you are {said}", headers={"X-You": said})
 
-    async with proved(repeat, tmp_path) as there:
+    async with https_server(repeat, tmp_path) as there:
         headers = {"Authorization": {"valueFrom": "token"}}
         for expect in ({"body": {"contains": "ok"}}, {"headers": {"x-you": ["ok"]}}):
             wanted = probe("http", {**there, "headers": headers}, expect)
@@ -497,7 +483,7 @@ async def test_a_secret_of_the_peer_is_sent_to_its_host_only(tmp_path: Path) -> 
         seen.append(request.headers.get("Authorization", ""))
         return web.Response()
 
-    async with proved(answer, tmp_path) as there:
+    async with https_server(answer, tmp_path) as there:
         for host, name, failure in (
             ("localhost", "token", None),
             ("127.0.0.1", "token", SecretUnavailable("127.0.0.1", "token", "unreadable", os.strerror(errno.ENOENT))),

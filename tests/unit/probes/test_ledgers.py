@@ -25,6 +25,7 @@ from raftchaos.probes.ledgers.store import Refusal
 from raftchaos.probes.loads import Loads
 from raftchaos.probes.means import Own
 from raftchaos.probes.messages import Wanted
+from tests.support.ledgers import anomaly_ranges, write_and_verify
 from tests.unit.model.model_documents import one
 from tests.waiting import until
 
@@ -66,25 +67,6 @@ async def orders(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Orders]:
     await runner.cleanup()
 
 
-async def compared(load: LoadParameters, writes: int = 10, between: Callable[[], Any] = lambda: None) -> Tally:
-    """What a ledger finds after so many writes, one after the other, and whatever happens `between`."""
-    kept = Kept(load, 1, False, 20.0)
-    ledger = keeping.Keeping(kept, Own(Allowed()), lambda: True)
-    task = asyncio.create_task(ledger.run())
-    try:
-        for _ in range(writes):
-            await ledger.write()
-        between()
-        ledger.want(replace(kept, due=True))
-        async with asyncio.timeout(30):
-            while not ((tally := ledger.news()) and tally.closed):  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
-        return tally
-    finally:
-        task.cancel()
-        await asyncio.wait([task])
-
-
 def load_of(orders: Orders, read: str, **ledger: Any) -> LoadParameters:
     kept = Ledger(read=orders.url + read, settle_seconds=0, **ledger)
     return LoadParameters(
@@ -92,34 +74,31 @@ def load_of(orders: Orders, read: str, **ledger: Any) -> LoadParameters:
     )
 
 
-def numbers(tally: Tally) -> list[tuple[tuple[int, int], ...]]:
-    found = tally.findings
-    assert found is not None, tally.trouble
-    return [some.numbers for some in (found.lost, found.doubled, found.out_of_order, found.unconfirmed)]
-
-
 @pytest.mark.parametrize("read", ["/orders", "/orders?name={record}"])
 async def test_what_a_service_loses_and_doubles(orders: Orders, read: str) -> None:
     orders.takes = lambda count: {2: (0, 201), 3: (0, 201), 5: (2, 201), 7: (1, 503), 8: (0, 503)}.get(count, (1, 201))
-    tally = await compared(load_of(orders, read), 12)
+    tally = await write_and_verify(load_of(orders, read), 12)
     assert (tally.confirmed, tally.failed) == (10, 2)
-    assert numbers(tally) == [((2, 3),), ((5, 5),), (), ((7, 7),)]
+    assert anomaly_ranges(tally) == [((2, 3),), ((5, 5),), (), ((7, 7),)]
 
 
 async def test_a_write_that_is_sent_again_after_a_lost_answer_is_doubled(orders: Orders) -> None:
     orders.takes = lambda count: (1, 504 if count == 4 else 201)
-    assert numbers(await compared(load_of(orders, "/orders", retries=1))) == [(), ((4, 4),), (), ()]
+    assert anomaly_ranges(await write_and_verify(load_of(orders, "/orders", retries=1))) == [(), ((4, 4),), (), ()]
 
 
 @pytest.mark.parametrize(("ordered", "late"), [(True, ((1, 1),)), (False, ())])
 async def test_order_counts_only_where_it_is_promised(orders: Orders, ordered: bool, late: tuple) -> None:
     load = load_of(orders, "/orders", ordered=ordered)
-    assert numbers(await compared(load, between=lambda: orders.names.append(orders.names.pop(0))))[2] == late
+    assert (
+        anomaly_ranges(await write_and_verify(load, between=lambda: orders.names.append(orders.names.pop(0))))[2]
+        == late
+    )
 
 
 async def test_what_shows_late_is_not_lost(orders: Orders) -> None:
     orders.hidden = 4
-    assert numbers(await compared(load_of(orders, "/orders"))) == [(), (), (), ()]
+    assert anomaly_ranges(await write_and_verify(load_of(orders, "/orders"))) == [(), (), (), ()]
 
 
 async def test_the_last_write_gets_its_time_to_show(orders: Orders) -> None:
@@ -132,7 +111,7 @@ async def test_the_last_write_gets_its_time_to_show(orders: Orders) -> None:
 
     orders.page = page
     load = replace(load_of(orders, ""), ledger=Ledger(read=f"{orders.url}/orders", settle_seconds=0.3))
-    assert numbers(await compared(load)) == [(), (), (), ()]
+    assert anomaly_ranges(await write_and_verify(load)) == [(), (), (), ()]
 
 
 @pytest.mark.parametrize(
@@ -140,7 +119,7 @@ async def test_the_last_write_gets_its_time_to_show(orders: Orders) -> None:
 )
 async def test_one_page_of_a_list_proves_no_loss(orders: Orders, pages: list[slice], told: str) -> None:
     orders.page = iter(pages).__next__
-    tally = await compared(load_of(orders, "/orders"))
+    tally = await write_and_verify(load_of(orders, "/orders"))
     assert tally.findings is None
     assert told in tally.trouble
     assert tally.trouble.endswith("each is asked for")
@@ -148,11 +127,11 @@ async def test_one_page_of_a_list_proves_no_loss(orders: Orders, pages: list[sli
 
 async def test_the_last_records_are_lost_if_each_was_asked_for(orders: Orders) -> None:
     orders.page = lambda: slice(4)
-    assert numbers(await compared(load_of(orders, "/orders?name={record}")))[0] == ((5, 10),)
+    assert anomaly_ranges(await write_and_verify(load_of(orders, "/orders?name={record}")))[0] == ((5, 10),)
 
 
 async def test_a_wrong_place_to_read_proves_nothing(orders: Orders) -> None:
-    tally = await compared(load_of(orders, "/other?name={record}"))
+    tally = await write_and_verify(load_of(orders, "/other?name={record}"))
     assert (tally.findings, tally.trouble[:28]) == (None, "ledger.read shows none of 10")
 
 
@@ -259,7 +238,7 @@ async def test_a_book_outlasts_a_pause(orders: Orders) -> None:
     del orders.names[0]
     loads.want(Wanted({}, 1e12, {"t/0": replace(kept, due=True)}))
     await until(closed)
-    assert numbers(tallies[-1])[0] == ((1, 1),)
+    assert anomaly_ranges(tallies[-1])[0] == ((1, 1),)
     loads.want(Wanted({}, 1e12))
     await until(lambda: closed() and not any("Keeping" in repr(task) for task in asyncio.all_tasks() - before))
 

@@ -23,7 +23,7 @@ from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.probes.asking import Allowed
 from raftchaos.probes.messages import ProbeResult
 from raftchaos.probes.process import LoadProcess, ProbeProcess
-from tests.unit.probes.test_asking import proved
+from tests.support.services.https_services import https_server
 from tests.waiting import until
 
 ROOT = ResolvedProbe("root", "file", {"path": "/"}, {}, interval_seconds=0.1)
@@ -111,7 +111,7 @@ async def test_a_process_that_can_open_nothing_asks_everything(prober: Prober, p
     (tmp_path / "check").chmod(0o700)
     (tmp_path / "localhost").mkdir()
     (tmp_path / "localhost" / "name").write_text("of the peer")
-    async with proved(shop, public) as there, RawTestServer(shop, host="127.0.0.1") as plain:
+    async with https_server(shop, public) as there, RawTestServer(shop, host="127.0.0.1") as plain:
         url, https = f"http://127.0.0.1:{plain.port}/", there["url"]
         up = {"body": {"jsonPath": "$.status", "equals": "up", "matches": "^.+$"}}
         asked = {

@@ -24,8 +24,9 @@ from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.identity.stand_in import stand_in
 from raftchaos.proxy.dataplane import DataPlane
 from raftchaos.proxy.pinned import Pinned
+from tests.support.proxy_loop import run_in_proxy_loop
+from tests.support.services.https_services import HostEchoService
 from tests.unit.proxy.certificates import write_certificate
-from tests.unit.proxy.test_https import Service, run
 from tests.waiting import until
 
 PYTHON = """
@@ -92,7 +93,7 @@ async def world(folder: Path) -> AsyncIterator[World]:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, key)
     context.set_alpn_protocols(["http/1.1"])
-    server = await asyncio.start_server(Service().answer, "127.0.0.1", 0, ssl=context)
+    server = await asyncio.start_server(HostEchoService().answer, "127.0.0.1", 0, ssl=context)
     upstream = f"https://localhost:{server.sockets[0].getsockname()[1]}"
     own, trusted = stand_in(folder / "certificates", "localhost")
     (folder / "trusted.pem").write_text(trusted)
@@ -125,7 +126,7 @@ def test_clients_see_what_is_wrong(tmp_path: Path, require: Callable[[bool, str]
             made.plane.revert(["a#0@pay"])
             assert b"200 OK" in await made.asks()
 
-    run(check())
+    run_in_proxy_loop(check())
 
 
 def test_a_slow_handshake_ends_with_the_fault(tmp_path: Path) -> None:
@@ -141,7 +142,7 @@ def test_a_slow_handshake_ends_with_the_fault(tmp_path: Path) -> None:
             made.plane.revert(["a#0@pay"])
             assert b"200 OK" in await asked
 
-    run(check())
+    run_in_proxy_loop(check())
 
 
 def test_only_some_clients_are_picked(tmp_path: Path) -> None:
@@ -151,7 +152,7 @@ def test_only_some_clients_are_picked(tmp_path: Path) -> None:
             assert b"200 OK" in await made.asks()
             assert made.effect() == {"touched": 0, "unmatched": 1}
 
-    run(check())
+    run_in_proxy_loop(check())
 
 
 def test_a_client_that_knows_the_real_certificate_is_told_from_one_that_asks_for_nothing(tmp_path: Path) -> None:
@@ -164,7 +165,7 @@ def test_a_client_that_knows_the_real_certificate_is_told_from_one_that_asks_for
             assert b"200 OK" in await made.asks()
             assert made.plane.stats()["pay"].distrusted == 1
 
-    run(check())
+    run_in_proxy_loop(check())
 
 
 def test_who_pins_the_key_passes_unread_and_others_do_not(tmp_path: Path) -> None:
@@ -185,7 +186,7 @@ def test_who_pins_the_key_passes_unread_and_others_do_not(tmp_path: Path) -> Non
             assert b" 503 " in await made.asks()
             assert made.effect()["unread_pinned"] == 2
 
-    run(check())
+    run_in_proxy_loop(check())
 
 
 def test_a_fault_counts_an_unread_connection_that_is_older(tmp_path: Path) -> None:
@@ -203,7 +204,7 @@ def test_a_fault_counts_an_unread_connection_that_is_older(tmp_path: Path) -> No
             assert await asyncio.wait_for(reader.read(), 10) == b""
             writer.close()
 
-    run(check())
+    run_in_proxy_loop(check())
 
 
 def test_a_pool_that_closes_unused_connections_stays_in_the_experiment(tmp_path: Path) -> None:
@@ -221,7 +222,7 @@ def test_a_pool_that_closes_unused_connections_stays_in_the_experiment(tmp_path:
             assert made.plane.stats()["pay"].unread == 0
             used.close()
 
-    run(check())
+    run_in_proxy_loop(check())
 
 
 def test_refusals_are_forgotten_in_time_but_not_under_a_fault_and_when_there_are_many() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import ssl
-from collections.abc import AsyncIterator, Awaitable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -17,36 +17,16 @@ from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.model.described import nothing_touched
 from raftchaos.model.faults import FAULTS
 from raftchaos.proxy.dataplane import DataPlane
-from raftchaos.subprocesses.starting import event_loop
+from tests.support.proxy_loop import run_in_proxy_loop
+from tests.support.services.https_services import HostEchoService
 from tests.unit.proxy.certificates import write_certificate
-from tests.waiting import finish_closing_after, until
-
-
-class Service:
-    """Answers each request over TLS with the Host that it named, and the protocol of its connection."""
-
-    def __init__(self) -> None:
-        self.open = 0
-
-    async def answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self.open += 1
-        protocol = writer.get_extra_info("ssl_object").selected_alpn_protocol()
-        try:
-            while head := await reader.readuntil(b"\r\n\r\n"):
-                host = next(line for line in head.split(b"\r\n") if line.lower().startswith(b"host:"))
-                body = host + b" " + protocol.encode()
-                writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
-        except (asyncio.IncompleteReadError, ConnectionError, ssl.SSLError):
-            pass
-        finally:
-            self.open -= 1
-            writer.close()
+from tests.waiting import until
 
 
 class World:
     """A service, and a proxy before it."""
 
-    def __init__(self, plane: DataPlane, service: Service, port: int, listen: tuple[str, int]) -> None:
+    def __init__(self, plane: DataPlane, service: HostEchoService, port: int, listen: tuple[str, int]) -> None:
         self.plane, self.service, self.port, self.listen = plane, service, port, listen
 
     async def ask(self, *, times: int = 1) -> list[bytes]:
@@ -71,7 +51,7 @@ async def world(
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, key)
     context.set_alpn_protocols(["h2", "http/1.1"])
-    service, plane, sock = Service(), DataPlane(SystemClock()), listen_on("127.0.0.1:0")
+    service, plane, sock = HostEchoService(), DataPlane(SystemClock()), listen_on("127.0.0.1:0")
     server = await asyncio.start_server(service.answer, "127.0.0.1", 0, ssl=context)
     port = server.sockets[0].getsockname()[1]
     listen = sock.getsockname()
@@ -86,12 +66,6 @@ async def world(
         server.close()
 
 
-def run(coroutine: Awaitable[None]) -> None:
-    """In the loop that the proxy process has."""
-    with asyncio.Runner(loop_factory=event_loop) as runner:
-        runner.run(finish_closing_after(coroutine))
-
-
 def test_the_service_is_asked_by_its_own_name(tmp_path: Path) -> None:
     async def check() -> None:
         async with world(tmp_path) as made:
@@ -100,7 +74,7 @@ def test_the_service_is_asked_by_its_own_name(tmp_path: Path) -> None:
             await until(lambda: made.service.open == 0)  # a client that has left leaves no connection
             assert made.plane.stats()["pay"].requests == 3
 
-    run(check())
+    run_in_proxy_loop(check())
 
 
 def test_faults_of_http_work_there(tmp_path: Path) -> None:
@@ -113,7 +87,7 @@ def test_faults_of_http_work_there(tmp_path: Path) -> None:
             made.plane.revert(["a#0@pay"])
             assert (await made.ask())[0].startswith(b"HTTP/1.1 200")
 
-    run(check())
+    run_in_proxy_loop(check())
 
 
 @pytest.mark.parametrize(("name", "trusted"), [("other.test", True), ("localhost", False)])
@@ -127,7 +101,7 @@ def test_a_service_that_does_not_prove_its_name_gets_nothing(
             assert made.plane.stats()["pay"].upstream_errors == 2
 
     with caplog.at_level(logging.WARNING):
-        run(check())
+        run_in_proxy_loop(check())
     assert [record.message.count("certificate verify failed") for record in caplog.records] == [1]
 
 
@@ -157,4 +131,4 @@ def test_a_client_with_tls_names_the_service_itself_or_refuses_the_certificate(t
                 "clients refused the certificate of the proxy 1 time"
             )
 
-    run(check())
+    run_in_proxy_loop(check())

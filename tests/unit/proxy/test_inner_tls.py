@@ -10,16 +10,16 @@ import pytest
 
 from raftchaos.core.judging.effects import shortfall
 from raftchaos.proxy.inner_tls import InnerTls
+from tests.support.protocols.mysql_wire import mysql_packet
+from tests.support.protocols.postgresql_wire import READY_FOR_QUERY, STARTUP_MESSAGE, postgresql_message
 from tests.unit.proxy.certificates import write_certificate
 from tests.unit.proxy.engine_driver import Driver, fault
-from tests.unit.proxy.test_mysql import packet
-from tests.unit.proxy.test_postgresql import READY, START, message
 
 ASKS = b"\0\0\0\x08\x04\xd2\x16\x2f"
 
 
 def greeting(tls: int) -> bytes:
-    return packet(0, b"\x0a10.11.6\0" + b"id.." + b"saltsalt\0" + bytes([0xFE, 0xF7 | tls]) + bytes(20))
+    return mysql_packet(0, b"\x0a10.11.6\0" + b"id.." + b"saltsalt\0" + bytes([0xFE, 0xF7 | tls]) + bytes(20))
 
 
 @pytest.fixture(scope="module")
@@ -73,21 +73,23 @@ def test_it_is_ended(context: ssl.SSLContext, seed: int) -> None:
     one = Client(context, seed)
     assert one.say(ASKS[:7] + b"\x30") + one.say(ASKS) == b"NS"
     one.shake()
-    assert (one.exchange(START, READY), one.server) == (READY, START)
+    assert (one.exchange(STARTUP_MESSAGE, READY_FOR_QUERY), one.server) == (READY_FOR_QUERY, STARTUP_MESSAGE)
     other = Client(context, seed)
     assert other.hear(greeting(0)) == greeting(8)
-    other.shake(packet(1, b"\1\x08" + bytes(30)))
-    assert other.exchange(packet(2, b"\1\x08user"), packet(2, b"\xfeswitch")) == packet(3, b"\xfeswitch")
-    assert other.exchange(packet(4, b"\1\x08proof"), packet(4, bytes(7))) == packet(5, bytes(7))
-    assert other.exchange(packet(0, b"\3select"), packet(1, b"\1")) == packet(1, b"\1")
-    assert other.server == packet(1, b"\1\0user") + packet(3, b"\1\x08proof") + packet(0, b"\3select")
+    other.shake(mysql_packet(1, b"\1\x08" + bytes(30)))
+    assert other.exchange(mysql_packet(2, b"\1\x08user"), mysql_packet(2, b"\xfeswitch")) == mysql_packet(
+        3, b"\xfeswitch"
+    )
+    assert other.exchange(mysql_packet(4, b"\1\x08proof"), mysql_packet(4, bytes(7))) == mysql_packet(5, bytes(7))
+    assert other.exchange(mysql_packet(0, b"\3select"), mysql_packet(1, b"\1")) == mysql_packet(1, b"\1")
+    assert other.server == mysql_packet(1, b"\1\0user") + mysql_packet(3, b"\1\x08proof") + mysql_packet(0, b"\3select")
     assert one.remarks + other.remarks == [("postgresql", "tls_ended"), ("mysql", "tls_ended")]
 
 
 @pytest.mark.parametrize("seed", range(4))
 def test_it_is_refused(seed: int) -> None:
     one, other = Client(None, seed), Client(None, seed)
-    assert (one.say(ASKS) + one.say(START), one.server) == (b"N", START)
+    assert (one.say(ASKS) + one.say(STARTUP_MESSAGE), one.server) == (b"N", STARTUP_MESSAGE)
     assert other.hear(greeting(8)) == greeting(0)
     assert one.remarks + other.remarks == [("postgresql", "tls_refused"), ("mysql", "tls_refused")]
 
@@ -95,7 +97,7 @@ def test_it_is_refused(seed: int) -> None:
 @pytest.mark.parametrize("seed", range(30))
 def test_no_bytes_do_harm(context: ssl.SSLContext, seed: int) -> None:
     chance, one = random.Random(seed), Client(context if seed % 3 else None, seed)
-    words = [ASKS, ASKS[:5], greeting(8), packet(1, b"\1\x08"), b"\xff" * 4, b"\0", b"\x16\3\1", b"\0\0\x0a"]
+    words = [ASKS, ASKS[:5], greeting(8), mysql_packet(1, b"\1\x08"), b"\xff" * 4, b"\0", b"\x16\3\1", b"\0\0\x0a"]
     with contextlib.suppress(ssl.SSLError):
         for _ in range(30):
             chance.choice([one.say, one.hear])(b"".join(chance.choices(words, k=chance.randint(1, 3))))
@@ -110,9 +112,9 @@ def test_a_connection_with_tls_spoils_what_others_prove(before: bool) -> None:
     sealed.client(ASKS)
     sealed.service(b"S")
     sealed.set_faults(refusing, other)
-    plain.client(START)
-    plain.service(READY)
-    plain.client(message(b"Q", b"delete from orders\0"))
+    plain.client(STARTUP_MESSAGE)
+    plain.service(READY_FOR_QUERY)
+    plain.client(postgresql_message(b"Q", b"delete from orders\0"))
     effect = refusing.effect.report()
     assert effect["touched"] == 1
     assert shortfall("postgresql_error", effect).startswith("could not touch 1 connection with TLS")

@@ -14,9 +14,9 @@ from raftchaos.model.proxy_faults.kafka_error import KafkaErrorName
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.counts import STATUS
 from raftchaos.proxy.faults.kafka_error import KafkaError
+from tests.support.protocols.chunking import random_chunks
 from tests.unit.proxy.engine_driver import Driver, fault
 from tests.unit.proxy.kafka_world import KINDS, answer, by_topic, decoded, errors, frames, request, versions
-from tests.unit.proxy.test_redis_addresses import cut
 
 BY_TOPIC = ("Produce", "Fetch", "ListOffsets", "OffsetCommit", "Metadata")
 OF_GROUPS = ("FindCoordinator", "JoinGroup", "SyncGroup", "Heartbeat", "OffsetFetch")
@@ -205,12 +205,12 @@ def test_each_request_gets_its_own_answer(seed: int) -> None:
     for number in range(25):
         kind = chance.choice(BY_TOPIC + OF_GROUPS)
         asked.append((kind, chance.choice(versions(kind))))
-        for piece in cut(request(*asked[-1], number), chance):
+        for piece in random_chunks(request(*asked[-1], number), chance):
             driver.client(piece)
             sometimes()
         said += one.answers()
         size = len(said) if number == 24 else chance.randint(0, len(said))
-        for piece in cut(said[:size], chance):
+        for piece in random_chunks(said[:size], chance):
             driver.service(piece)
             sometimes()
         said = said[size:]
@@ -242,6 +242,6 @@ def test_damaged_bytes_break_nothing(seed: int) -> None:
         driver.client(hello[0])
         driver.service(hello[1])
         for direction in (UPSTREAM, DOWNSTREAM):
-            for piece in cut(bytes(both[direction]), chance):
+            for piece in random_chunks(bytes(both[direction]), chance):
                 driver.data(direction, piece)
         assert driver.faults or driver.sent == [hello[0] + both[0], hello[1] + both[1]]

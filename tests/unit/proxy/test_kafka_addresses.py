@@ -9,15 +9,16 @@ import pytest
 from raftchaos.proxy.kafka_addresses import KafkaRewriter
 from raftchaos.proxy.kafka_messages import APIS, FETCH
 from raftchaos.proxy.rewriter import Place
+from tests.support.protocols.address_rewriting import proxied_address
+from tests.support.protocols.chunking import random_chunks
 from tests.unit.proxy.kafka_world import BROKERS, KINDS, answer, decoded, request, versions
-from tests.unit.proxy.test_redis_addresses import cut, move
 
 
 def through(asked: bytes, said: bytes, seed: int = 0) -> bytes:
-    chance, rewriter = random.Random(seed), KafkaRewriter(move, pytest.fail)
-    for piece in cut(asked, chance):
+    chance, rewriter = random.Random(seed), KafkaRewriter(proxied_address, pytest.fail)
+    for piece in random_chunks(asked, chance):
         rewriter.asked(piece)
-    return b"".join(map(rewriter.said, cut(said, chance)))
+    return b"".join(map(rewriter.said, random_chunks(said, chance)))
 
 
 @pytest.mark.parametrize("kind", sorted(KINDS))
@@ -29,7 +30,7 @@ def test_every_announced_address_changes(kind: str) -> None:
             number = len(asked)
             asked += request("Produce", 9, -1, acks=0) + request(kind, version, number)
             said += answer(kind, version, number, **more)
-            wanted += answer(kind, version, number, servers=list(map(move, BROKERS)), **more)
+            wanted += answer(kind, version, number, servers=list(map(proxied_address, BROKERS)), **more)
     assert through(asked, said) == wanted
     assert (said != wanted) == (kind in ("Metadata", "FindCoordinator", "DescribeCluster", "Produce", "Fetch"))
 
@@ -37,7 +38,7 @@ def test_every_announced_address_changes(kind: str) -> None:
 @pytest.mark.parametrize("leaders", [False, True])
 def test_a_large_answer_is_not_held(leaders: bool) -> None:
     """The leaders at its end are hidden, as its length is on its way by then."""
-    rewriter = KafkaRewriter(move, pytest.fail)
+    rewriter = KafkaRewriter(proxied_address, pytest.fail)
     rewriter.asked(request("Fetch", 16))
     said, got = answer("Fetch", 16, records=bytes(range(256)) * 400, node_endpoints=leaders), b""
     for at in range(0, len(said), 7000):
@@ -68,7 +69,7 @@ def test_damaged_bytes_pass_and_break_nothing(seed: int) -> None:
         for data in chance.choices(both, k=3):
             at = chance.randrange(min(len(data), chance.choice((40, 4000))))
             data[at : at + 1] = chance.choice((b"", b"\0", b"\xff", b"\xff" * 9, b"\x7f\xff\xff\xff"))
-        for piece in cut(bytes(both[0]), chance):
+        for piece in random_chunks(bytes(both[0]), chance):
             rewriter.asked(piece)
-        got = b"".join(map(rewriter.said, cut(bytes(both[1]), chance))) + rewriter.release()
+        got = b"".join(map(rewriter.said, random_chunks(bytes(both[1]), chance))) + rewriter.release()
         assert moved or got == both[1] or kind == "ApiVersions"

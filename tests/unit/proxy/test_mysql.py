@@ -8,15 +8,11 @@ import pytest
 
 from raftchaos.errors import InvalidDocument
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
+from tests.support.protocols.mysql_wire import mysql_connection, mysql_packet
 from tests.unit.model.model_documents import one
-from tests.unit.proxy.engine_driver import Driver, fault
+from tests.unit.proxy.engine_driver import fault
 
-GREETING = b"\x0a10.11.19-MariaDB\0" + bytes(40)
 READ_ONLY = b"The MariaDB server is running with the --read-only option"
-
-
-def packet(number: int, body: bytes) -> bytes:
-    return len(body).to_bytes(3, "little") + bytes([number]) + body
 
 
 def packets(data: bytes) -> list[tuple[int, bytes]]:
@@ -28,18 +24,10 @@ def packets(data: bytes) -> list[tuple[int, bytes]]:
     return found
 
 
-def connected(*faults: str, capabilities: int = 0) -> Driver:
-    driver = Driver([fault(name) for name in faults])
-    driver.service(packet(0, GREETING))
-    driver.client(packet(1, capabilities.to_bytes(4, "little") + b"shop"))
-    driver.service(packet(2, b"\0\0\0\2\0\0\0"))
-    return driver
-
-
 @pytest.mark.parametrize("seed", range(40))
 def test_each_statement_is_done_or_refused(seed: int) -> None:
     chance = random.Random(seed)
-    driver, on, prepared = connected(), False, 0
+    driver, on, prepared = mysql_connection(), False, 0
     for number in range(60):
         if chance.random() < 0.2:
             on = not on
@@ -51,7 +39,7 @@ def test_each_statement_is_done_or_refused(seed: int) -> None:
             said = [b"\x16" + text, b"\x17" + prepared.to_bytes(4, "little") + bytes(5)]
         for command in said:
             sent, received = len(driver.sent[UPSTREAM]), len(driver.sent[DOWNSTREAM])
-            data = packet(0, command)
+            data = mysql_packet(0, command)
             while data:
                 size = chance.choice([1, 5, 100])
                 driver.client(data[:size])
@@ -60,7 +48,7 @@ def test_each_statement_is_done_or_refused(seed: int) -> None:
                 assert packets(driver.sent[UPSTREAM][sent:]) == [(0, command)]
                 is_prepared = command[0] == 0x16
                 answer = b"\0" + prepared.to_bytes(4, "little") + bytes(7) if is_prepared else b"\0done " + text
-                driver.service(packet(1, answer))
+                driver.service(mysql_packet(1, answer))
             [(place, found)] = packets(driver.sent[DOWNSTREAM][received:])
             assert place == 1
             if found[:1] == b"\xff":
@@ -71,17 +59,17 @@ def test_each_statement_is_done_or_refused(seed: int) -> None:
 
 
 def test_a_deadlock_undoes_the_transaction() -> None:
-    driver = connected()
+    driver = mysql_connection()
     driver.set_faults(fault("mysql_error", error="deadlock"))
     before = len(driver.sent[UPSTREAM])
-    driver.client(packet(0, b"\x03update a set b = 1"))
+    driver.client(mysql_packet(0, b"\x03update a set b = 1"))
     assert packets(driver.sent[UPSTREAM][before:]) == [(0, b"\x03ROLLBACK")]
-    driver.service(packet(1, bytes(7)))
+    driver.service(mysql_packet(1, bytes(7)))
     assert b"#40001Deadlock found" in packets(driver.sent[DOWNSTREAM])[-1][1]
 
 
 def test_what_is_encrypted_passes_as_it_is() -> None:
-    driver = connected("mysql_error", capabilities=0x800)
+    driver = mysql_connection("mysql_error", capabilities=0x800)
     driver.client(b"\x16\x03\x01" + b"q" * 100)
     assert driver.sent[UPSTREAM].endswith(b"q" * 100)
     assert driver.over is None
@@ -90,8 +78,15 @@ def test_what_is_encrypted_passes_as_it_is() -> None:
 @pytest.mark.parametrize("seed", range(30))
 def test_no_bytes_do_harm(seed: int) -> None:
     chance = random.Random(seed)
-    words = [packet(0, b"\x03insert"), packet(0, b"\x16insert"), packet(1, bytes(9)), b"\xff\xff\xff", b"\0", b"\x17"]
-    driver = connected()
+    words = [
+        mysql_packet(0, b"\x03insert"),
+        mysql_packet(0, b"\x16insert"),
+        mysql_packet(1, bytes(9)),
+        b"\xff\xff\xff",
+        b"\0",
+        b"\x17",
+    ]
+    driver = mysql_connection()
     for _ in range(200):
         if driver.over is not None:
             break

@@ -12,12 +12,16 @@ from raftchaos.core.measures.cells import Cell
 from raftchaos.proxy.cells import Folding
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.statement_names import name_of
-from tests.unit.proxy import test_mysql as mysql
-from tests.unit.proxy import test_postgresql as postgresql
-from tests.unit.proxy import test_redis as redis
+from tests.support.protocols.mysql_wire import mysql_connection, mysql_packet
+from tests.support.protocols.postgresql_wire import (
+    READY_FOR_QUERY,
+    STARTUP_MESSAGE,
+    FakePostgresqlServer,
+    postgresql_message,
+    split_postgresql_messages,
+)
+from tests.support.protocols.redis_wire import FakeRedisServer, redis_command, split_redis_replies
 from tests.unit.proxy.engine_driver import Driver, fault
-from tests.unit.proxy.test_postgresql import READY, message
-from tests.unit.proxy.test_redis import command
 
 
 def counted(cell: Cell) -> dict[str, tuple[int, int]]:
@@ -64,57 +68,62 @@ def test_no_value_gets_into_a_name(dialect: str) -> None:
 
 @pytest.mark.parametrize("seed", range(10))
 def test_commands_of_redis_count_as_their_client_saw_them(seed: int) -> None:
-    chance, driver, server, names = random.Random(seed), Driver(), redis.Server(), []
+    chance, driver, server, names = random.Random(seed), Driver(), FakeRedisServer(), []
     for _ in range(30):
         driver.set_faults(*chance.choice([[], [fault("redis_error", seed=seed, probability=0.5)]]))
         batch = [chance.choice(["GET", "SET", "INCR"]) for _ in range(chance.randint(1, 3))]
         batch = ["MULTI", *batch, "EXEC"] if chance.random() < 0.3 else batch
         names += batch
-        in_pieces(driver, UPSTREAM, b"".join(command(name, "secret") for name in batch), chance)
+        in_pieces(driver, UPSTREAM, b"".join(redis_command(name, "secret") for name in batch), chance)
         in_pieces(driver, DOWNSTREAM, server.answer(driver.sent[UPSTREAM]), chance)
-    answers = zip(names, redis.answers(driver.sent[DOWNSTREAM]), strict=True)
+    answers = zip(names, split_redis_replies(driver.sent[DOWNSTREAM]), strict=True)
     failed = Counter(name for name, answer in answers if answer.startswith(b"-"))
     assert counted(driver.cell()) == {name: (count, failed[name]) for name, count in Counter(names).items()}
 
 
 @pytest.mark.parametrize("seed", range(10))
 def test_queries_of_postgresql_count_as_their_client_saw_them(seed: int) -> None:
-    chance, driver, server, names = random.Random(seed), Driver(), postgresql.Server(), []
-    driver.client(postgresql.START)
-    driver.service(READY)
+    chance, driver, server, names = random.Random(seed), Driver(), FakePostgresqlServer(), []
+    driver.client(STARTUP_MESSAGE)
+    driver.service(READY_FOR_QUERY)
     for number in range(30):
         driver.set_faults(*chance.choice([[], [fault("postgresql_error", seed=seed, probability=0.5)]]))
         data = b""
         for _ in range(chance.randint(1, 3)):
             names.append(chance.choice(["insert orders", "insert stock", "vacuum"]))  # its server knows no vacuum
             text = names[-1].replace(" ", " into ").encode() + b" values (%d)\0" % number
-            prepared = message(b"P", b"s\0" + text + b"\0\0") + message(b"B", b"\0s\0" + bytes(6))
-            data += chance.choice([message(b"Q", text), prepared + message(b"E", bytes(5)) + message(b"S")])
+            prepared = postgresql_message(b"P", b"s\0" + text + b"\0\0") + postgresql_message(b"B", b"\0s\0" + bytes(6))
+            data += chance.choice(
+                [
+                    postgresql_message(b"Q", text),
+                    prepared + postgresql_message(b"E", bytes(5)) + postgresql_message(b"S"),
+                ]
+            )
         in_pieces(driver, UPSTREAM, data, chance)
         in_pieces(driver, DOWNSTREAM, server.answer(driver.sent[UPSTREAM]), chance)
-    ends = [kind for kind, _ in postgresql.messages(driver.sent[DOWNSTREAM]) if kind in b"CE"]
+    ends = [kind for kind, _ in split_postgresql_messages(driver.sent[DOWNSTREAM]) if kind in b"CE"]
     failed = Counter(name for name, end in zip(names, ends, strict=True) if end == b"E")
     expected = {name: (count, failed[name]) for name, count in Counter(names).items()}
     assert counted(driver.cell()) == {"connect": (1, 0), **expected}
 
 
 def test_queries_of_mysql() -> None:
-    driver = mysql.connected("mysql_error")
+    driver = mysql_connection("mysql_error")
     for text, answer in ((b"select * from `orders`", b"\1"), (b"select * from lost", b"\xff"), (b"update a", b"")):
-        driver.client(mysql.packet(0, b"\3" + text))
+        driver.client(mysql_packet(0, b"\3" + text))
         if answer:
-            driver.service(mysql.packet(1, answer))
+            driver.service(mysql_packet(1, answer))
     assert counted(driver.cell()) == {"select orders": (1, 0), "select lost": (1, 1), "update a": (1, 1)}
 
 
 def test_the_delay_of_a_fault_is_part_of_the_time_and_no_answer_is_a_failure() -> None:
     driver = Driver([fault("latency", latencyMs=200, jitterMs=0)])
     for _ in range(3):
-        driver.client(command("GET", "a"))
+        driver.client(redis_command("GET", "a"))
         driver.advance(0.05)
         driver.service(b"$-1\r\n")
     driver.advance(1)
-    driver.client(command("SET", "a", "b"))
+    driver.client(redis_command("SET", "a", "b"))
     driver.engine.drop()
     cell = driver.cell()
     assert counted(cell) == {"GET": (3, 0), "SET": (1, 1)}
@@ -124,7 +133,7 @@ def test_the_delay_of_a_fault_is_part_of_the_time_and_no_answer_is_a_failure() -
 
 def test_an_endless_pipeline_is_counted_in_bounded_memory() -> None:
     driver, count = Driver(), 3 * limits.PROXY_PIPELINE
-    driver.client(command("INCR", "a") * count)
+    driver.client(redis_command("INCR", "a") * count)
     driver.service(b":1\r\n" * count)
     assert counted(driver.cell()) == {"INCR": (count, 0)}
 

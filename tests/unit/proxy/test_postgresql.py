@@ -8,88 +8,23 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
+from tests.support.protocols.postgresql_wire import (
+    READY_FOR_QUERY,
+    STARTUP_MESSAGE,
+    FakePostgresqlServer,
+    postgresql_message,
+    split_postgresql_messages,
+)
 from tests.unit.proxy.engine_driver import Driver, fault
-
-START = (19).to_bytes(4, "big") + b"\0\3\0\0user\0shop\0\0"
-READY = b"Z\0\0\0\5I"
-
-
-def message(kind: bytes, body: bytes = b"") -> bytes:
-    return kind + (4 + len(body)).to_bytes(4, "big") + body
-
-
-def messages(data: bytes) -> list[tuple[bytes, bytes]]:
-    found, at = [], 0
-    while at < len(data):
-        size = 1 + int.from_bytes(data[at + 1 : at + 5], "big")
-        found.append((data[at : at + 1], data[at + 5 : at + size]))
-        at += size
-    return found
-
-
-class Server:
-    """Does what it is told by a table of prepared statements, as PostgreSQL does."""
-
-    def __init__(self) -> None:
-        self.read = len(START)
-        self.done: list[bytes] = []
-        self._prepared: dict[bytes, bytes] = {}
-        self._skips = False
-        self._bound = b""
-
-    def answer(self, sent: bytes) -> bytes:
-        """What it says to all whole messages that have come since the last call."""
-        out = b""
-        while len(sent) >= self.read + 5:
-            size = 1 + int.from_bytes(sent[self.read + 1 : self.read + 5], "big")
-            if len(sent) < self.read + size:
-                break
-            kind, body = sent[self.read : self.read + 1], sent[self.read + 5 : self.read + size]
-            self.read += size
-            out += self._one(kind, body)
-        return out
-
-    def _one(self, kind: bytes, body: bytes) -> bytes:
-        if kind == b"S":
-            self._skips = False
-            return READY
-        if self._skips:
-            return b""
-        if kind == b"Q":
-            return self._run(body[:-1]) + READY
-        if kind == b"P":
-            name, text, _ = body.split(b"\0", 2)
-            self._prepared[name] = text
-            return message(b"1")
-        if kind == b"B":
-            name = body.split(b"\0")[1]
-            if name not in self._prepared:
-                return self._fail(b'prepared statement "%s" does not exist' % name)
-            self._bound = self._prepared[name]
-            return message(b"2")
-        return self._run(self._bound)
-
-    def _fail(self, words: bytes) -> bytes:
-        self._skips = True
-        return message(b"E", b"SERROR\0VERROR\0C42601\0M" + words + b"\0\0")
-
-    def _run(self, text: bytes) -> bytes:
-        if not text.startswith((b"select", b"insert")):
-            out = self._fail(b'syntax error at or near "%s"' % text)
-            self._skips = False  # a simple query is over with its error
-            return out
-        self.done.append(text)
-        rows = message(b"D", b"Z\0\0\0\5I" * 3 + text) * 3 if text.startswith(b"select") else b""
-        return rows + message(b"C", text + b"\0")
 
 
 @pytest.mark.parametrize("seed", range(60))
 def test_each_statement_is_done_or_refused(seed: int) -> None:
     """However the bytes are cut, and whenever a fault begins and ends."""
     chance = random.Random(seed)
-    driver, server = Driver(), Server()
-    driver.client(START)
-    driver.service(message(b"R", bytes(4)) + READY)
+    driver, server = Driver(), FakePostgresqlServer()
+    driver.client(STARTUP_MESSAGE)
+    driver.service(postgresql_message(b"R", bytes(4)) + READY_FOR_QUERY)
     greeting, on, asked = len(driver.sent[DOWNSTREAM]), False, []
     for number in range(50):
         if chance.random() < 0.2:
@@ -98,10 +33,15 @@ def test_each_statement_is_done_or_refused(seed: int) -> None:
         text = b"%s %d" % (chance.choice([b"select", b"insert"]), number)
         asked.append(text)
         if chance.random() < 0.5:
-            data = message(b"Q", text + b"\0")
+            data = postgresql_message(b"Q", text + b"\0")
         else:
-            parse = message(b"P", b"s\0" + text + b"\0\0\0")
-            data = parse + message(b"B", b"\0s\0" + bytes(6)) + message(b"E", bytes(5)) + message(b"S")
+            parse = postgresql_message(b"P", b"s\0" + text + b"\0\0\0")
+            data = (
+                parse
+                + postgresql_message(b"B", b"\0s\0" + bytes(6))
+                + postgresql_message(b"E", bytes(5))
+                + postgresql_message(b"S")
+            )
         while data:
             size = chance.choice([1, 6, 100])
             driver.client(data[:size])
@@ -111,7 +51,7 @@ def test_each_statement_is_done_or_refused(seed: int) -> None:
             size = chance.choice([1, 6, 100, 1000])
             driver.service(said[:size])
             said = said[size:]
-    found = messages(driver.sent[DOWNSTREAM][greeting:])
+    found = split_postgresql_messages(driver.sent[DOWNSTREAM][greeting:])
     ends = [body for kind, body in found if kind in (b"C", b"E")]
     assert len(ends) == len(asked)
     assert driver.over is None
@@ -128,8 +68,8 @@ def test_each_statement_is_done_or_refused(seed: int) -> None:
 
 def test_a_session_without_work_ends_when_its_server_does() -> None:
     driver = Driver()
-    driver.client(START)
-    driver.service(READY)
+    driver.client(STARTUP_MESSAGE)
+    driver.service(READY_FOR_QUERY)
     driver.set_faults(fault("postgresql_error", error="admin_shutdown"))
     assert b"C57P01\0Mterminating connection" in driver.sent[DOWNSTREAM]
     assert driver.shut[DOWNSTREAM]
@@ -137,8 +77,8 @@ def test_a_session_without_work_ends_when_its_server_does() -> None:
 
 def test_only_what_a_matcher_names_is_refused() -> None:
     driver = Driver()
-    driver.client(START)
-    driver.service(READY)
+    driver.client(STARTUP_MESSAGE)
+    driver.service(READY_FOR_QUERY)
     match = {"query": ["update orders*", "select pg_sleep*"]}
     driver.set_faults(fault("postgresql_error", error="deadlock_detected", match=match))
     for text, refused in {
@@ -148,25 +88,25 @@ def test_only_what_a_matcher_names_is_refused() -> None:
         "rollback": False,
     }.items():
         before = len(driver.sent[UPSTREAM])
-        driver.client(message(b"Q", text.encode() + b"\0"))
+        driver.client(postgresql_message(b"Q", text.encode() + b"\0"))
         assert (b"raftchaos_fault" in driver.sent[UPSTREAM][before:]) == refused, text
 
 
 def test_a_server_that_answers_nothing_does_not_fill_the_memory_with_its_errors() -> None:
     driver = Driver()
-    driver.client(START)
-    driver.service(READY)
+    driver.client(STARTUP_MESSAGE)
+    driver.service(READY_FOR_QUERY)
     driver.set_faults(fault("postgresql_error"))
-    driver.client(message(b"Q", b"insert\0") * (limits.PROXY_PIPELINE + 5))
+    driver.client(postgresql_message(b"Q", b"insert\0") * (limits.PROXY_PIPELINE + 5))
     assert driver.sent[UPSTREAM].count(b"raftchaos_fault") == limits.PROXY_PIPELINE
 
 
 def test_a_comment_that_is_longer_than_what_is_read_is_no_statement() -> None:
     driver = Driver()
-    driver.client(START)
-    driver.service(READY)
+    driver.client(STARTUP_MESSAGE)
+    driver.service(READY_FOR_QUERY)
     driver.set_faults(fault("postgresql_error"))
-    driver.client(message(b"Q", b"select 1 /* for update " + b"/* " * 2000 + b"*/\0"))
+    driver.client(postgresql_message(b"Q", b"select 1 /* for update " + b"/* " * 2000 + b"*/\0"))
     assert b"raftchaos_fault" not in driver.sent[UPSTREAM]
 
 
@@ -184,7 +124,7 @@ def test_no_bytes_do_harm(seed: int) -> None:
     """They are relayed, or end the connection if an error of ours is due."""
     chance = random.Random(seed)
     words = [
-        READY,
+        READY_FOR_QUERY,
         b"Q",
         b"\0\0\0\5",
         b"\xff" * 4,
@@ -192,15 +132,15 @@ def test_no_bytes_do_harm(seed: int) -> None:
         b"B",
         b"insert 1\0",
         b"\0",
-        message(b"Q", b"insert\0"),
-        message(b"P", b"\0show transaction_read_only\0"),
-        message(b"P"),
-        message(b"B"),
-        message(b"S"),
+        postgresql_message(b"Q", b"insert\0"),
+        postgresql_message(b"P", b"\0show transaction_read_only\0"),
+        postgresql_message(b"P"),
+        postgresql_message(b"B"),
+        postgresql_message(b"S"),
     ]
     driver = Driver()
-    driver.client(START)
-    driver.service(READY)
+    driver.client(STARTUP_MESSAGE)
+    driver.service(READY_FOR_QUERY)
     for _ in range(200):
         if driver.over is not None:
             break
@@ -215,10 +155,10 @@ def test_other_faults_act_on_what_comes_together() -> None:
     """A delay is drawn for each burst, and not for each row in it."""
     slow = fault("latency", latencyMs=100)
     driver = Driver()
-    driver.client(START)
-    driver.service(READY)
+    driver.client(STARTUP_MESSAGE)
+    driver.service(READY_FOR_QUERY)
     driver.set_faults(slow)
-    driver.service(message(b"D", b"row") * 50 + READY)
+    driver.service(postgresql_message(b"D", b"row") * 50 + READY_FOR_QUERY)
     driver.advance(0.2)
     assert slow.effect.report()["bursts"] == 1
     assert driver.sent[DOWNSTREAM].count(b"row") == 50

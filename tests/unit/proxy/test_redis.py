@@ -7,82 +7,17 @@ import random
 import pytest
 
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Reset
+from tests.support.protocols.redis_wire import FakeRedisServer, redis_command, split_redis_replies
 from tests.unit.proxy.engine_driver import Driver, fault
 
 READONLY = b"-READONLY You can't write against a read only replica.\r\n"
-
-
-def command(*words: str) -> bytes:
-    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word.encode()) for word in words)
-
-
-class Server:
-    """What a server without any fault answers; it numbers its answers, so that none can be taken for another."""
-
-    def __init__(self) -> None:
-        self.read = 0
-        self.count = 0
-        self.queued: list[bytes] | None = None
-
-    def answer(self, sent: bytes) -> bytes:
-        """The answers to all whole commands that have come since the last call."""
-        out = b""
-        while (found := _words(sent, self.read)) is not None:
-            self.read, words = found
-            out += self._one(words)
-        return out
-
-    def _one(self, words: list[str]) -> bytes:
-        match words[0]:
-            case "MULTI":
-                self.queued = []
-                return b"+OK\r\n"
-            case "DISCARD":
-                self.queued = None
-                return b"+OK\r\n"
-            case "EXEC":
-                queued, self.queued = self.queued or [], None
-                return b"*%d\r\n" % len(queued) + b"".join(queued)
-        self.count += 1
-        value = b"%s-%d" % (words[-1][:20].encode(), self.count)
-        answer = b"$%d\r\n%s\r\n" % (len(value), value)
-        if self.queued is None:
-            return answer
-        self.queued.append(answer)
-        return b"+QUEUED\r\n"
-
-
-def _words(sent: bytes, at: int) -> tuple[int, list[str]] | None:
-    parts = sent[at:].split(b"\r\n")
-    count = int(parts[0][1:] or 0) if len(parts) > 1 else -1
-    if count < 0 or len(parts) < 2 * count + 2:
-        return None
-    length = sum(len(part) + 2 for part in parts[: 2 * count + 1])
-    return at + length, [part.decode() for part in parts[2 : 2 * count + 1 : 2]]
-
-
-def answers(received: bytes) -> list[bytes]:
-    """Cut into answers; those of EXEC are one."""
-    found, lines = [], received.split(b"\r\n")[:-1]
-    while lines:
-        line, left = lines.pop(0), 0
-        answer = line
-        if line.startswith(b"*"):
-            left = int(line[1:])
-        elif line.startswith(b"$"):
-            answer = lines.pop(0)
-        for _ in range(left):
-            lines.pop(0)
-            answer += b" " + lines.pop(0)
-        found.append(answer)
-    return found
 
 
 @pytest.mark.parametrize("seed", range(60))
 def test_each_command_gets_its_own_answer(seed: int) -> None:
     """In any pipeline and transaction, whenever a fault begins and ends. What was refused has not been done."""
     chance = random.Random(seed)
-    driver, server = Driver(), Server()
+    driver, server = Driver(), FakeRedisServer()
     on, wanted, refused = False, 0, 0
     names: list[str] = []
     for number in range(60):
@@ -92,7 +27,7 @@ def test_each_command_gets_its_own_answer(seed: int) -> None:
         batch = [("GET", f"k{number}"), ("SET", f"k{number}", f"v{number}" * chance.choice([1, 400]))]
         if chance.random() < 0.3:
             batch = [("MULTI",), *batch, ("EXEC",)]
-        data = b"".join(command(*words) for words in batch)
+        data = b"".join(redis_command(*words) for words in batch)
         wanted += len(batch)
         names += [words[0] for words in batch]
         while data:
@@ -103,7 +38,7 @@ def test_each_command_gets_its_own_answer(seed: int) -> None:
                 _let_answer(driver, server, chance)
     driver.set_faults()
     _let_answer(driver, server, chance)
-    found = answers(driver.sent[DOWNSTREAM])
+    found = split_redis_replies(driver.sent[DOWNSTREAM])
     assert len(found) == wanted
     assert driver.over is None
     spoilt = False
@@ -122,7 +57,7 @@ def test_each_command_gets_its_own_answer(seed: int) -> None:
     assert sent.count(b"\r\nSET\r\n") == names.count("SET") - refused
 
 
-def _let_answer(driver: Driver, server: Server, chance: random.Random) -> None:
+def _let_answer(driver: Driver, server: FakeRedisServer, chance: random.Random) -> None:
     data = server.answer(driver.sent[UPSTREAM])
     while data:
         size = chance.choice([1, 9, 300])
@@ -132,22 +67,22 @@ def _let_answer(driver: Driver, server: Server, chance: random.Random) -> None:
 
 def test_only_what_a_matcher_names_is_refused() -> None:
     driver = Driver([fault("redis_error", error="loading", match={"command": "get", "key": "cart:*"})])
-    driver.client(command("GET", "cart:1") + command("GET", "user:1") + command("SET", "cart:1", "x"))
-    assert driver.sent[UPSTREAM] == command("GET", "user:1") + command("SET", "cart:1", "x")
+    driver.client(redis_command("GET", "cart:1") + redis_command("GET", "user:1") + redis_command("SET", "cart:1", "x"))
+    assert driver.sent[UPSTREAM] == redis_command("GET", "user:1") + redis_command("SET", "cart:1", "x")
     assert driver.sent[DOWNSTREAM] == b"-LOADING Redis is loading the dataset in memory\r\n"
 
 
 def test_a_server_that_loads_says_so() -> None:
     """Clients ask for it when they connect, and wait."""
     driver = Driver([fault("redis_error", error="loading")])
-    driver.client(command("INFO") + command("INFO"))
+    driver.client(redis_command("INFO") + redis_command("INFO"))
     driver.service(b"$24\r\n# Persistence\r\nloading:0\r\n" * 2)
     assert driver.sent[DOWNSTREAM] == b"$24\r\n# Persistence\r\nloading:1\r\n" * 2
 
 
 def test_what_a_client_types() -> None:
     driver = Driver([fault("redis_error")])
-    driver.client(command("PING"))
+    driver.client(redis_command("PING"))
     driver.client(b"INCR a\r\n")
     assert driver.sent[DOWNSTREAM] == b""
     driver.service(b"+PONG\r\n")
@@ -162,11 +97,11 @@ def test_a_large_value_is_not_held() -> None:
 
 def test_messages_of_subscribers_pass_as_they_are() -> None:
     driver = Driver()
-    driver.client(command("PING"))
+    driver.client(redis_command("PING"))
     driver.service(b"+PONG\r\n")
     driver.set_faults(fault("redis_error"))
-    driver.client(command("SUBSCRIBE", "news") + command("SET", "a", "b"))
-    assert driver.sent[UPSTREAM].endswith(command("SUBSCRIBE", "news") + command("SET", "a", "b"))
+    driver.client(redis_command("SUBSCRIBE", "news") + redis_command("SET", "a", "b"))
+    assert driver.sent[UPSTREAM].endswith(redis_command("SUBSCRIBE", "news") + redis_command("SET", "a", "b"))
     driver.service(b"*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n")
     assert driver.over is None
 
@@ -176,7 +111,7 @@ def test_no_bytes_do_harm(seed: int) -> None:
     """They are relayed, or end the connection if an answer of ours is due."""
     chance = random.Random(seed)
     words = [b"*", b"$", b"3", b"\r\n", b"GET", b"-1", b"99999999", b"?", b"%2", b">1", b"\x00", b"SET"]
-    words += [*map(command, ("INFO", "ROLE", "MULTI", "EXEC", "INCR")), b"+OK\r\n", b"=5\r\n"]
+    words += [*map(redis_command, ("INFO", "ROLE", "MULTI", "EXEC", "INCR")), b"+OK\r\n", b"=5\r\n"]
     driver = Driver()
     driver.client(b"*1\r\n$4\r\nPING\r\n")
     sent = 0

@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 import pytest
 
 from raftchaos import limits
 from raftchaos.proxy.redis_addresses import RedisRewriter
 from raftchaos.proxy.rewriter import Place
-from tests.unit.proxy.test_redis import command
+from tests.support.protocols.address_rewriting import proxied_address
+from tests.support.protocols.chunking import random_chunks
+from tests.support.protocols.redis_wire import redis_command
 
 ID = "0123456789" * 4
-
-
-def move(server: Place) -> Place:
-    return "proxy.example", server[1] + 10_000
 
 
 def resp(value: object, version: int) -> bytes:
@@ -51,50 +49,49 @@ ANNOUNCED: dict[str, Callable[[str, int, int], object]] = {
 }
 
 
-def cut(data: bytes, chance: random.Random) -> Iterator[bytes]:
-    while data:
-        size = chance.choice((1, 3, 20, 500))
-        yield data[:size]
-        data = data[size:]
-
-
 @pytest.mark.parametrize("seed", range(40))
 def test_announced_addresses_change_and_stored_ones_do_not(seed: int) -> None:
     """Applications store values of every form that an announcement has."""
     chance, complaints = random.Random(seed), []
-    rewriter, version = RedisRewriter(move, complaints.append), chance.choice((2, 3))
+    rewriter, version = RedisRewriter(proxied_address, complaints.append), chance.choice((2, 3))
     for _ in range(8):
         asked = said = wanted = b""
         for words in chance.choices(list(ANNOUNCED), k=chance.randint(1, 4)):
             server = chance.choice(("10.0.0.7", "redis-0.shop", "fd00::7")), chance.randint(7000, 7005)
-            true, ours = (resp(ANNOUNCED[words](*place, version), version) for place in (server, move(server)))
+            true, ours = (
+                resp(ANNOUNCED[words](*place, version), version) for place in (server, proxied_address(server))
+            )
             if chance.random() < 0.4:
                 words, true = "GET stored", resp(true.decode(), version) if true[:1] == b"-" else true
                 ours = true
             pushed = b">2\r\n$10\r\ninvalidate\r\n_\r\n" * (version == 3 and chance.random() < 0.3)
-            asked, said, wanted = asked + command(*words.split()), said + pushed + true, wanted + pushed + ours
-        for piece in cut(asked, chance):
+            asked, said, wanted = asked + redis_command(*words.split()), said + pushed + true, wanted + pushed + ours
+        for piece in random_chunks(asked, chance):
             rewriter.asked(piece)
-        assert b"".join(map(rewriter.said, cut(said, chance))) == wanted
+        assert b"".join(map(rewriter.said, random_chunks(said, chance))) == wanted
     assert complaints == []
 
 
 def test_a_subscriber_may_ask_on_the_same_connection() -> None:
-    rewriter = RedisRewriter(move, pytest.fail)
-    rewriter.asked(command("SUBSCRIBE", "+switch-master", "news") + command("SENTINEL", "get-master-addr-by-name", "a"))
+    rewriter = RedisRewriter(proxied_address, pytest.fail)
+    rewriter.asked(
+        redis_command("SUBSCRIBE", "+switch-master", "news") + redis_command("SENTINEL", "get-master-addr-by-name", "a")
+    )
 
     def told(host: str, port: int) -> bytes:
         event = resp(["message", "+switch-master", f"a {host} {port} {host} {port + 1}"], 3)
         other = resp(["message", "news", "a 10.0.0.7 7000 10.0.0.7 7001"], 3)
         return b">" + event[1:] + resp([host, str(port)], 3) + b">" + other[1:] + resp(["10.0.0.7", "7000"], 3)
 
-    assert b"".join(map(rewriter.said, cut(told("10.0.0.7", 7000), random.Random(1)))) == told("proxy.example", 17000)
+    assert b"".join(map(rewriter.said, random_chunks(told("10.0.0.7", 7000), random.Random(1)))) == told(
+        "proxy.example", 17000
+    )
 
 
 def test_an_endless_answer_is_not_held() -> None:
     complaints: list[str] = []
-    rewriter, piece = RedisRewriter(move, complaints.append), b"x" * 2**20
-    rewriter.asked(command("CLUSTER", "NODES"))
+    rewriter, piece = RedisRewriter(proxied_address, complaints.append), b"x" * 2**20
+    rewriter.asked(redis_command("CLUSTER", "NODES"))
     got = len(rewriter.said(b"$999999999\r\n"))
     for _ in range(8):
         got += len(rewriter.said(piece))
@@ -110,11 +107,11 @@ def test_damaged_bytes_pass_and_break_nothing(seed: int) -> None:
     for words in chance.choices(list(ANNOUNCED), k=40):
         moved: list[Place] = []
         rewriter = RedisRewriter(lambda server, moved=moved: moved.append(server) or server, lambda _: None)
-        both = [bytearray(command(*words.split())), bytearray(resp(ANNOUNCED[words]("10.0.0.7", 7000, 3), 3) * 2)]
+        both = [bytearray(redis_command(*words.split())), bytearray(resp(ANNOUNCED[words]("10.0.0.7", 7000, 3), 3) * 2)]
         for data in chance.choices(both, k=3):
             at = chance.randrange(len(data))
             data[at : at + chance.randint(0, 2)] = chance.choice((b"", b"\r\n", b"*9999999999", b"-", b"\xff", b"$"))
-        for piece in cut(bytes(both[0]), chance):
+        for piece in random_chunks(bytes(both[0]), chance):
             rewriter.asked(piece)
-        got = b"".join(map(rewriter.said, cut(bytes(both[1]), chance))) + rewriter.release()
+        got = b"".join(map(rewriter.said, random_chunks(bytes(both[1]), chance))) + rewriter.release()
         assert moved or got == both[1]

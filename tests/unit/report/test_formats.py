@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from html.parser import HTMLParser
 from pathlib import Path
 
 import pytest
@@ -16,29 +15,12 @@ from raftchaos.model.api.report import TaskReport
 from raftchaos.model.resolved import Stage
 from raftchaos.report import FORMATS, charts, form_of, rendered
 from raftchaos.report.advice import advice
+from tests.support.html import HOSTILE_TEXT, ParsedHtml
 from tests.unit.report import reports
-
-HOSTILE = "</script><script>alert(1)</script>|`*&\x00"
-
-
-class Page(HTMLParser):
-    """What a browser would find: elements with their attributes, and all text."""
-
-    def __init__(self, text: str) -> None:
-        super().__init__()
-        self.tags: list[tuple[str, dict[str, str | None]]] = []
-        self.text = ""
-        self.feed(text)
-
-    def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
-        self.tags.append((tag, dict(attrs)))
-
-    def handle_data(self, data: str) -> None:
-        self.text += data
 
 
 def test_the_page_needs_no_host_and_allows_none() -> None:
-    page = Page(rendered(reports.failed(), form="html"))
+    page = ParsedHtml(rendered(reports.failed(), form="html"))
     policy = next(found["content"] for tag, found in page.tags if found.get("http-equiv") == "Content-Security-Policy")
     assert policy is not None
     assert policy.startswith("default-src 'none'; style-src 'sha256-")
@@ -60,10 +42,10 @@ def test_a_picture_shows_half_as_much_calm_as_the_experiment_lasted() -> None:
 
 
 def test_no_text_is_markup() -> None:
-    page = Page(rendered(reports.passed(HOSTILE), form="html"))
+    page = ParsedHtml(rendered(reports.passed(HOSTILE_TEXT), form="html"))
     assert sum(tag == "script" for tag, _ in page.tags) == 2
-    assert HOSTILE in page.text
-    assert "\\|\\`\\*\\&" in rendered(reports.passed(HOSTILE), form="markdown")
+    assert HOSTILE_TEXT in page.text
+    assert "\\|\\`\\*\\&" in rendered(reports.passed(HOSTILE_TEXT), form="markdown")
 
 
 @pytest.mark.parametrize("form", ["html", "markdown"])
@@ -114,14 +96,14 @@ def test_each_form_says_what_became_of_each_assertion() -> None:
     text = rendered(report, form="markdown")
     assert "- ✓ found for good\n- ✕ found for unmet\n- ? found for unseen\n" in text
     assert "| 00:26:40 UTC | node-2 | high error rate (error\\_ratio of GET /cart) | no |" in text
-    page = Page(rendered(report, form="html")).text
+    page = ParsedHtml(rendered(report, form="html")).text
     assert "✕found for unmet" in page
     assert "high error rate (error_ratio of GET /cart)" in page
 
 
 def test_junit_leaves_out_what_xml_cannot_say() -> None:
-    (suite,) = JUnitXml.fromstring(rendered(reports.passed(HOSTILE), form="junit").encode())
-    assert suite.name == HOSTILE.replace("\x00", "\ufffd")
+    (suite,) = JUnitXml.fromstring(rendered(reports.passed(HOSTILE_TEXT), form="junit").encode())
+    assert suite.name == HOSTILE_TEXT.replace("\x00", "\ufffd")
 
 
 @pytest.mark.parametrize("form", FORMATS)

@@ -20,9 +20,9 @@ from raftchaos.model.weak_spots import Cell, Doubt, Findings, Passing, Reach, St
 from raftchaos.report import rendered
 from raftchaos.report.regression import regression
 from raftchaos.report.weak_spots import in_lines
+from tests.support.html import HOSTILE_TEXT, ParsedHtml
 from tests.unit.report import reports
 from tests.unit.report.searches import CATALOGUE_DOWN, FINDINGS, PRICES_DOWN, SEARCH, STOCK_DOWN, searched
-from tests.unit.report.test_formats import HOSTILE, Page
 
 
 def said(report: TaskReport) -> str:
@@ -125,9 +125,9 @@ def test_what_the_cluster_has_forgotten_is_not_called_open() -> None:
 
 
 def test_every_form_has_the_findings_as_text_only() -> None:
-    report = searched(replace(FINDINGS, weak_spots=(replace(FINDINGS.weak_spots[1], endpoints=(HOSTILE,)),)))
-    page = Page(rendered(report, form="html"))
-    assert f"prices down + catalogue down breaks {HOSTILE}" in page.text
+    report = searched(replace(FINDINGS, weak_spots=(replace(FINDINGS.weak_spots[1], endpoints=(HOSTILE_TEXT,)),)))
+    page = ParsedHtml(rendered(report, form="html"))
+    assert f"prices down + catalogue down breaks {HOSTILE_TEXT}" in page.text
     assert "--experiment 1" in page.text
     assert "1. **prices down + catalogue down** breaks \\</script\\>" in rendered(report, form="markdown")
     assert json.loads(rendered(report, form="json"))["search"]["weakSpots"][0]["number"] == 1

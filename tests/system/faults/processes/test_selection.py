@@ -3,23 +3,22 @@
 from __future__ import annotations
 
 import os
-import secrets
-import shutil
 import socket
 import subprocess
 import sys
-import tempfile
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 import psutil
 import pytest
 
 from raftchaos.errors import NotFound, Refused
+from tests.support.services.containerd import Containerd, container
 from tests.system.faults.one_fault import OneFault
 from tests.system.faults.processes.sleepers import Stage, state, target
 from tests.waiting import until
+
+__all__ = ["container"]  # a fixture
 
 # ---- who is meant
 
@@ -150,57 +149,6 @@ def test_without_the_permission_it_says_which(
 
 
 # ---- containers
-
-
-class Containerd:
-    """A containerd of the test's own, and one container in it."""
-
-    def __init__(self, folder: Path) -> None:
-        self.socket, self.name = str(folder / "c.sock"), secrets.token_hex(32)
-        (folder / "config.toml").write_text(
-            f'version = 2\nroot = "{folder}/root"\nstate = "{folder}/state"\n'
-            f'disabled_plugins = ["io.containerd.grpc.v1.cri"]\n[grpc]\naddress = "{self.socket}"\n'
-        )
-        (folder / "rootfs" / "bin").mkdir(parents=True)
-        shutil.copy("/bin/busybox", folder / "rootfs" / "bin" / "busybox")
-        with (folder / "log").open("wb") as log:
-            self.daemon = subprocess.Popen(["containerd", "--config", str(folder / "config.toml")], stderr=log)
-        end = time.monotonic() + 20
-        while subprocess.run(["ctr", "-a", self.socket, "version"], capture_output=True, check=False).returncode:
-            assert time.monotonic() < end, (folder / "log").read_text()
-            time.sleep(0.1)
-        program = ("/bin/busybox", "nc", "-l", "-p", "8080")
-        self.ctr("run", "--detach", "--rootfs", str(folder / "rootfs"), self.name, *program)
-
-    def ctr(self, *words: str) -> str:
-        return subprocess.run(["ctr", "-a", self.socket, *words], capture_output=True, text=True, check=True).stdout
-
-    @property
-    def pid(self) -> int:
-        """The first process of the container."""
-        return next(int(line.split()[1]) for line in self.ctr("task", "ls").splitlines() if line.startswith(self.name))
-
-    def running(self) -> bool:
-        return f"{self.name} " in self.ctr("task", "ls") and "RUNNING" in self.ctr("task", "ls")
-
-    def close(self) -> None:
-        subprocess.run(["ctr", "-a", self.socket, "task", "rm", "-f", self.name], capture_output=True, check=False)
-        subprocess.run(["ctr", "-a", self.socket, "c", "rm", self.name], capture_output=True, check=False)
-        self.daemon.terminate()
-        self.daemon.wait(10)
-
-
-@pytest.fixture
-def container(require: Callable[[bool, str], None]) -> Iterator[Containerd]:
-    """A running container."""
-    require(os.geteuid() == 0, "the permission to run containers (run as root)")
-    for program, package in (("containerd", "containerd"), ("runc", "runc"), ("busybox", "busybox-static")):
-        require(shutil.which(program) is not None, f"{program} (install the package {package})")
-    folder = Path(tempfile.mkdtemp(prefix="rc-"))
-    made = Containerd(folder)
-    yield made
-    made.close()
-    shutil.rmtree(folder)
 
 
 async def test_the_processes_of_a_container(container: Containerd, tmp_path: Path) -> None:

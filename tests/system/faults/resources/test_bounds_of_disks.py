@@ -16,9 +16,9 @@ from raftchaos.errors import Refused
 from raftchaos.faults.base import NodeContext
 from raftchaos.faults.resources import counts, disks
 from raftchaos.model.safety import SELF_HARM
+from tests.support.disk_space import free_bytes
 from tests.system.faults.one_fault import OneFault
 from tests.system.faults.resources.bearers import MEBI, Make
-from tests.system.faults.resources.test_disks import free
 from tests.waiting import until
 
 
@@ -81,7 +81,7 @@ def test_a_file_system_in_a_file_has_no_more_room_than_the_disk_below(mounted: C
         file.truncate(1024 * MEBI)
     subprocess.run(["mkfs.ext2", "-q", str(below / "image")], check=True)
     inside = mounted("-o", "loop", str(below / "image"))
-    assert free(inside) > 900 * MEBI
+    assert free_bytes(inside) > 900 * MEBI
     assert disks.free(str(inside)) < 200 * MEBI
 
 
@@ -94,7 +94,7 @@ async def test_the_default_is_a_size(mounted: Callable[..., Path], make: Make) -
     await fault.inject()
     counted = Path(fault.plan[0]["folder"])  # a helper that gets no processor to end by itself counts no more
     await until(lambda: counts.read(counted).effect.get("reached") == 1024 * MEBI, 60)
-    assert free(big) == 2 * 1024 * MEBI
+    assert free_bytes(big) == 2 * 1024 * MEBI
     assert (await fault.revert())["reached"] == 1024 * MEBI
 
 
@@ -143,10 +143,10 @@ async def test_room_that_the_peer_needs_is_given_back_to_it(small_disk: Path) ->
     fault = OneFault("disk_fill", {"path": str(small_disk), "percent": 100}, data, node=node)
     await fault.inject()
     try:
-        await until(lambda: free(small_disk) < 130 * MEBI)
+        await until(lambda: free_bytes(small_disk) < 130 * MEBI)
         with (small_disk / "theirs").open("wb") as file:
             os.posix_fallocate(file.fileno(), 0, 20 * MEBI)
-        await until(lambda: free(small_disk) >= 127 * MEBI)
+        await until(lambda: free_bytes(small_disk) >= 127 * MEBI)
     finally:
         await fault.revert()
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.errors import NotFound, Refused
+from tests.support.disk_space import free_bytes
 from tests.system.faults.disks import Writer
 from tests.system.faults.one_fault import OneFault
 from tests.system.faults.resources.bearers import MEBI, Make, bearers, tree
@@ -17,58 +18,53 @@ from tests.waiting import until
 # ---- disks
 
 
-def free(path: Path) -> int:
-    found = os.statvfs(path)
-    return found.f_bavail * found.f_frsize
-
-
 async def test_a_disk_is_filled_down_to_what_stays_free(small_disk: Path, make: Make) -> None:
-    before, names = free(small_disk), sorted(os.listdir(small_disk))
+    before, names = free_bytes(small_disk), sorted(os.listdir(small_disk))
     fault = make("disk_fill", path=str(small_disk), percent=100, leaveFreeBytes=20 * MEBI)
     assert fault.resolve() == (f"path:{small_disk}",)
     await fault.inject()
     assert all(os.path.basename(name).startswith(".raftchaos-fill-") for name in fault.plan[0]["files"])
-    await until(lambda: free(small_disk) < 22 * MEBI)
-    assert free(small_disk) >= 19 * MEBI
+    await until(lambda: free_bytes(small_disk) < 22 * MEBI)
+    assert free_bytes(small_disk) >= 19 * MEBI
     assert await fault.seen() == [f"path:{small_disk}"]
-    taken = before - free(small_disk)
+    taken = before - free_bytes(small_disk)
     effect = await fault.revert()
     assert abs(effect["reached"] - taken) < 2 * MEBI
     assert effect["touched"] > 0
-    assert abs(free(small_disk) - before) < MEBI
+    assert abs(free_bytes(small_disk) - before) < MEBI
     assert sorted(os.listdir(small_disk)) == names
 
 
 async def test_a_filled_disk_is_emptied_by_the_reaper(small_disk: Path, make: Make) -> None:
-    before = free(small_disk)
+    before = free_bytes(small_disk)
     fault = make("disk_fill", path=str(small_disk), bytes=50 * MEBI)
     await fault.inject()
-    await until(lambda: free(small_disk) <= before - 50 * MEBI)
+    await until(lambda: free_bytes(small_disk) <= before - 50 * MEBI)
     for pid in bearers(fault):
         os.kill(pid, signal.SIGKILL)
     await until(lambda: not bearers(fault))
     assert await fault.seen() == [f"path:{small_disk}"]  # the file is still there
     assert fault.reap()["reached"] >= 50 * MEBI
-    assert abs(free(small_disk) - before) < MEBI
+    assert abs(free_bytes(small_disk) - before) < MEBI
 
 
 async def test_part_of_a_disk_is_filled(small_disk: Path, make: Make) -> None:
     fault = make("disk_fill", path=str(small_disk), percent=50)
     await fault.inject()
     size = os.statvfs(small_disk).f_blocks * os.statvfs(small_disk).f_frsize
-    await until(lambda: free(small_disk) < size * 0.52)
-    assert free(small_disk) > size * 0.48
+    await until(lambda: free_bytes(small_disk) < size * 0.52)
+    assert free_bytes(small_disk) > size * 0.48
     with pytest.raises(Refused, match="filled to 40 % already"):
         make("disk_fill", path=str(small_disk), percent=40).resolve()
 
 
 async def test_a_disk_with_10_mb_left_is_refused(small_disk: Path, make: Make) -> None:
     with (small_disk / "theirs").open("wb") as file:
-        os.posix_fallocate(file.fileno(), 0, free(small_disk) - 10 * MEBI)
-    before = free(small_disk)
+        os.posix_fallocate(file.fileno(), 0, free_bytes(small_disk) - 10 * MEBI)
+    before = free_bytes(small_disk)
     with pytest.raises(Refused, match="nothing can be filled"):
         make("disk_fill", path=str(small_disk), leaveFreeBytes=16 * MEBI).resolve()
-    assert free(small_disk) == before
+    assert free_bytes(small_disk) == before
 
 
 @pytest.mark.parametrize("name", ["disk_fill", "disk_io_load"])

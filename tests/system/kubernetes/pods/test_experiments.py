@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import json
-import zlib
-from typing import Any
 
 import pytest
 
+from tests.support.kubernetes_experiments import apply_partition
 from tests.system.harness import wait_until
 from tests.system.kubernetes.api_server import ROOT
 from tests.system.kubernetes.pods.cluster import SHOP, PodCluster
@@ -22,18 +21,6 @@ exec 3< <(kubectl -n shop get chaos --watch --no-headers --request-timeout=170s 
 while read -ru 3 line; do echo "$line"; case $line in *passed*|*failed*|*inconclusive*|*observed*) break;; esac; done
 """
 """Ends with the experiment."""
-
-
-def apply(pods: PodCluster, name: str, *, seconds: float, **spec: Any) -> None:
-    """An experiment that cuts the node off from an address that nobody has. The node allows it."""
-    pods.kubectl("annotate", "nodes", "--all", "--overwrite", "raftchaos.io/chaos=enabled")
-    step = {"name": "cut off", "scenario": "partition", "durationSeconds": seconds}
-    step["parameters"] = {
-        "hosts": f"192.0.2.{1 + zlib.crc32(name.encode()) % 250}"
-    }  # one waits for another at the same
-    document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": name}}
-    whole = {**document, "spec": {"targetNodes": {"names": ["node1"]}, "steps": [step], **spec}}
-    pods.kubectl("apply", "-f", "-", given=json.dumps(whole))
 
 
 def phase(pods: PodCluster, name: str) -> str:
@@ -55,14 +42,14 @@ def test_the_first_experiment_of_the_guide(pods: PodCluster, shop: PodShop) -> N
 
 
 def test_nothing_is_lost_or_run_twice_whoever_is_killed_in_any_phase(pods: PodCluster, shop: PodShop) -> None:
-    apply(pods, "recovering", seconds=2, steadyState=[STEADY])
-    apply(pods, "running", seconds=600)
-    apply(pods, "deleted", seconds=600)
+    apply_partition(pods, "recovering", seconds=2, steadyState=[STEADY])
+    apply_partition(pods, "running", seconds=600)
+    apply_partition(pods, "deleted", seconds=600)
     wait_until(lambda: phase(pods, "recovering") == "Recovering", 120, "the first one recovers")
     pods.kubectl("wait", "chaos/running", "chaos/deleted", "--for=jsonpath={.status.phase}=Running", "--timeout=60s")
     leader = json.loads(pods.peer("status", "-o", "json"))["leader"]
     pods.kubectl("delete", "chaos", "deleted", "--wait=false")
-    apply(pods, "applied", seconds=2)
+    apply_partition(pods, "applied", seconds=2)
 
     kill = ("-n", "raftchaos", "delete", "pod", "--force", "--wait=false")
     pods.kubectl(*kill, leader)

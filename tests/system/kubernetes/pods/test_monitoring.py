@@ -13,10 +13,10 @@ import yaml
 
 from grafana.source import kubernetes
 from grafana.source.__main__ import FOLDER
+from tests.support.kubernetes_experiments import apply_partition
 from tests.system.dashboards.scraping import SHIPPED
 from tests.system.harness import wait_until
 from tests.system.kubernetes.pods.cluster import Json, PodCluster
-from tests.system.kubernetes.pods.test_experiments import apply
 from tests.unit.dashboards import lint
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
@@ -95,7 +95,7 @@ def test_it_finds_and_reads_all_peers_and_operators(prometheus: Prometheus) -> N
 
 
 def test_each_panel_shows_something(pods: PodCluster, prometheus: Prometheus) -> None:
-    apply(pods, "watched", seconds=600)
+    apply_partition(pods, "watched", seconds=600)
     pods.kubectl("wait", "chaos/watched", "--for=jsonpath={.status.phase}=Running", "--timeout=60s")
     document = json.loads((FOLDER / f"{kubernetes.NAME}.json").read_text())
     for panel in lint.panels(document):

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.kubernetes_experiments import apply_partition
 from tests.system.harness import wait_until
 from tests.system.kubernetes.api_server import Right, granted, used
 from tests.system.kubernetes.pods.cluster import PodCluster
-from tests.system.kubernetes.pods.test_experiments import apply
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
 
@@ -32,7 +32,7 @@ def _of_any_kind(right: Right) -> Right:
 
 
 def test_it_can_be_removed_amid_an_experiment(pods: PodCluster) -> None:
-    apply(pods, "last", seconds=600)
+    apply_partition(pods, "last", seconds=600)
     pods.kubectl("wait", "chaos/last", "--for=jsonpath={.status.phase}=Running", "--timeout=60s")
     pods.remove()
     kinds = "crd,clusterroles,clusterrolebindings,mutatingwebhookconfigurations"

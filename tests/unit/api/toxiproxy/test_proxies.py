@@ -21,11 +21,11 @@ from raftchaos.model.faults import FAULTS
 from raftchaos.model.names import is_proxy_name
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.peer.caller_proxies import PeerCallerProxies
-from tests.unit.api.toxiproxy.conftest import UP, Api
+from tests.support.toxiproxy_api import UPSTREAM_ADDRESS, ToxiproxyApiDriver
 from tests.unit.proxy.certificates import write_certificate
 
 
-async def test_the_version_is_that_of_the_api_and_each_request_has_an_id(api: Api) -> None:
+async def test_the_version_is_that_of_the_api_and_each_request_has_an_id(api: ToxiproxyApiDriver) -> None:
     async with http_session() as session:
         seen = set()
         for path, status in ("/version", 200), ("/version", 200), ("/proxies/none", 404):
@@ -37,11 +37,11 @@ async def test_the_version_is_that_of_the_api_and_each_request_has_an_id(api: Ap
     assert await api.call("GET", "/version") == (200, {"version": "2.12.0"})
 
 
-async def test_a_proxy_is_created_changed_and_removed(api: Api) -> None:
+async def test_a_proxy_is_created_changed_and_removed(api: ToxiproxyApiDriver) -> None:
     assert await api.call("GET", "/proxies") == (200, {})
     made = await api.create("mysql_master")
     listen = made["listen"]
-    view = {"name": "mysql_master", "listen": listen, "upstream": UP, "enabled": True, "toxics": []}
+    view = {"name": "mysql_master", "listen": listen, "upstream": UPSTREAM_ADDRESS, "enabled": True, "toxics": []}
     assert made == view
     assert listen.startswith("127.0.0.1:")
     assert await api.call("GET", "/proxies") == (200, {"mysql_master": view})
@@ -50,12 +50,15 @@ async def test_a_proxy_is_created_changed_and_removed(api: Api) -> None:
         assert await api.call(method, "/proxies/mysql_master", {}) == (200, view), "an update keeps what it omits"
         changed = await api.call(method, "/proxies/mysql_master", {"upstream": "127.0.0.1:10"})
         assert changed == (200, {**view, "upstream": "127.0.0.1:10"})
-        assert await api.call(method, "/proxies/mysql_master", {"Upstream": UP, "listen": None}) == (200, view)
+        assert await api.call(method, "/proxies/mysql_master", {"Upstream": UPSTREAM_ADDRESS, "listen": None}) == (
+            200,
+            view,
+        )
     assert await api.call("DELETE", "/proxies/mysql_master") == (204, "")
     assert await api.call("GET", "/proxies") == (200, {})
 
 
-async def test_a_proxy_that_is_disabled_refuses_and_is_a_fault_that_ends(api: Api) -> None:
+async def test_a_proxy_that_is_disabled_refuses_and_is_a_fault_that_ends(api: ToxiproxyApiDriver) -> None:
     await api.create()
     made = (await api.call("PATCH", "/proxies/web", {"enabled": False}))[1]
     assert made["enabled"] is False
@@ -73,10 +76,13 @@ async def test_a_proxy_that_is_disabled_refuses_and_is_a_fault_that_ends(api: Ap
     assert (await api.call("GET", "/proxies/web"))[1]["enabled"] is True
 
 
-async def test_populate_adds_keeps_and_replaces(api: Api) -> None:
+async def test_populate_adds_keeps_and_replaces(api: ToxiproxyApiDriver) -> None:
     web = await api.create()
     await api.add("latency")
-    body = [{"name": "web", "listen": web["listen"], "upstream": UP}, {"name": "new", "upstream": UP, "enabled": False}]
+    body = [
+        {"name": "web", "listen": web["listen"], "upstream": UPSTREAM_ADDRESS},
+        {"name": "new", "upstream": UPSTREAM_ADDRESS, "enabled": False},
+    ]
     status, answer = await api.call("POST", "/populate", body)
     assert status == 201
     assert [(one["name"], one["enabled"], len(one["toxics"])) for one in answer["proxies"]] == [
@@ -93,9 +99,12 @@ async def test_populate_adds_keeps_and_replaces(api: Api) -> None:
         assert answer["proxies"][0]["enabled"] is enabled
 
 
-async def test_a_list_of_which_one_cannot_listen_names_those_that_it_made(api: Api) -> None:
+async def test_a_list_of_which_one_cannot_listen_names_those_that_it_made(api: ToxiproxyApiDriver) -> None:
     web = await api.create()
-    wanted = [{"name": "a", "upstream": UP}, {"name": "b", "upstream": UP, "listen": web["listen"]}]
+    wanted = [
+        {"name": "a", "upstream": UPSTREAM_ADDRESS},
+        {"name": "b", "upstream": UPSTREAM_ADDRESS, "listen": web["listen"]},
+    ]
     status, answer = await api.call("POST", "/populate", wanted)
     text = f"listen tcp {web['listen']}: bind: address already in use"
     made = (await api.call("GET", "/proxies"))[1]
@@ -104,7 +113,7 @@ async def test_a_list_of_which_one_cannot_listen_names_those_that_it_made(api: A
 
 
 async def test_a_proxy_that_was_created_disabled_listens_with_its_toxics_once_it_is_enabled(
-    api: Api, monkeypatch: pytest.MonkeyPatch
+    api: ToxiproxyApiDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     web = await api.create()
     port = web["listen"].rpartition(":")[2]
@@ -135,18 +144,21 @@ async def test_a_proxy_that_was_created_disabled_listens_with_its_toxics_once_it
     assert (await api.call("GET", "/proxies"))[1] == {"web": web}
 
 
-async def test_an_update_with_the_same_address_in_other_words_changes_nothing(api: Api) -> None:
+async def test_an_update_with_the_same_address_in_other_words_changes_nothing(api: ToxiproxyApiDriver) -> None:
     view = await api.create()
     port = view["listen"].rpartition(":")[2]
     api.busy.add("proxy:web")  # a change would be refused
-    assert await api.call("PATCH", "/proxies/web", {"listen": f"localhost:{port}", "upstream": UP}) == (200, view)
+    assert await api.call("PATCH", "/proxies/web", {"listen": f"localhost:{port}", "upstream": UPSTREAM_ADDRESS}) == (
+        200,
+        view,
+    )
     api.busy.clear()
     moved = (await api.call("PATCH", "/proxies/web", {"listen": "127.0.0.1:0"}))[1]
     assert moved["listen"].rpartition(":")[2] not in ("0", port), "port 0 asks for a new one"
 
 
 @pytest.mark.parametrize("listen", ["", ":0", "0.0.0.0:0", "[::]:0", None])
-async def test_a_proxy_without_a_host_listens_at_every_address(api: Api, listen: str | None) -> None:
+async def test_a_proxy_without_a_host_listens_at_every_address(api: ToxiproxyApiDriver, listen: str | None) -> None:
     view = await api.create(listen=listen)
     port = int(view["listen"].removeprefix("[::]:"))
     for host in "127.0.0.1", "::1":
@@ -165,7 +177,7 @@ NAMES = [
 ]
 
 
-async def test_proxies_have_any_name_and_keep_it(api: Api, tmp_path: Path) -> None:
+async def test_proxies_have_any_name_and_keep_it(api: ToxiproxyApiDriver, tmp_path: Path) -> None:
     for name in NAMES:
         assert (await api.create(name))["name"] == name
         path = f"/proxies/{quote(name, safe='')}"
@@ -180,10 +192,10 @@ async def test_proxies_have_any_name_and_keep_it(api: Api, tmp_path: Path) -> No
     assert api.node.names() == ()
 
 
-async def test_a_test_makes_its_proxies_at_each_start_of_the_peer(api: Api) -> None:
+async def test_a_test_makes_its_proxies_at_each_start_of_the_peer(api: ToxiproxyApiDriver) -> None:
     """toxiproxy forgets them when it ends. Those that the peer's own user has made stay."""
     await api.create()
-    await api.node.add("own", "127.0.0.1:0", UP)
+    await api.node.add("own", "127.0.0.1:0", UPSTREAM_ADDRESS)
     later = Collection(PeerCallerProxies(api.node, api.own, of_tasks=lambda _: False), api.own)
     again = {"name": "web", "listen": "127.0.0.1:0", "upstream": "127.0.0.1:10"}
     assert (await later.create(again))["upstream"] == "127.0.0.1:10"
@@ -192,12 +204,12 @@ async def test_a_test_makes_its_proxies_at_each_start_of_the_peer(api: Api) -> N
             await later.create({**again, "name": name})
 
 
-async def test_an_update_with_empty_addresses_keeps_them(api: Api) -> None:
+async def test_an_update_with_empty_addresses_keeps_them(api: ToxiproxyApiDriver) -> None:
     view = await api.create(listen="localhost:0")
     assert await api.call("PATCH", "/proxies/web", {"listen": "", "upstream": ""}) == (200, view)
 
 
-async def test_a_proxy_that_a_task_uses_stays_as_it_is(api: Api) -> None:
+async def test_a_proxy_that_a_task_uses_stays_as_it_is(api: ToxiproxyApiDriver) -> None:
     made = await api.create()
     toxic = await api.add("latency")
     api.busy.add("proxy:web")
@@ -207,26 +219,28 @@ async def test_a_proxy_that_a_task_uses_stays_as_it_is(api: Api) -> None:
         assert "a task uses the proxy" in answer["error"]
     assert await api.call("GET", "/proxies/web") == (200, {**made, "toxics": [toxic]})
     assert (await api.call("PATCH", "/proxies/web", {"enabled": False}))[0] == 200, "that changes no address"
-    wanted = {"name": "web", "upstream": UP, "listen": made["listen"]}
+    wanted = {"name": "web", "upstream": UPSTREAM_ADDRESS, "listen": made["listen"]}
     assert (await api.call("POST", "/populate", [wanted]))[0] == 201
 
 
-async def test_a_proxy_is_known_as_that_of_a_caller_once_he_has_moved_it(api: Api) -> None:
+async def test_a_proxy_is_known_as_that_of_a_caller_once_he_has_moved_it(api: ToxiproxyApiDriver) -> None:
     await api.node.add("db", "127.0.0.1:0", "db.test:5432")
     assert (await api.call("PATCH", "/proxies/db", {"enabled": False}))[0] == 200
     assert [one.called for one in api.node.uncounted()] == [""]
-    assert (await api.call("PATCH", "/proxies/db", {"upstream": UP, "enabled": True}))[0] == 200
+    assert (await api.call("PATCH", "/proxies/db", {"upstream": UPSTREAM_ADDRESS, "enabled": True}))[0] == 200
     assert [one.called for one in api.node.uncounted()] == ["db"]
-    assert (await api.call("POST", "/proxies", {"name": "db", "upstream": UP}))[0] == 409
+    assert (await api.call("POST", "/proxies", {"name": "db", "upstream": UPSTREAM_ADDRESS}))[0] == 409
 
 
 @pytest.mark.parametrize("side", ["clients", "service"])
-async def test_who_has_no_credentials_gets_none_of_those_that_tls_protects(api: Api, tmp_path: Path, side: str) -> None:
+async def test_who_has_no_credentials_gets_none_of_those_that_tls_protects(
+    api: ToxiproxyApiDriver, tmp_path: Path, side: str
+) -> None:
     way = ("https://pay.test",) if side == "service" else ("pay.test:80", *write_certificate(tmp_path))
     kept = await api.node.add("pay", "127.0.0.1:0", *way)
     for method, path, body in (
-        ("PATCH", "/proxies/pay", {"upstream": UP}),
-        ("POST", "/populate", [{"name": "pay", "listen": kept.listen, "upstream": UP}]),
+        ("PATCH", "/proxies/pay", {"upstream": UPSTREAM_ADDRESS}),
+        ("POST", "/populate", [{"name": "pay", "listen": kept.listen, "upstream": UPSTREAM_ADDRESS}]),
         ("DELETE", "/proxies/pay", None),
         ("POST", "/proxies", {"name": "new", "upstream": "https://pay.test"}),
     ):
@@ -248,7 +262,7 @@ async def test_who_has_no_credentials_gets_none_of_those_that_tls_protects(api: 
         ("http_error", {"sample": {"percent": 50, "by": "header:Authorization"}}),
     ],
 )
-async def test_nor_can_his_toxics_read_or_redirect_it(api: Api, type_: str, attributes: Any) -> None:
+async def test_nor_can_his_toxics_read_or_redirect_it(api: ToxiproxyApiDriver, type_: str, attributes: Any) -> None:
     await api.node.add("pay", "127.0.0.1:0", "https://pay.test")
     harmless = {"statusCode": 429} | ({"headers": {"Retry-After": "2"}, "pattern": "burst"} if "error" in type_ else {})
     first = {"name": "first", "type": type_, "attributes": harmless}
@@ -264,29 +278,32 @@ async def test_nor_can_his_toxics_read_or_redirect_it(api: Api, type_: str, attr
 
 
 def test_metrics_name_proxies_as_their_callers_do_with_labels_in_toxiproxy_s_order() -> None:
-    record = ProxyRecord("my-proxy-1", "[::]:1", UP, ProxyStatistics(bytes_up=5), called='my "proxy"')
+    record = ProxyRecord("my-proxy-1", "[::]:1", UPSTREAM_ADDRESS, ProxyStatistics(bytes_up=5), called='my "proxy"')
     line, *others = (line for line in exposition([record]).splitlines() if not line.startswith("#"))
     assert [sample.rpartition(" ")[2] for sample in others] == ["0", "0", "0"]
-    labels = f'direction="upstream",listener="[::]:1",proxy="my \\"proxy\\"",upstream="{UP}"'
+    labels = f'direction="upstream",listener="[::]:1",proxy="my \\"proxy\\"",upstream="{UPSTREAM_ADDRESS}"'
     assert line == f"toxiproxy_proxy_received_bytes_total{{{labels}}} 5"
 
 
-async def test_browsers_are_turned_away(api: Api) -> None:
+async def test_browsers_are_turned_away(api: ToxiproxyApiDriver) -> None:
     for path in ("/version", "/nothing"):
         status, answer = await api.call("GET", path, **{"User-Agent": "Mozilla/5.0 (X11; Linux x86_64)"})
         assert (status, answer) == (403, "User agent not allowed\n")
 
 
-async def test_a_list_of_proxies_outlasts_the_peer_as_far_as_it_was_made(api: Api, tmp_path: Path) -> None:
+async def test_a_list_of_proxies_outlasts_the_peer_as_far_as_it_was_made(
+    api: ToxiproxyApiDriver, tmp_path: Path
+) -> None:
     taken = (await api.create("first"))["listen"]
     wanted = [
-        {"name": name, "listen": listen, "upstream": UP} for name, listen in (("second", "127.0.0.1:0"), ("no", taken))
+        {"name": name, "listen": listen, "upstream": UPSTREAM_ADDRESS}
+        for name, listen in (("second", "127.0.0.1:0"), ("no", taken))
     ]
     assert (await api.call("POST", "/populate", wanted))[0] == 500
     assert NodeProxies(tmp_path, control=api.proxy).names() == ("first", "second")
 
 
-async def test_ports_may_have_names(api: Api) -> None:
+async def test_ports_may_have_names(api: ToxiproxyApiDriver) -> None:
     try:
         port = socket.getservbyname("http", "tcp")
     except OSError:  # a machine without /etc/services knows no names

@@ -13,7 +13,7 @@ from raftchaos.api.toxiproxy.toxics import OTHERS, read_toxic, with_attributes
 from raftchaos.errors import UsageError
 from raftchaos.model.faults import FAULTS as TYPES
 from raftchaos.proxy.faults import FAULTS
-from tests.unit.api.toxiproxy.conftest import UP, Api
+from tests.support.toxiproxy_api import UPSTREAM_ADDRESS, ToxiproxyApiDriver
 
 
 @pytest.mark.parametrize(
@@ -63,7 +63,7 @@ def test_a_toxic_becomes_the_fault_that_does_the_same(
     FAULTS[fault].read(wanted.parameters, 1)
 
 
-async def test_other_faults_are_toxics_with_their_parameters(api: Api) -> None:
+async def test_other_faults_are_toxics_with_their_parameters(api: ToxiproxyApiDriver) -> None:
     await api.create()
     view = await api.add("http_error", toxicity=0.5, attributes={"statusCode": 429, "headers": {"Retry-After": "2"}})
     assert (view["name"], view["attributes"]["statusCode"]) == ("http_error_downstream", 429)
@@ -82,7 +82,7 @@ async def test_other_faults_are_toxics_with_their_parameters(api: Api) -> None:
         FAULTS[name].read(toxic.faults()[0].parameters, 1)
 
 
-async def test_a_toxic_is_added_read_changed_and_removed(api: Api) -> None:
+async def test_a_toxic_is_added_read_changed_and_removed(api: ToxiproxyApiDriver) -> None:
     await api.create()
     view = {
         "attributes": {"latency": 100, "jitter": 0},
@@ -115,7 +115,7 @@ async def test_a_toxic_is_added_read_changed_and_removed(api: Api) -> None:
 
 
 @pytest.mark.parametrize("name", ["{x}", "a b?#", "%", "é"])
-async def test_a_toxic_of_any_name_can_be_removed(api: Api, name: str) -> None:
+async def test_a_toxic_of_any_name_can_be_removed(api: ToxiproxyApiDriver, name: str) -> None:
     await api.create()
     await api.add("latency", name=name)
     assert await api.call("DELETE", f"/proxies/web/toxics/{quote(name, safe='')}") == (204, "")
@@ -125,20 +125,26 @@ async def test_a_toxic_of_any_name_can_be_removed(api: Api, name: str) -> None:
     ("method", "path", "body", "status", "error"),
     [
         ("POST", "/proxies", {}, 400, "missing required field: name"),
-        ("POST", "/proxies", {"name": "", "upstream": UP}, 400, "missing required field: name"),
+        ("POST", "/proxies", {"name": "", "upstream": UPSTREAM_ADDRESS}, 400, "missing required field: name"),
         ("POST", "/proxies", {"name": "x"}, 400, "missing required field: upstream"),
-        ("POST", "/proxies", {"name": "web", "upstream": UP}, 409, "proxy already exists"),
-        ("POST", "/proxies", {"name": "a\nb", "upstream": UP}, 400, "expected printable characters"),
+        ("POST", "/proxies", {"name": "web", "upstream": UPSTREAM_ADDRESS}, 409, "proxy already exists"),
+        ("POST", "/proxies", {"name": "a\nb", "upstream": UPSTREAM_ADDRESS}, 400, "expected printable characters"),
         ("POST", "/proxies", {"name": "x", "upstream": "nowhere"}, 400, "found 'nowhere'"),
         (
             "POST",
             "/proxies",
-            {"name": "x", "upstream": UP, "listen": "192.0.2.1:1"},
+            {"name": "x", "upstream": UPSTREAM_ADDRESS, "listen": "192.0.2.1:1"},
             500,
             "cannot assign requested address",
         ),
-        ("POST", "/proxies", {"name": 5, "upstream": UP}, 400, "bad request body: name is 5"),
-        ("POST", "/proxies", {"name": "x", "upstream": UP, "enabled": 1}, 400, "bad request body: enabled is 1"),
+        ("POST", "/proxies", {"name": 5, "upstream": UPSTREAM_ADDRESS}, 400, "bad request body: name is 5"),
+        (
+            "POST",
+            "/proxies",
+            {"name": "x", "upstream": UPSTREAM_ADDRESS, "enabled": 1},
+            400,
+            "bad request body: enabled is 1",
+        ),
         ("POST", "/proxies", [], 400, "bad request body"),
         ("POST", "/proxies", b"", 400, "bad request body"),
         ("POST", "/proxies", b"{", 400, "bad request body"),
@@ -173,13 +179,13 @@ async def test_a_toxic_of_any_name_can_be_removed(api: Api, name: str) -> None:
         ("POST", "/proxies/web/toxics", {"type": "latency", "name": "a\0b"}, 400, "expected at most 128 printable"),
         ("PATCH", "/proxies/web/toxics/timeout_downstream", {"attributes": {"timeout": -3}}, 400, "timeout is -3"),
         ("POST", "/populate", {}, 400, "bad request body"),
-        ("POST", "/populate", [{"name": "a", "upstream": UP}, {"name": "b"}], 400, "upstream at proxy 2"),
+        ("POST", "/populate", [{"name": "a", "upstream": UPSTREAM_ADDRESS}, {"name": "b"}], 400, "upstream at proxy 2"),
         ("GET", "/nothing", None, 404, "not found"),
         ("PUT", "/proxies", {}, 405, "method not allowed"),
     ],
 )
 async def test_what_makes_no_sense_is_refused_and_changes_nothing(
-    api: Api, method: str, path: str, body: Any, status: int, error: str
+    api: ToxiproxyApiDriver, method: str, path: str, body: Any, status: int, error: str
 ) -> None:
     await api.create()
     await api.add("timeout")
@@ -194,7 +200,7 @@ async def test_what_makes_no_sense_is_refused_and_changes_nothing(
     assert await api.call("GET", "/proxies") == before
 
 
-async def test_a_halt_takes_toxics_off_and_refuses_new_ones(api: Api) -> None:
+async def test_a_halt_takes_toxics_off_and_refuses_new_ones(api: ToxiproxyApiDriver) -> None:
     await api.create()
     await api.add("latency")
     await api.call("PATCH", "/proxies/web", {"enabled": False})
@@ -214,7 +220,7 @@ async def test_a_halt_takes_toxics_off_and_refuses_new_ones(api: Api) -> None:
     assert (await api.call("POST", "/reset"))[0] == 204
 
 
-async def test_toxics_are_bounded(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_toxics_are_bounded(api: ToxiproxyApiDriver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "TOXICS", 2)
     await api.create()
     for name in ("a", "b"):

@@ -1,0 +1,26 @@
+"""The real API server on top of fake peers that share one log."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+
+import pytest
+
+from raftchaos.api import ApiServer
+from raftchaos.api.callers import Door
+from raftchaos.clock import SystemClock
+from tests.unit.api.fake_peer import FakePeer, Served, SharedLog
+from tests.unit.api.plain_http import plain
+
+
+@pytest.fixture
+async def served() -> AsyncIterator[Served]:
+    """Provide an API server for each fake peer, and a client that knows them all."""
+    log = SharedLog()
+    peers = [FakePeer(log, name) for name in log.nodes]
+    servers = [ApiServer(peer, SystemClock()) for peer in peers]
+    addresses = [await server.start("127.0.0.1", 0, Door(insecure=True)) for server in servers]
+    async with plain(addresses, timeout=20.0) as client:
+        yield Served(log, peers, servers, addresses, client)
+    for server in servers:
+        await server.stop()

@@ -1,0 +1,31 @@
+"""Builders of steps, tasks and runs for tests of the replicated state machine."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftchaos.core import commands as c
+from raftchaos.model.resolved import Pod, PodRule, ResolvedFault, ResolvedStep
+from tests.unit.core.core_world import World, orchestration, step
+
+
+def plan_first_run(world: World, mode: str = "parallel", task: str = "t", **changes: Any) -> str:
+    """Submit a task, plan its first runs, and return the id of the first."""
+    world.accept(task, orchestration(mode, **changes))
+    world.plan()
+    return str(world.state.runs_of(task)[0].id)
+
+
+def start_run(world: World, run: str, **changes: Any) -> dict[str, Any]:
+    """Apply the StartRun command that node n1 would send, with `changes` to its fields."""
+    values: dict[str, Any] = {"node": "n1", "incarnation": 1, "directory": "dir-n1", "targets": ["proxy:web"]}
+    return world.do(c.StartRun(run, **{**values, **changes}))
+
+
+WEB_POD_RULE = PodRule("shop", {"app": "web"})
+
+
+def pod_step(name: str, *nodes: str, fault: str = "latency") -> ResolvedStep:
+    """Return a step that targets one pod on each of the nodes."""
+    chosen = tuple(Pod("shop", f"web-{node}", f"uid-{node}", "web", node) for node in nodes)
+    return step(name, faults=(ResolvedFault(fault, {}),), pod_rules=(WEB_POD_RULE,), pods=chosen)

@@ -1,0 +1,31 @@
+"""Extraction of the commands and code blocks in the documentation, so that tests can run them."""
+
+from __future__ import annotations
+
+import re
+
+from tests.support.paths import REPOSITORY_ROOT
+
+
+def read_page(name: str) -> str:
+    """Return the text of a documentation page, such as `how-to/redis`."""
+    return (REPOSITORY_ROOT / "docs" / f"{name}.md").read_text(encoding="utf-8")
+
+
+def page_section(text: str, title: str) -> str:
+    """Return the text below a second-level heading, without its subsections."""
+    (body,) = re.findall(rf"^## {re.escape(title)}\n(.*?)(?=^##+ |\Z)", text, re.MULTILINE | re.DOTALL)
+    return str(body)
+
+
+def shell_commands(text: str) -> list[str]:
+    """Return the lines of the indented blocks, in order and without comments."""
+    unfenced = re.sub(r"^```.*?^```", "", text, flags=re.MULTILINE | re.DOTALL)
+    lines = (re.sub(r"\s+# .*", "", line) for line in unfenced.splitlines() if line.startswith("    "))
+    return [line.strip() for line in lines if line.strip()]
+
+
+def fenced_block(text: str, language: str) -> str:
+    """Return the only fenced block in the given language."""
+    (block,) = re.findall(rf"^```{language}\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
+    return str(block)

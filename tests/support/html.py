@@ -1,0 +1,24 @@
+"""Parsing of HTML reports, and input that tests their escaping."""
+
+from __future__ import annotations
+
+from html.parser import HTMLParser
+
+HOSTILE_TEXT = "</script><script>alert(1)</script>|`*&\x00"
+"""Text that breaks HTML, XML or Markdown unless it is escaped."""
+
+
+class ParsedHtml(HTMLParser):
+    """The elements of a page with their attributes, and all of its text."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__()
+        self.tags: list[tuple[str, dict[str, str | None]]] = []
+        self.text = ""
+        self.feed(text)
+
+    def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
+        self.tags.append((tag, dict(attrs)))
+
+    def handle_data(self, data: str) -> None:
+        self.text += data

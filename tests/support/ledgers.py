@@ -1,0 +1,43 @@
+"""A driver that writes to a store through a ledger and reads the writes back."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+from msgspec.structs import replace
+
+from raftchaos.core.measures.ledger import Kept, Tally
+from raftchaos.model.load import LoadParameters
+from raftchaos.probes.asking import Allowed
+from raftchaos.probes.ledgers import keeping
+from raftchaos.probes.means import Own
+
+
+async def write_and_verify(load: LoadParameters, writes: int = 10, between: Callable[[], Any] = lambda: None) -> Tally:
+    """Make the writes one after another, call `between`, and return the result of reading them back."""
+    settings = Kept(load, 1, False, 20.0)
+    ledger = keeping.Keeping(settings, Own(Allowed()), lambda: True)
+    task = asyncio.create_task(ledger.run())
+    try:
+        for _ in range(writes):
+            await ledger.write()
+        between()
+        ledger.want(replace(settings, due=True))
+        async with asyncio.timeout(30):
+            while not ((tally := ledger.news()) and tally.closed):  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+        return tally
+    finally:
+        task.cancel()
+        await asyncio.wait([task])
+
+
+def anomaly_ranges(tally: Tally) -> list[tuple[tuple[int, int], ...]]:
+    """Return the ranges of the writes that were lost, duplicated, reordered and unconfirmed, in this order."""
+    findings = tally.findings
+    assert findings is not None, tally.trouble
+    return [
+        anomaly.numbers for anomaly in (findings.lost, findings.doubled, findings.out_of_order, findings.unconfirmed)
+    ]

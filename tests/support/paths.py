@@ -1,0 +1,8 @@
+"""Locations in the repository that tests read."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+REPOSITORY_ROOT = Path(__file__).parents[2]
+CONSOLE_SOURCE = REPOSITORY_ROOT / "raftchaos" / "console" / "source"

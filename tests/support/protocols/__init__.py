@@ -1,0 +1,1 @@
+"""Encoders, parsers and fake servers for the wire protocols that the proxy understands."""

@@ -1,0 +1,10 @@
+"""Helpers for tests of the proxies that rewrite the addresses of clustered servers."""
+
+from __future__ import annotations
+
+from raftchaos.proxy.rewriter import Place
+
+
+def proxied_address(server: Place) -> Place:
+    """Return the address under which clients reach a server through the proxy."""
+    return "proxy.example", server[1] + 10_000

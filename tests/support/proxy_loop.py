@@ -1,0 +1,15 @@
+"""Running coroutines in the kind of event loop that the proxy process uses."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable
+
+from raftchaos.subprocesses.starting import event_loop
+from tests.waiting import finish_closing_after
+
+
+def run_in_proxy_loop(coroutine: Awaitable[None]) -> None:
+    """Run the coroutine in a new loop, and wait for connections that are still closing."""
+    with asyncio.Runner(loop_factory=event_loop) as runner:
+        runner.run(finish_closing_after(coroutine))

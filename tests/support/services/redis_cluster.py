@@ -1,0 +1,57 @@
+"""Real Redis servers and a Redis Cluster on loopback."""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import redis
+
+from raftchaos.subprocesses.launch import free_port
+from tests.system.harness import wait_until
+from tests.system.servers import running
+
+LOOPBACK = "127.0.0.1"
+
+
+def start_redis(stack: contextlib.ExitStack, folder: Path, *options: str) -> redis.Redis:
+    """Start a server and return a direct client. `{}` in an option stands for the port."""
+    port = free_port()
+    own_options = ["--port", str(port), "--bind", LOOPBACK, "--dbfilename", f"{port}.rdb"]
+    stack.enter_context(
+        running(folder, port, "redis-server", *(option.format(port) for option in options), *own_options)
+    )
+    return stack.enter_context(redis.Redis(LOOPBACK, port, decode_responses=True, protocol=2))
+
+
+def redis_port(server: redis.Redis) -> int:
+    """Return the port that a client connects to."""
+    return int(server.get_connection_kwargs()["port"])
+
+
+def sees_complete_cluster(server: redis.Redis) -> bool:
+    """Return whether the server reports the cluster as up and knows all three replicas."""
+    flags = [member["flags"] for member in server.cluster("nodes").values()]
+    return (
+        server.cluster("info")["cluster_state"] == "ok" and sum("slave" in member_flags for member_flags in flags) == 3
+    )
+
+
+@pytest.fixture
+def nodes(tmp_path: Path) -> Iterator[list[redis.Redis]]:
+    """Provide clients of a cluster of three masters and their replicas, sorted by port."""
+    options = ["--cluster-enabled", "yes", "--cluster-config-file", "{}.conf", "--repl-diskless-sync-delay", "0"]
+    with contextlib.ExitStack() as stack:
+        servers = [
+            start_redis(stack, tmp_path, *options, "--save", "", "--cluster-port", str(free_port())) for _ in range(6)
+        ]
+        servers.sort(key=redis_port)
+        addresses = [f"{LOOPBACK}:{redis_port(server)}" for server in servers]
+        create = ["redis-cli", "--cluster", "create", *addresses, "--cluster-replicas", "1", "--cluster-yes"]
+        subprocess.run(create, check=True, capture_output=True, timeout=60)
+        for server in servers:
+            wait_until(lambda server=server: sees_complete_cluster(server), 60, "the cluster is up")
+        yield servers
