@@ -21,7 +21,7 @@ from raftchaos.faults.processes import listening, pods, selecting, units
 from raftchaos.faults.processes.containers import groups_of
 from raftchaos.faults.processes.proc import processes, with_descendants
 from raftchaos.model.parameters import Parameters
-from raftchaos.model.parameters.network import NamespaceParameters, NetworkParameters, PlaceParameters, port_range
+from raftchaos.model.parameters.network import NamespaceParameters, NetworkParameters, port_range
 from raftchaos.model.parameters.selection import ProcessSelection
 
 Finder = Callable[[str, Parameters, NodeContext], "Touched"]
@@ -105,7 +105,7 @@ def _folder(name: str, parameters: Parameters, node: NodeContext) -> Touched:
 
 
 def _network(name: str, parameters: Parameters, node: NodeContext) -> Touched:
-    interface = parameters.interface if isinstance(parameters, PlaceParameters) else None
+    interface = parameters.interface if isinstance(parameters, NamespaceParameters) else None
     return _network_traffic(name, parameters, node, interface)
 
 

@@ -90,7 +90,7 @@ class RulesFault(CatalogueFault[P], Generic[P]):
     def spots(self, wanted: P, place: Place, disarmed: bool, networks: Sequence[Network]) -> dict[str, Spot]:
         """Every target in a namespace and where it is; `networks` are the hosts' addresses. Raises `NotFound` and
         `Refused`."""
-        interface = getattr(wanted, "interface", None) or ""
+        interface = wanted.interface or ""
         if interface:
             where.check_interface(place, interface)
         return {where.target("network", place, wanted, wanted.remote_hosts): Spot(place, interface, disarmed)}

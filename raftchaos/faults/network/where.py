@@ -134,7 +134,7 @@ def ephemeral_ports() -> tuple[int, int]:
 def target(kind: str, place: Place, wanted: NamespaceParameters, hosts: Sequence[str] | None) -> str:
     """The target, in few words: namespace, interface, hosts, ports. Other packets make another target."""
     said = said_of(place)
-    said += [interface] if (interface := getattr(wanted, "interface", None)) else []
+    said += [wanted.interface] if wanted.interface else []
     said += hosts or ()
     for name, what in (("ports", "port"), ("local_ports", "localPort")):
         said += [f"{what}={port}" for port in getattr(wanted, name, None) or ()]

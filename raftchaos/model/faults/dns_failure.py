@@ -7,11 +7,11 @@ from typing import Annotated, Literal, Self
 from msgspec.structs import replace
 
 from raftchaos.model.parameters import FaultType
-from raftchaos.model.parameters.network import Hosts, PlaceParameters
+from raftchaos.model.parameters.network import Hosts, NamespaceParameters
 from raftchaos.model.values import SomePercent
 
 
-class DnsFailureParameters(PlaceParameters):
+class DnsFailureParameters(NamespaceParameters):
     """Name servers do not answer, or cannot be reached. Names that are cached or in /etc/hosts are still found."""
 
     mode: Annotated[

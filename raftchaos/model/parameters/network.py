@@ -107,7 +107,7 @@ class Namespace(Part):
 
 
 class NamespaceParameters(FaultParameters):
-    """Parameters of a fault within one network namespace."""
+    """Parameters of a fault in one network namespace, on one interface or on all but loopback."""
 
     in_pods = True
 
@@ -116,6 +116,7 @@ class NamespaceParameters(FaultParameters):
         "The network namespace, as {name}, {pid} or {container}; absent: the one that the peer is in, or that of "
         "the pod.",
     ] = None
+    interface: Annotated[Interface | None, "Only traffic through this network interface; absent: through any."] = None
 
     @property
     def remote_hosts(self) -> list[str] | None:
@@ -127,13 +128,7 @@ class NamespaceParameters(FaultParameters):
         return self
 
 
-class PlaceParameters(NamespaceParameters):
-    """Parameters of a fault on one interface, or on all but loopback, of one namespace."""
-
-    interface: Annotated[Interface | None, "Only traffic through this network interface; absent: through any."] = None
-
-
-class NetworkParameters(PlaceParameters):
+class NetworkParameters(NamespaceParameters):
     """Which packets: those that fulfil everything that is said here.
 
     The other end is the *host*; a port is the host's, a local port the node's.
