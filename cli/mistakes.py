@@ -12,7 +12,7 @@ from raftchaos.cli.output import harmless
 from raftchaos.cli.unused import unused
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.runs import TOUCHED
-from raftchaos.model.statuses import NO_EVIDENCE, InterruptReason, Verdict
+from raftchaos.model.statuses import ReasonCategory, Verdict
 
 if TYPE_CHECKING:
     from raftchaos.client import Client
@@ -34,13 +34,13 @@ async def with_corrections(client: Client, work: Awaitable[None], ended: Sequenc
 
 
 async def _corrections(client: Client, view: TaskView, before: Awaitable[_Failures]) -> list[str]:
-    reason = view.reason.partition(":")[0] if view.verdict == Verdict.INCONCLUSIVE else ""
-    if reason == NO_EVIDENCE:
+    category = view.reason_category if view.verdict == Verdict.INCONCLUSIVE else None
+    if category is ReasonCategory.NO_EVIDENCE:
         with contextlib.suppress(RaftchaosError):
             if idle := await unused(client, view) or await _bypassed(client, view):
                 return idle
         return ["the fault touched nothing: let your service use what it hits (see `raftchaos proxy list`)"]
-    if reason == InterruptReason.NOT_WELL:
+    if category is ReasonCategory.NOT_WELL:
         earlier = await before
         down = [proxy for proxy, count in (await _failures(client)).items() if count > earlier.get(proxy, count)]
         named = [f"the proxy {name} cannot reach {upstream}: start {name} there" for name, upstream in down]

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from raftchaos.cli.output import ago, plain, table, word
-from raftchaos.model.explained import explained, verdict_words
+from raftchaos.model.explained import explain_task, explained, verdict_words
 from raftchaos.model.runs import TOUCHED
 from raftchaos.model.statuses import FINAL, SEARCHED, InterruptReason, TaskStatus, Verdict, exit_code
 from raftchaos.model.weaknesses import look_for
@@ -45,7 +45,7 @@ def task_exit_code(view: TaskView) -> int:
 
 def under_way(view: TaskRow) -> str:
     """Why a task that has not ended is ending, and what it waits for."""
-    return "; ".join(filter(None, (explained(view.reason), _WAITS.get(view.status))))
+    return "; ".join(filter(None, (explain_task(view), _WAITS.get(view.status))))
 
 
 def tasks_table(tasks: Sequence[TaskRow]) -> TableContent:

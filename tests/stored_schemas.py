@@ -74,14 +74,16 @@ def unversioned_changes(pinned: Schema, current: Schema) -> list[str]:
 
 def describe(path: str, stored_type: Any) -> dict[str, str]:
     """Describe a type and everything inside it, as msgspec encodes it."""
-    return dict(_describe_type(path, inspect.type_info(stored_type), ()))
+    return dict(_describe_type(path, inspect.type_info(stored_type), (), set()))
 
 
-def _describe_type(path: str, info: inspect.Type, enclosing: tuple[type, ...]) -> Lines:
+def _describe_type(path: str, info: inspect.Type, enclosing: tuple[type, ...], described: set[type]) -> Lines:
     if isinstance(info, inspect.Metadata):
-        yield from _describe_type(path, info.type, enclosing)
+        yield from _describe_type(path, info.type, enclosing, described)
     elif isinstance(info, _OBJECT_TYPES):
-        yield from _describe_object(path, info, enclosing)
+        yield from _describe_object(path, info, enclosing, described)
+    elif isinstance(info, inspect.UnionType) and any(map(_is_tagged, info.types)):
+        yield from _describe_tagged_union(path, info, described)
     elif isinstance(info, inspect.EnumType):
         yield path, f"one of {sorted(member.value for member in info.cls)}"
     elif isinstance(info, inspect.CustomType):
@@ -91,11 +93,11 @@ def _describe_type(path: str, info: inspect.Type, enclosing: tuple[type, ...]) -
         for name, value in msgspec.structs.asdict(info).items():
             if isinstance(value, inspect.Type):
                 suffix = "[key]" if name == "key_type" else "[]"
-                yield from _describe_type(path + suffix, value, enclosing)
+                yield from _describe_type(path + suffix, value, enclosing, described)
             elif name in ("types", "item_types"):
                 constraints.append(f"of {len(value)}")
                 for position, member in enumerate(value):
-                    yield from _describe_type(f"{path}[{position}]", member, enclosing)
+                    yield from _describe_type(f"{path}[{position}]", member, enclosing, described)
             elif value is not None:
                 # `typing` caches equal annotations, so whether a bound is 0 or 0.0 depends on the order of imports.
                 bound = float(value) if isinstance(info, inspect.FloatType) else value
@@ -103,7 +105,27 @@ def _describe_type(path: str, info: inspect.Type, enclosing: tuple[type, ...]) -
         yield path, " ".join([type(info).__name__.removesuffix("Type"), *constraints])
 
 
-def _describe_object(path: str, info: Any, enclosing: tuple[type, ...]) -> Lines:
+def _is_tagged(info: inspect.Type) -> bool:
+    return isinstance(info, inspect.StructType) and info.tag is not None
+
+
+def _describe_tagged_union(path: str, info: inspect.UnionType, described: set[type]) -> Lines:
+    """List the tags at the path, and describe each member only once, under its tag.
+
+    Unions such as the reasons of a verdict are large and nested, so that expanding them at every path would take
+    hundreds of thousands of lines. A new member changes the list: an older peer could not decode it.
+    """
+    tagged = [member for member in info.types if _is_tagged(member)]
+    yield path, f"tagged {' '.join(sorted(str(member.tag) for member in tagged))}"
+    for position, member in enumerate(member for member in info.types if not _is_tagged(member)):
+        yield from _describe_type(f"{path}[{position}]", member, (), described)
+    for member in tagged:
+        if member.cls not in described:
+            described.add(member.cls)
+            yield from _describe_object(f"<{member.tag_field}:{member.tag}>", member, (), described)
+
+
+def _describe_object(path: str, info: Any, enclosing: tuple[type, ...], described: set[type]) -> Lines:
     if info.cls in enclosing:
         yield path, "recursive"
         return
@@ -117,7 +139,7 @@ def _describe_object(path: str, info: Any, enclosing: tuple[type, ...]) -> Lines
         fields.insert(0, f"{info.tag_field}:{info.tag}")
     yield path, f"{layout}({', '.join(fields)})"
     for field in info.fields:
-        yield from _describe_type(f"{path}.{field.encode_name}", field.type, (*enclosing, info.cls))
+        yield from _describe_type(f"{path}.{field.encode_name}", field.type, (*enclosing, info.cls), described)
 
 
 def _field_with_default(field: inspect.Field) -> str:

@@ -17,8 +17,11 @@ from raftchaos.core.task_records import AskedFor
 from raftchaos.errors import NotFound, UsageError
 from raftchaos.hints import DidYouMean, InspectWith
 from raftchaos.model.api.tasks import (
+    AssertionOutcome,
     BrokeIn,
     NodeOutcome,
+    ProbeOutcome,
+    ReasonView,
     RunView,
     ServiceOutcome,
     StepView,
@@ -29,6 +32,8 @@ from raftchaos.model.explained import explained
 from raftchaos.model.for_people import exploration_for_people, fault_view, findings_for_people
 from raftchaos.model.judged import Judged
 from raftchaos.model.problems import nearest
+from raftchaos.model.reasons.explanation import AnyReason
+from raftchaos.model.reasons.sentences import describe, describe_explanation
 from raftchaos.model.runs import Run, RunStatus
 from raftchaos.model.tasks import Task
 from raftchaos.model.weak_spots import Exploration, Findings
@@ -55,7 +60,7 @@ def ended_task(summary: FinishedTask, asked: AskedFor | None, now_ms: int) -> Ta
     if asked is None:
         return _ended_view(summary, now_ms)
     task = asked.task
-    end = Conclusion(summary.status, summary.verdict, summary.reason)
+    end = Conclusion(summary.status, summary.verdict, summary.explanation)
     progress = Progress(task, list(asked.runs))
     ended = _ended_view(whole(progress, end, summary.judged, summary.ended_ms), now_ms)
     steps = zip(_task_view(task, asked.runs, now_ms).steps, ended.steps, strict=True)
@@ -176,6 +181,8 @@ def _ended_row(task: FinishedTask) -> TaskRow:
         final=task.status,
         verdict=task.verdict,
         reason=task.reason,
+        reason_category=task.explanation.category,
+        reasons=tuple(map(reason_view, task.explanation.reasons)),
         targets=tuple(task.nodes),
         max_nodes=task.max_nodes,
         disarmed=task.disarmed,
@@ -191,10 +198,32 @@ def _ended_row(task: FinishedTask) -> TaskRow:
         nodes={name: NodeOutcome(**asdict(node)) for name, node in task.nodes.items()},
         outcomes=task.outcomes,
         nodes_omitted=task.nodes_omitted,
-        service=convert(task.judged, ServiceOutcome, from_attributes=True),
+        service=_service_outcome(task.judged),
         shed=task.shed,
         approved_by=task.approved_by,
         broke_in=_broke_in(task.judged),
+    )
+
+
+def reason_view(reason: AnyReason) -> ReasonView:
+    """Return a reason in the form of the API: its code and facts beside its sentence."""
+    return ReasonView(reason.code, describe(reason, plain=True), reason.facts(), reason.probe_names())
+
+
+def _service_outcome(judged: Judged) -> ServiceOutcome:
+    return ServiceOutcome(
+        clients=describe(judged.clients),
+        recovered_ms=judged.recovered_ms,
+        broken=describe(judged.broken),
+        unknown=describe(judged.unknown),
+        probes=convert(judged.probes, tuple[ProbeOutcome, ...], from_attributes=True),
+        assertions=tuple(
+            AssertionOutcome(
+                result.name, result.held, describe(result.reason), result.claim, reason_view(result.reason)
+            )
+            for result in judged.assertions
+        ),
+        survived=describe(judged.survived),
     )
 
 
@@ -212,7 +241,9 @@ def _row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
         status=task.status,
         final=task.final,
         verdict=None,
-        reason=task.reason,
+        reason=describe_explanation(task.explanation),
+        reason_category=task.explanation.category,
+        reasons=tuple(map(reason_view, task.explanation.reasons)),
         targets=task.targets,
         max_nodes=task.max_nodes,
         disarmed=tuple(task.orchestration.disarmed),

@@ -17,7 +17,6 @@ from raftchaos.core.exploring import nodes as searching
 from raftchaos.core.progress import ASSIGNED, slots, takers, width
 from raftchaos.core.state import ClusterState
 from raftchaos.hints import Hint, InspectWith
-from raftchaos.model.judged import SENTENCE
 from raftchaos.model.nodes import Node
 from raftchaos.model.probe_failures import MAX_FAILURE_BYTES
 from raftchaos.model.resolved import Claim, HookAt, OnNoTargets, ResolvedOrchestration
@@ -140,13 +139,15 @@ def reserve(task: Task, nodes: dict[str, Node]) -> int:
     runs *= task.iterations
     proxies = sum(len(proxy) + 10 for name in task.targets if name in nodes for proxy in nodes[name].proxies)
     document = len(task.orchestration.packed)
-    judged = 3 * SENTENCE + sum(len(probe.name.encode()) + _PROBE_SEEN for probe in task.orchestration.steady_state)
+    judged = 3 * limits.JUDGED_REASON + sum(
+        len(probe.name.encode()) + _PROBE_SEEN for probe in task.orchestration.steady_state
+    )
     judged += len(task.orchestration.hooks) * len(HookAt) * _HOOK_CALLED
-    judged += sum(len(one.name.encode()) + SENTENCE + _PROBE_SEEN for one in task.orchestration.assertions)
+    judged += sum(len(one.name.encode()) + limits.JUDGED_REASON + _PROBE_SEEN for one in task.orchestration.assertions)
     judged += _SEARCHED if searches else 0
     return (
         _FIXED
-        + limits.REASON
+        + limits.EXPLANATION
         + _SERVICES
         + judged
         + document

@@ -19,6 +19,8 @@ from raftchaos.core.callers import Caller
 from raftchaos.errors import RaftchaosError, UsageError
 from raftchaos.model.judged import BrokeIn, Judged, Under
 from raftchaos.model.probe_failures import ProbeFailure
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.model.resolved import HookAt, Pod, ResolvedOrchestration
 from raftchaos.model.roles import GIVEN
 from raftchaos.model.runs import Survival
@@ -201,7 +203,7 @@ class WindDownTask(LeaderCommand, frozen=True):
 
     id: str
     final: str
-    reason: str = ""
+    explanation: Explanation = Explanation()
 
 
 class JudgeStep(LeaderCommand, frozen=True):
@@ -213,8 +215,8 @@ class JudgeStep(LeaderCommand, frozen=True):
     survival: Survival
     node: str = ""
     """The node that it is about; empty: all of them."""
-    told: str = ""
-    """Why it is unknown."""
+    doubt: SteadyStateReason | None = None
+    """Why the result is unclear."""
     under: tuple[Under, ...] = ()
     """What each probe saw."""
     rest: bool = False

@@ -19,12 +19,15 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.core import reasons
+from raftchaos.core.abridging import abridge_explanation, abridge_judged
 from raftchaos.core.answers import clip
 from raftchaos.core.exploring import kept
 from raftchaos.core.judging.verdict import Conclusion
 from raftchaos.core.progress import Progress
 from raftchaos.model.judged import Judged
 from raftchaos.model.proxy_faults import EXPLORE
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.sentences import describe_explanation
 from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.runs import ANY_NODE, AWAY, TOUCHED, Effect, Run, RunId, RunStatus
 from raftchaos.model.statuses import CoordinationMode, TaskStatus, Verdict
@@ -33,6 +36,7 @@ from raftchaos.records.record import Count, Finite, Record, pack, unpack
 
 NOT_REACHED: Final = "notReached"
 _TEXT: Final = 128  # bytes of one parameter, such as the body of an answer
+_SHORT_REASON_BYTES: Final = 300  # small enough that all reasons of a judgement fit into any summary
 _WORST_FIRST: Final = (
     RunStatus.REVERT_FAILED,
     RunStatus.FAILED,
@@ -95,7 +99,7 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     mode: CoordinationMode
     status: TaskStatus
     verdict: Verdict
-    reason: str
+    explanation: Explanation
     fingerprint: bytes
     """Of its orchestration."""
     submitted_ms: Count
@@ -122,6 +126,11 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     exploration: Exploration | None = None
     """Of a search for weak spots."""
     findings: Findings = Findings()
+
+    @property
+    def reason(self) -> str:
+        """The explanation in one line, as the API and notices give it."""
+        return describe_explanation(self.explanation)
 
     @property
     def nodes_omitted(self) -> int:
@@ -166,7 +175,7 @@ def whole(progress: Progress, end: Conclusion, judged: Judged, ended_ms: int) ->
         mode=wanted.mode,
         status=end.status,
         verdict=end.verdict,
-        reason=clip(end.reason, limits.REASON),
+        explanation=end.explanation,
         fingerprint=fingerprint(wanted),
         submitted_ms=task.submitted_ms,
         started_ms=task.started_ms,
@@ -282,6 +291,11 @@ def _no_assertions(task: FinishedTask) -> FinishedTask:
     return replace(task, judged=replace(task.judged, assertions=()))
 
 
+def _short_reasons(task: FinishedTask) -> FinishedTask:
+    explanation = abridge_explanation(task.explanation, limits.REASON)
+    return replace(task, explanation=explanation, judged=abridge_judged(task.judged, _SHORT_REASON_BYTES))
+
+
 def _no_node_effects(task: FinishedTask) -> FinishedTask:
     return replace(task, nodes={name: replace(node, effects={}) for name, node in task.nodes.items()})
 
@@ -378,6 +392,7 @@ SHEDDING: Final = (
     _Stage("assertions", _no_assertions),
     _Stage("step details", _short_steps),
     _Stage("node details", _no_node_details),
+    _Stage("reason details", _short_reasons),
     _Stage("duels", _no_duels, of_search=True),
     _Stage("weak spots", _few_weak_spots, of_search=True),
     _Stage("steps", _few_steps),

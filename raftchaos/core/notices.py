@@ -38,6 +38,10 @@ class Notice(Record, frozen=True):
     """Name of the caller who brought it about; empty if a peer did."""
     waiting: tuple[str, ...]
     """Names of the receivers that are not known to have it, sorted."""
+    plain_reason: str = ""
+    """The reason for a verdict with its keywords spelled out. Other kinds of notices have none."""
+    reason_codes: tuple[str, ...] = ()
+    """The codes of the reasons for a verdict, the main reason first."""
 
     @property
     def place(self) -> tuple[int, int]:

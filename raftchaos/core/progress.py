@@ -15,6 +15,7 @@ from typing import Final
 from raftchaos import limits
 from raftchaos.core import reasons
 from raftchaos.core.targeting import wanted_of
+from raftchaos.model.reasons.execution import RolloutPosition
 from raftchaos.model.resolved import Pod, ResolvedStep
 from raftchaos.model.runs import ANY_NODE, Run, RunId, RunStatus
 from raftchaos.model.statuses import CoordinationMode
@@ -107,12 +108,11 @@ class Progress:
         return other
 
     @property
-    def where(self) -> str:
-        """In which stage of a rollout it is, as the end of a sentence; empty if there is none."""
+    def rollout_position(self) -> RolloutPosition | None:
+        """The stage that the rollout has reached, or None if the task is no rollout or has not begun."""
         if not self.task.joins or not self.runs:
-            return ""
-        count = len(self.task.targets_in(self.iteration))
-        return f"; in stage {self.iteration} of {self.task.iterations} ({count} node{'s' if count > 1 else ''})"
+            return None
+        return RolloutPosition(self.iteration, self.task.iterations, len(self.task.targets_in(self.iteration)))
 
     @property
     def begun(self) -> Iterable[tuple[int, str]]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.model import statuses
-from raftchaos.model.statuses import InterruptReason
+from raftchaos.model.statuses import InterruptReason, ReasonCategory
 
 PAUSED: Final = str(InterruptReason.PAUSE)
 NODE_FAILED: Final = str(InterruptReason.NODE_FAILED)
@@ -23,11 +23,9 @@ NOT_WELL: Final = str(InterruptReason.NOT_WELL)
 """The service was not healthy before the first fault."""
 UNKNOWN: Final = str(InterruptReason.UNKNOWN)
 """Nobody can tell whether the service is healthy."""
-HOOK: Final = "hook"
-"""What was to be done before the first fault has failed."""
 NODE_DRAINED: Final = statuses.NODE_DRAINED
 NODE_REMOVED: Final = statuses.NODE_REMOVED
-NOBODY_ASKED: Final = "no peer requested it in time"
+NOBODY_ASKED: Final = statuses.NOT_REQUESTED
 REPLACED: Final = "something has taken the place of its target"
 """A process was restarted, or a pod replaced. What is left of the run is done there."""
 BACK: Final = "what it ended serves again"
@@ -48,11 +46,14 @@ LOST: Final = frozenset({NODE_FAILED, NODE_REMOVED, NOBODY_ASKED, NO_TARGET})
 CUT_SHORT: Final = frozenset({PAUSED, REPLACED})
 """A run that was ended for one of these continues later: a new attempt has the time that it had left."""
 
-_OF_TASKS: Final = frozenset({DEADLINE, STEP_FAILED, CANCELLED, HALTED, STEADY_STATE, NOT_WELL, UNKNOWN})
+_BY_CATEGORY: Final[dict[ReasonCategory | None, str]] = {
+    ReasonCategory.DEADLINE: DEADLINE,
+    ReasonCategory.STEADY_STATE: STEADY_STATE,
+    ReasonCategory.NOT_WELL: NOT_WELL,
+    ReasonCategory.UNKNOWN: UNKNOWN,
+}
 
 
-def of_text(text: str) -> str:
-    """The reason of a run that is ended with its task: the first word of the task's reason if it is a known one
-    (`deadline: …`), else that a step failed."""
-    word = text.split(":", 1)[0].strip()
-    return word if word in _OF_TASKS else STEP_FAILED
+def for_category(category: ReasonCategory | None) -> str:
+    """Return the reason for the runs of a task that the planner ends with this category."""
+    return _BY_CATEGORY.get(category, STEP_FAILED)

@@ -8,7 +8,7 @@ from typing import Any
 from raftchaos.model.api.cluster import NodeView
 from raftchaos.model.api.faults import FaultTypeView
 from raftchaos.model.api.tasks import PlannedStep, PreviewAnswer, TaskRow, TaskView
-from raftchaos.model.explained import explained, verdict_words
+from raftchaos.model.explained import explain_task, verdict_words
 from raftchaos.model.statuses import FINAL
 from raftchaos.report.weak_spots import in_lines, summary_of
 
@@ -187,7 +187,7 @@ class Task:
     @classmethod
     def of(cls, view: TaskRow | TaskView) -> Task:
         ended = view.status in FINAL
-        why = verdict_words(view) if ended else explained(view.reason)
+        why = verdict_words(view) if ended else explain_task(view)
         search = summary_of(view) if isinstance(view, TaskView) else None
         findings = in_lines(search) if search else []
         return cls(view.id, view.status, ended, view.verdict or "", why, round(view.progress, 2), findings)

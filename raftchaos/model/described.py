@@ -115,6 +115,11 @@ def nothing_touched(fault: FaultType | None, target: str, effect: Mapping[str, i
     return f"no {what} reached {where} {deed}" if what else f"nothing was touched at {where} {deed}"
 
 
+def unreadable_connections(effect: Mapping[str, int]) -> dict[str, int]:
+    """Return those counters of an effect that report connections which the fault could not read."""
+    return {counter: effect[counter] for counter in _UNREAD if effect.get(counter)}
+
+
 def untouchable(effect: Mapping[str, int]) -> str:
     """Which connections a fault could not touch: "could not touch 3 connections with TLS"; or ""."""
     found = [(effect[count], what) for count, what in _UNREAD.items() if effect.get(count)]

@@ -5,21 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.model.api.tasks import TaskRow
-from raftchaos.model.statuses import (
-    ASSERTION,
-    NO_EVIDENCE,
-    NODE_DRAINED,
-    NODE_REMOVED,
-    UNDECIDED,
-    InterruptReason,
-    TaskStatus,
-    Verdict,
-)
+from raftchaos.model.statuses import NODE_DRAINED, NODE_REMOVED, InterruptReason, ReasonCategory, TaskStatus, Verdict
 
 _EXPLAINED: Final[dict[str, str]] = {
-    ASSERTION: "an assertion does not hold",
-    UNDECIDED: "it is unknown whether an assertion holds",
-    NO_EVIDENCE: "",  # what follows says it
     InterruptReason.STEADY_STATE: "the service failed",
     InterruptReason.NOT_WELL: "the service was not healthy before the first fault, so none was injected",
     InterruptReason.UNKNOWN: "it is unknown whether the service is healthy",
@@ -31,18 +19,41 @@ _EXPLAINED: Final[dict[str, str]] = {
     NODE_DRAINED: "the node was drained",
     NODE_REMOVED: "the node was removed",
 }
+CATEGORY_HEADINGS: Final = {
+    ReasonCategory.STEADY_STATE: _EXPLAINED[InterruptReason.STEADY_STATE],
+    ReasonCategory.NOT_WELL: _EXPLAINED[InterruptReason.NOT_WELL],
+    ReasonCategory.UNKNOWN: _EXPLAINED[InterruptReason.UNKNOWN],
+    ReasonCategory.ASSERTION: "an assertion does not hold",
+    ReasonCategory.UNDECIDED: "it is unknown whether an assertion holds",
+    ReasonCategory.NO_EVIDENCE: "",  # Its reasons need no introduction.
+    ReasonCategory.STEP_FAILED: _EXPLAINED[InterruptReason.STEP_FAILED],
+    ReasonCategory.DEADLINE: "deadline",
+    ReasonCategory.HOOK: "hook",
+}
+"""The words that introduce the reasons of a task."""
 
 
-def explained(reason: str) -> str:
-    """The reason of a task or a run for people: `steadyState: …` and `…: leaseEnded` in plain words."""
-    return ": ".join(filter(None, (_EXPLAINED.get(part, part) for part in reason.split(": "))))
+def explained(run_reason: str) -> str:
+    """Return the reason of a run in plain words. An error message from its node is returned unchanged."""
+    return _EXPLAINED.get(run_reason, run_reason)
+
+
+def explain_task(task: TaskRow) -> str:
+    """Return the reasons of a task in plain words, after the heading of their category."""
+    heading = CATEGORY_HEADINGS[task.reason_category] if task.reason_category else ""
+    return ": ".join(filter(None, (heading, _reason_texts(task))))
+
+
+def _reason_texts(task: TaskRow) -> str:
+    return "; ".join(reason.text for reason in task.reasons)
 
 
 def verdict_words(task: TaskRow) -> str:
     """Why a task that has ended has its verdict, for people."""
     service = task.service
     asserted, probes = (len(service.assertions), service.probes) if service else (0, ())
-    parts = [explained(task.reason.removeprefix(f"{InterruptReason.STEADY_STATE}: "))]  # the verdict says as much
+    # The verdict "failed" makes the heading "the service failed" redundant.
+    parts = [_reason_texts(task) if task.reason_category is ReasonCategory.STEADY_STATE else explain_task(task)]
     if task.status is TaskStatus.CANCELLED and task.reason != task.status:  # these are the caller's own words
         parts = [f"{task.status}: {task.reason}"]
     if task.verdict is Verdict.PASSED and asserted:

@@ -7,12 +7,10 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos import limits
+from raftchaos.model.reasons.assertions import AssertionReason
+from raftchaos.model.reasons.base import Abridged
+from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.records.record import Count, Finite, Record
-
-SENTENCE = 300
-"""Characters of a sentence in it."""
-
-_Sentence = Annotated[str, Meta(max_length=SENTENCE)]
 
 
 class Under(Record, frozen=True, array_like=True):
@@ -68,8 +66,9 @@ class Asserted(Record, frozen=True, omit_defaults=True):
 
     name: Annotated[str, Meta(max_length=2 * limits.NAME)]
     """In the words of the document."""
-    told: _Sentence
-    """What was found, and expected, as a sentence."""
+    claim: Annotated[str, Meta(max_length=limits.NAME)]
+    """The value of its `Claim`."""
+    reason: AssertionReason | Abridged
     held: bool | None = None
     """None: unknown."""
 
@@ -87,20 +86,20 @@ class BrokeIn(Record, frozen=True, array_like=True):
 class Judged(Record, frozen=True, omit_defaults=True):
     """The judgement on the service. Without `broken` and `unknown` the steady state held."""
 
-    broken: _Sentence = ""
-    """Why the service has not recovered, as a sentence; empty if it is, or nobody asked."""
-    unknown: _Sentence = ""
+    broken: SteadyStateReason | None = None
+    """Why the service has not recovered; None if it has, or if that was not checked."""
+    unknown: SteadyStateReason | None = None
     """Why it is unknown."""
     recovered_ms: Count | None = None
     """How long after the last fault the steady state held again; None if it does not, or nobody asked."""
-    clients: _Sentence = ""
+    clients: SteadyStateReason | None = None
     """What the clients of the peers' proxies saw while the faults were active."""
     broke_in: BrokeIn | None = None
     """None: it has survived every step, or nobody can tell."""
-    survived: _Sentence = ""
-    """How long faults were active, and how many answers were wrong meanwhile, as a sentence."""
+    survived: SteadyStateReason | None = None
+    """How long faults were active, and how many answers were wrong meanwhile."""
     probes: tuple[ProbeSeen, ...] = ()
     assertions: tuple[Asserted, ...] = ()
     """In the order of the document."""
-    anyway: _Sentence = ""
-    """Why the step that it broke in may not be the cause; empty if it is."""
+    anyway: SteadyStateReason | None = None
+    """Why the step that it broke in may not be the cause; None if it is."""

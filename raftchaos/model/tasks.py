@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from raftchaos.model.judged import Judged
 from raftchaos.model.probe_failures import ProbeFailure
+from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.resolved import HookAt, ResolvedOrchestration, seed_of_name
 from raftchaos.model.statuses import FINAL, TaskStatus
 from raftchaos.model.weak_spots import Searched
@@ -34,7 +35,8 @@ class Task(Record, frozen=True):
     status: TaskStatus = TaskStatus.PENDING
     final: TaskStatus | None = None
     """What it ends as; set once it is ended before its time."""
-    reason: str = ""
+    explanation: Explanation = Explanation()
+    """Why it is ended before its time."""
     started_ms: Count = 0
     resting_ms: Count = 0
     """Since when no fault may begin until the service is healthy: a step left it unhealthy, or the task was resumed.

@@ -9,7 +9,6 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from raftchaos.core.notices import Notice, NoticeKind
-from raftchaos.model.explained import explained
 
 ID_HEADER: Final = "Raftchaos-Id"
 SIGNATURE_HEADER: Final = "Raftchaos-Signature"
@@ -23,7 +22,7 @@ def id_of(cluster: str, notice: Notice) -> str:
 
 def sentence(notice: Notice) -> str:
     """The notice for people."""
-    why = f": {explained(notice.reason)}" if notice.reason else ""
+    why = f": {notice.plain_reason or notice.reason}" if notice.reason else ""
     by = f" by {notice.by}" if notice.by else ""
     if notice.kind == NoticeKind.REVERT_FAILED:
         return f"The fault of run {notice.run} on {notice.node} could not be reverted{why}"
@@ -46,6 +45,7 @@ def webhook_body(cluster: str, notice: Notice) -> bytes:
         "status": notice.status,
         "verdict": notice.verdict,
         "reason": notice.reason,
+        "reasonCodes": notice.reason_codes,
         "by": notice.by,
     }
     return json.dumps(told, ensure_ascii=False).encode("utf-8", "replace")

@@ -10,7 +10,7 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from raftchaos.model.api.tasks import TaskRow, TaskView
-from raftchaos.model.explained import explained, verdict_words
+from raftchaos.model.explained import explain_task, verdict_words
 from raftchaos.model.part import Part, Schema
 from raftchaos.model.statuses import Verdict
 
@@ -116,7 +116,7 @@ class Status(Part):
     def mirroring(self, task: TaskRow, now: float) -> Status:
         """With what the cluster says about its task."""
         phase = Phase(task.status[0].upper() + task.status[1:])
-        why = verdict_words(task) if task.verdict else explained(task.reason)
+        why = verdict_words(task) if task.verdict else explain_task(task)
         steps = task.steps if isinstance(task, TaskView) else ()
         pods = dict.fromkeys(pod for step in steps for pod in step.pods)  # a list of tasks does not name them
         return self.changed(

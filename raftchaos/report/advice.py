@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from raftchaos.model.api.report import TaskReport
 from raftchaos.model.resolved import Claim
 from raftchaos.model.runs import RunStatus
-from raftchaos.model.statuses import ASSERTION, NO_EVIDENCE, UNDECIDED, InterruptReason, TaskStatus, Verdict
+from raftchaos.model.statuses import ReasonCategory, TaskStatus, Verdict
 from raftchaos.model.weaknesses import look_for
 from raftchaos.report import words
 
@@ -21,8 +21,13 @@ _UNMET: Final = {
     Claim.ANOMALIES: "See what else the fault has reached.",
 }
 """What to do if an assertion does not hold."""
-_OF_THE_SERVICE: Final = (ASSERTION, UNDECIDED, InterruptReason.STEADY_STATE, InterruptReason.NOT_WELL)
-"""Reasons that mean the same for a search as for any experiment."""
+_OF_THE_SERVICE: Final = (
+    ReasonCategory.ASSERTION,
+    ReasonCategory.UNDECIDED,
+    ReasonCategory.STEADY_STATE,
+    ReasonCategory.NOT_WELL,
+)
+"""Categories that mean the same for a search as for any experiment."""
 
 
 class Advice(NamedTuple):
@@ -48,7 +53,7 @@ def advice(report: TaskReport) -> list[Advice]:
         ]
     if task.verdict is Verdict.PASSED:
         return [Advice("Search again after each release.", "raftchaos run FILE --report report.xml")]
-    if task.status in (TaskStatus.CANCELLED, TaskStatus.HALTED) or task.reason.partition(":")[0] in _OF_THE_SERVICE:
+    if task.status in (TaskStatus.CANCELLED, TaskStatus.HALTED) or task.reason_category in _OF_THE_SERVICE:
         return _of_steps(report)
     return [Advice("See what the search can reach, and how long it needs.", "raftchaos run FILE --dry-run")]
 
@@ -67,36 +72,33 @@ def _of_steps(report: TaskReport) -> list[Advice]:
         return [Advice(steady, "raftchaos template steady-state")]
     if task.status in (TaskStatus.CANCELLED, TaskStatus.HALTED):
         return [Advice("It was ended before it could prove anything. Run it again.")]
-    reason = task.reason.partition(":")[0]
-    if reason == ASSERTION:
-        unmet = [one.name for one in words.assertions(report) if one.held is False]
-        return [
-            *(Advice(told) for claim, told in _UNMET.items() if any(claim in name.split(": ")[-1] for name in unmet)),
-            again,
-        ]
-    if reason == UNDECIDED:
+    category = task.reason_category
+    if category is ReasonCategory.ASSERTION:
+        unmet = {assertion.claim for assertion in words.assertions(report) if assertion.held is False}
+        return [*(Advice(text) for claim, text in _UNMET.items() if claim in unmet), again]
+    if category is ReasonCategory.UNDECIDED:
         return [
             Advice("See what was asserted, and what was missing to decide it."),
             Advice("Then run the experiment again."),
         ]
-    if reason == InterruptReason.STEADY_STATE:
+    if category is ReasonCategory.STEADY_STATE:
         named = next((probe for probe in report.probes if words.blamed(report, probe) and probe.told), None)
         when = f" from {words.moment(named.told[0].at_ms)} on" if named else ""
         places = look_for(task) or "time-outs, retries and fallbacks are the usual places"
         return [Advice(f"Look at the logs of the service{when}, and for this: {places}."), again]
-    if reason == InterruptReason.NOT_WELL:
+    if category is ReasonCategory.NOT_WELL:
         return [
             Advice("Make the service healthy first: no fault was injected."),
             Advice("Then run the experiment again."),
         ]
-    if reason == InterruptReason.UNKNOWN:
+    if category is ReasonCategory.UNKNOWN:
         return [
             Advice(
                 "Make sure that each probe can be asked from its node, and that the faults last long enough to show "
                 "what they do. Then run the experiment again."
             )
         ]
-    if reason == NO_EVIDENCE:
+    if category is ReasonCategory.NO_EVIDENCE:
         return [
             Advice(
                 "Send requests through the proxies while the experiment runs, and check that the faults match them."

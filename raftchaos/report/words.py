@@ -11,7 +11,7 @@ from raftchaos.model.api.report import ReportedProbe, TaskPeriod, TaskReport, Tr
 from raftchaos.model.api.tasks import AssertionOutcome, FaultView, RunView, StepView
 from raftchaos.model.part import fields_of
 from raftchaos.model.runs import AWAY, ON_PROXY, TOUCHED, RunStatus
-from raftchaos.model.statuses import ASSERTION, UNDECIDED, InterruptReason, Verdict
+from raftchaos.model.statuses import InterruptReason, ReasonCategory, Verdict
 
 SIGNS: Final = {
     Verdict.PASSED: "✓",
@@ -219,9 +219,10 @@ def given(fault: FaultView) -> str:
 
 
 def blamed(report: TaskReport, probe: ReportedProbe) -> bool:
-    """Whether the verdict is about this probe."""
-    asserted = report.task.reason.partition(":")[0] in (ASSERTION, UNDECIDED)
-    return not asserted and f"'{probe.name}'" in report.sentence
+    """Return whether the verdict is about this probe, rather than about another one or about an assertion."""
+    if report.task.reason_category in (ReasonCategory.ASSERTION, ReasonCategory.UNDECIDED):
+        return False
+    return any(probe.name in reason.probes for reason in report.task.reasons)
 
 
 def anomalies(report: TaskReport) -> list[list[str]]:

@@ -297,7 +297,7 @@ MUTANTS = (
     Mutant("nothing is broken in a service that is not well", "core.planning.plan_modes:_plan", "_waits_for_health",
            JUDGED),
     Mutant("a search passes only with an answer for everything", "core.exploring.verdict:_without_weak_spots",
-           "missing", "unit/core/test_searching.py"),
+           "gaps", "unit/core/test_searching.py"),
     # ---- what must come first
     Mutant("nobody approves an experiment of their own", "core.applying.tasks:approve_task", "submitted_by",
            "unit/core/test_core_ends.py"),

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 
 from raftchaos.core.history import load
 from raftchaos.core.state import ClusterState
+from raftchaos.model.reasons.sentences import describe_explanation
 from tests.simulation.cluster import Cluster
 
 
@@ -103,7 +104,10 @@ class Views:
             summary = load(self._state.finished[task])
             return [summary.status, summary.verdict, *summary.reason.split()]
         if task in self._state.tasks:
-            return [str(self._state.tasks[task].status), *self._state.tasks[task].reason.split()]
+            return [
+                str(self._state.tasks[task].status),
+                *describe_explanation(self._state.tasks[task].explanation).split(),
+            ]
         return ["unknown"]
 
     def _runs(self, task: str) -> Iterator[str]:

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.agent.dealer import Dealer
 from raftchaos.agent.tickets import Tickets
-from raftchaos.core import reasons
 from raftchaos.core.exploring.search import Search
 from raftchaos.core.history import load
 from raftchaos.core.tickets import AtEndpoint, AtProxy, Deal, Ended, Injected, Result, Seen, Ticket
 from raftchaos.model.loading import parse_submission
+from raftchaos.model.reasons.search import SearchCrashed
 from raftchaos.model.statuses import TaskStatus, Verdict
 from raftchaos.model.weak_spots import Ending, Findings, State
 from tests.simulation.cluster import Cluster
@@ -83,7 +83,8 @@ def test_a_defect_of_the_search_ends_its_task_and_no_peer(monkeypatch: pytest.Mo
         begin(cluster)
         assert world.run(20, lambda: "t" in cluster.checks.state.state.finished), told(world)
         ended = load(cluster.checks.state.state.finished["t"])
-        assert (ended.verdict, ended.reason, world.violations) == (Verdict.INCONCLUSIVE, reasons.DEFECT, [])
+        assert (ended.verdict, world.violations) == (Verdict.INCONCLUSIVE, [])
+        assert ended.explanation.reasons == (SearchCrashed(),)
 
 
 @pytest.mark.parametrize("moment", ["looking", "in a duel", "after a finding"])

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from raftchaos.agent.called_proxies import CalledProxies
-from raftchaos.agent.observer import Observer, Outcome
+from raftchaos.agent.observer import Observer
 from raftchaos.core.commands import UpdateProxies
 from raftchaos.core.foretold import AnalystReport
 from raftchaos.core.judging.readings import Heard, Readings
@@ -108,7 +108,7 @@ class Peer:
             ended += new
             answers[LOAD] += [one._replace(by=self.name) for one in new]
 
-    def _found(self, probe: ResolvedProbe, answer: Answer) -> Outcome:
+    def _found(self, probe: ResolvedProbe, answer: Answer) -> str:
         if probe.type == "http":
             fast = answer.end - answer.begin < probe.expect.get("belowMs", 1e9)
             return "ok" if answer.status == 200 and fast else "bad"

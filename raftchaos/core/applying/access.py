@@ -15,6 +15,8 @@ from raftchaos.core.applying.tasks import wind_down
 from raftchaos.hints import InspectWith
 from raftchaos.model.events import EventType
 from raftchaos.model.names import is_name
+from raftchaos.model.reasons.execution import SubmitterTokenRevoked
+from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.roles import GIVEN
 from raftchaos.model.statuses import TaskStatus
 
@@ -81,8 +83,8 @@ def revoke_token(draft: Draft, command: commands.RevokeToken) -> Answer:
             draft.tell(EventType.TOKEN_REVOKED, {"id": token.id, "name": token.name})
         for task in [draft.tasks[key] for key in sorted(draft.tasks)]:
             if task.token in gone and task.status is not TaskStatus.REVERTING:
-                told = f"the token of {task.submitted_by}, who submitted it, was revoked"
-                wind_down(draft, task, commands.CancelTask.kind, TaskStatus.CANCELLED, told, reasons.CANCELLED)
+                explanation = Explanation.of(None, SubmitterTokenRevoked(task.submitted_by))
+                wind_down(draft, task, commands.CancelTask.kind, TaskStatus.CANCELLED, explanation, reasons.CANCELLED)
         return answers.ok(id=named[-1].id)
     if wanted in access.joins:
         draft.access = replace(access, joins={k: t for k, t in access.joins.items() if k != wanted})

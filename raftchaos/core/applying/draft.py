@@ -16,6 +16,7 @@ from raftchaos.core.notices import Notice
 from raftchaos.core.state import ClusterState, HaltRecord
 from raftchaos.model.events import Event, EventType
 from raftchaos.model.nodes import Node
+from raftchaos.model.reasons.sentences import describe_explanation
 from raftchaos.model.runs import Run, RunId, RunStatus
 from raftchaos.model.schedules import Freeze, Schedule
 from raftchaos.model.statuses import TaskStatus
@@ -149,7 +150,8 @@ class Draft:
         transitions.check_task(task.status, cause, after)
         moved = replace(task, status=after, **changes)
         self.tasks.put(task.id, moved)
-        data = {"from": str(task.status), "to": str(after), "reason": moved.reason}
+        reason = clip(describe_explanation(moved.explanation), limits.REASON)
+        data = {"from": str(task.status), "to": str(after), "reason": reason}
         self.tell(EventType.TASK_STATUS, data, task=task.id)
         return moved
 

@@ -9,6 +9,8 @@ from raftchaos.core.applying.draft import Draft
 from raftchaos.core.applying.tasks import wind_down
 from raftchaos.core.state import HaltRecord
 from raftchaos.model.events import EventType
+from raftchaos.model.reasons.execution import HaltRequested
+from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.statuses import TaskStatus
 
 
@@ -26,11 +28,11 @@ def halt(draft: Draft, command: commands.Halt) -> Answer:
     origin = answers.clip(command.origin, limits.NAME)
     draft.halts.put(command.id, HaltRecord(command.id, reason, origin, draft.context.wall_ms))
     draft.tell(EventType.HALTED, {"id": command.id, "reason": reason}, node=origin)
-    text = f"halted: {reason}" if reason else "halted"
+    explanation = Explanation.of(None, HaltRequested(reason))
     for key in sorted(draft.tasks):
         task = draft.tasks[key]
         if task.status is not TaskStatus.REVERTING:
-            wind_down(draft, task, command.kind, TaskStatus.HALTED, text, reasons.HALTED)
+            wind_down(draft, task, command.kind, TaskStatus.HALTED, explanation, reasons.HALTED)
     return answers.ok(id=command.id)
 
 

@@ -9,17 +9,23 @@ that a cluster without any keeps none.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Final
 
 from msgspec.structs import replace
 
 from raftchaos import limits
+from raftchaos.core import history
 from raftchaos.core.answers import Answer, clip, ok
 from raftchaos.core.applying.draft import Draft
 from raftchaos.core.commands import NoticesDelivered
 from raftchaos.core.notices import Notice, NoticeKind
 from raftchaos.model.events import Event, EventType
 from raftchaos.model.nodes import Node
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.sentences import describe_explanation
 from raftchaos.model.runs import RunStatus
+
+_MAX_REASON_CODES: Final = 4  # bounds the size of a notice; later reasons only add context
 
 
 def receivers(nodes: Iterable[Node]) -> tuple[str, ...]:
@@ -40,6 +46,8 @@ def collect(draft: Draft) -> None:
         return
     for event, kind in found:
         notice = _notice(event, kind, names)
+        if kind is NoticeKind.VERDICT:
+            notice = _with_explanation(notice, history.load(draft.finished[event.task]).explanation)
         draft.notices.put(notice.id, notice)
     while len(draft.notices) > limits.NOTICES:
         draft.notices.drop(next(iter(draft.notices)))
@@ -94,4 +102,12 @@ def _notice(event: Event, kind: NoticeKind, names: tuple[str, ...]) -> Notice:
         reason=clip(str(data["reason"]), limits.NOTICE_REASON),
         by=clip(str(data.get("by", {}).get("name", "")), limits.NAME),
         waiting=names,
+    )
+
+
+def _with_explanation(notice: Notice, explanation: Explanation) -> Notice:
+    return replace(
+        notice,
+        plain_reason=clip(describe_explanation(explanation, plain=True), limits.NOTICE_REASON),
+        reason_codes=tuple(reason.code for reason in explanation.reasons[:_MAX_REASON_CODES]),
     )

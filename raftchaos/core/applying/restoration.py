@@ -11,10 +11,12 @@ from raftchaos.core.applying import outbox
 from raftchaos.core.applying.draft import Context, Draft
 from raftchaos.core.applying.tasks import finish, wind_down
 from raftchaos.core.request_window import RequestWindow
+from raftchaos.model.reasons.execution import RestoredFromBackup
+from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.runs import RunStatus
 from raftchaos.model.statuses import TaskStatus
 
-REASON: Final = "halted: the cluster was restored from a backup"
+_RESTORED: Final = Explanation.of(None, RestoredFromBackup())
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +62,7 @@ def restored(data: bytes, wall_ms: int) -> Restored:
 def _end(draft: Draft, key: str) -> None:
     task = draft.tasks[key]
     if task.status is not TaskStatus.REVERTING:
-        wind_down(draft, task, commands.Halt.kind, TaskStatus.HALTED, REASON, reasons.HALTED)
+        wind_down(draft, task, commands.Halt.kind, TaskStatus.HALTED, _RESTORED, reasons.HALTED)
     for run in draft.runs_of(key):
         if run.live:
             draft.move_run(run, commands.NodeFailed.kind, RunStatus.INTERRUPTED, reason=reasons.NODE_FAILED)

@@ -16,6 +16,8 @@ from raftchaos.core.applying.tasks import submit_task, wind_down
 from raftchaos.core.callers import Caller
 from raftchaos.hints import InspectWith
 from raftchaos.model.events import EventType
+from raftchaos.model.reasons.execution import ReplacedBySchedule
+from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.schedules import Firing, Schedule
 from raftchaos.model.statuses import ConcurrencyPolicy, TaskStatus
 
@@ -86,7 +88,8 @@ def fire(draft: Draft, command: commands.FireSchedule) -> Answer:
     if live and schedule.policy is ConcurrencyPolicy.REPLACE:
         for old in (draft.tasks[key] for key in live):
             if old.status is not TaskStatus.REVERTING:
-                wind_down(draft, old, commands.CancelTask.kind, TaskStatus.CANCELLED, "replaced", reasons.CANCELLED)
+                explanation = Explanation.of(None, ReplacedBySchedule())
+                wind_down(draft, old, commands.CancelTask.kind, TaskStatus.CANCELLED, explanation, reasons.CANCELLED)
         return answers.ok(schedule=schedule.name, waiting=live)  # it stays due until they have ended
     task = task_of(schedule.name, command.at_ms)
     result = submit_task(draft, commands.SubmitTask(task, command.orchestration), schedule)

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.core import admission, answers, commands, history, reasons
+from raftchaos.core.abridging import abridge_explanation, abridge_judged
 from raftchaos.core.answers import Answer
 from raftchaos.core.applying.draft import Draft
 from raftchaos.core.exploring.one_by_one import findings_of, judged_set
@@ -15,8 +16,10 @@ from raftchaos.core.progress import Progress
 from raftchaos.core.state import ClusterState
 from raftchaos.hints import InspectWith
 from raftchaos.model.events import EventType
-from raftchaos.model.judged import SENTENCE, Judged, ProbeSeen, Under
+from raftchaos.model.judged import Judged, ProbeSeen, Under
 from raftchaos.model.probe_failure_messages import describe_failure
+from raftchaos.model.reasons.execution import CancelRequested, EndHookFailed
+from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.resolved import HookAt, ResolvedOrchestration
 from raftchaos.model.runs import RunStatus, Survival
 from raftchaos.model.schedules import Schedule
@@ -101,8 +104,8 @@ def cancel_task(draft: Draft, command: commands.CancelTask) -> Answer:
         if task.final is TaskStatus.ABORTED:  # as for one that is watched already: the watch is over
             draft.tasks.put(task.id, replace(task, recovering_ms=task.recovering_ms or draft.context.wall_ms))
     else:
-        reason = answers.clip(command.reason, limits.REASON) or "cancelled"
-        wind_down(draft, task, command.kind, TaskStatus.CANCELLED, reason, reasons.CANCELLED)
+        explanation = Explanation.of(None, CancelRequested(answers.clip(command.reason, limits.REASON)))
+        wind_down(draft, task, command.kind, TaskStatus.CANCELLED, explanation, reasons.CANCELLED)
     return answers.ok(task=task.id, status=str(TaskStatus.REVERTING))
 
 
@@ -193,8 +196,8 @@ def wind_down_task(draft: Draft, command: commands.WindDownTask) -> Answer:
         return answers.ok(task=task.id, existing=True)
     if command.final not in WIND_DOWN_FINALS:
         return answers.refuse(answers.USAGE, f"{answers.quoted(command.final)} is not a final status of a task")
-    reason = answers.clip(command.reason, limits.REASON)
-    wind_down(draft, task, command.kind, TaskStatus(command.final), reason, reasons.of_text(reason))
+    run_reason = reasons.for_category(command.explanation.category)
+    wind_down(draft, task, command.kind, TaskStatus(command.final), command.explanation, run_reason)
     return answers.ok(task=task.id)
 
 
@@ -220,7 +223,7 @@ def judge_step(draft: Draft, command: commands.JudgeStep) -> Answer:
             draft.runs.put(run.id, replace(run, survival=command.survival, reason=reason))
     judged = replace(
         task.judged,
-        unknown=task.judged.unknown or answers.clip(command.told, SENTENCE),
+        unknown=task.judged.unknown or command.doubt,
         probes=_added(task, command.under),
         broke_in=task.judged.broke_in or command.broke_in,
     )
@@ -228,7 +231,7 @@ def judge_step(draft: Draft, command: commands.JudgeStep) -> Answer:
         (run.ended_ms or draft.context.wall_ms for run in runs if run.active_ms), default=draft.context.wall_ms
     )
     resting_ms = max(task.resting_ms, off_ms * command.rest)  # its time to recover does not begin with its judgement
-    draft.tasks.put(task.id, replace(task, judged=judged, resting_ms=resting_ms))
+    draft.tasks.put(task.id, replace(task, judged=abridge_judged(judged), resting_ms=resting_ms))
     if broke:
         stop_runs(draft, task.id, command.kind, reasons.BROKE)
     return answers.ok(task=task.id)
@@ -250,7 +253,9 @@ def call_hooks(draft: Draft, command: commands.CallHooks) -> Answer:
     if task.status is TaskStatus.PAUSED:
         return answers.refuse(answers.REFUSED, f"the task {task.id} is {task.status}")
     if task.hooks_at is not command.at:
-        called = replace(task, hooks_at=command.at, hooks_ms=draft.context.wall_ms, judged=command.judged)
+        called = replace(
+            task, hooks_at=command.at, hooks_ms=draft.context.wall_ms, judged=abridge_judged(command.judged)
+        )
         draft.tasks.put(task.id, called)
     return answers.ok(task=task.id)
 
@@ -286,7 +291,9 @@ def watch_recovery(draft: Draft, command: commands.WatchRecovery) -> Answer:
         return answers.refuse(answers.HALTED, f"the cluster is halted: the task {task.id} ends without being watched")
     ends = (run.ended_ms for run in progress.runs if run.active_ms)  # a step that was skipped gives no more time
     off_ms = max(ends, default=progress.off_ms) or draft.context.wall_ms
-    draft.move_task(task, command.kind, TaskStatus.RECOVERING, recovering_ms=off_ms, judged=command.judged)
+    draft.move_task(
+        task, command.kind, TaskStatus.RECOVERING, recovering_ms=off_ms, judged=abridge_judged(command.judged)
+    )
     return answers.ok(task=task.id)
 
 
@@ -298,16 +305,19 @@ def finish_task(draft: Draft, command: commands.FinishTask) -> Answer:
     progress = Progress(task, draft.runs_of(task.id))
     if task.status not in _ENDING or not progress.all_ended:
         return answers.refuse(answers.REFUSED, f"the task {task.id} is {task.status} and has not ended")
-    status = finish(draft, task, command.kind, command.judged)
+    status = finish(draft, task, command.kind, abridge_judged(command.judged))
     return answers.ok(task=task.id, status=str(status))
 
 
-def wind_down(draft: Draft, task: Task, cause: str, final: TaskStatus, reason: str, run_reason: str) -> None:
+def wind_down(
+    draft: Draft, task: Task, cause: str, final: TaskStatus, explanation: Explanation, run_reason: str
+) -> None:
     """Skip what is planned, revert what is live, and remember what the task becomes once that is done. What it was to
     become already stays: cancelling an aborted task only ends the watch over its service."""
     if task.final is not None:
-        final, reason = task.final, task.reason
-    draft.move_task(task, cause, TaskStatus.REVERTING, final=final, reason=reason)
+        final = task.final
+        explanation = task.explanation
+    draft.move_task(task, cause, TaskStatus.REVERTING, final=final, explanation=abridge_explanation(explanation))
     stop_runs(draft, task.id, cause, run_reason)
 
 
@@ -327,12 +337,13 @@ def finish(draft: Draft, task: Task, cause: str, judged: Judged = _UNJUDGED) -> 
         task = replace(task, searched=replace(task.searched, findings=findings_of(progress)))
         progress = Progress(task, progress.runs)
     end = conclude(progress, judged) if task.orchestration.explore is None else conclude_search(progress, judged)
-    for call in task.called:
-        if call.failure is not None and call.at is HookAt.END:
-            name = answers.quoted(task.orchestration.hooks[call.hook].asks.name)
-            note = f"the last hook {name} failed: {describe_failure(call.failure)}"
-            end = end._replace(reason="; ".join(filter(None, (end.reason, note))))
-    draft.move_task(task, cause, end.status, reason=answers.clip(end.reason, limits.REASON))
+    hook_failures = [
+        EndHookFailed(task.orchestration.hooks[call.hook].asks.name, call.failure)
+        for call in task.called
+        if call.failure is not None and call.at is HookAt.END
+    ]
+    end = end._replace(explanation=abridge_explanation(end.explanation.extended(*hook_failures)))
+    draft.move_task(task, cause, end.status, explanation=end.explanation)
     # The event of `move_task` lacks the verdict.
     last = draft.events.pop()
     draft.events.append(replace(last, data={**last.data, "verdict": str(end.verdict)}))

@@ -85,7 +85,9 @@ def judged_set(task: Task, runs: Sequence[Run], command: JudgeStep) -> tuple[Tas
     again = first and spoiled and command.survival is not Survival.BROKE
     counts[command.step] = max(command.under, key=lambda one: (one.bad, one.asked), default=Under())
     searched = replace(task.searched, counts=tuple(counts.items()), again=command.step if again else None)
-    return replace(task, searched=searched), replace(command, survival=Survival.UNCLEAR, told="") if again else command
+    return replace(task, searched=searched), replace(
+        command, survival=Survival.UNCLEAR, doubt=None
+    ) if again else command
 
 
 def findings_of(progress: Progress) -> Findings:

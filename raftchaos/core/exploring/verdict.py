@@ -10,17 +10,53 @@ from collections.abc import Iterator
 from itertools import combinations
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos.core import reasons
-from raftchaos.core.answers import listing
 from raftchaos.core.exploring import one_by_one
-from raftchaos.core.judging.verdict import Conclusion, conclude
+from raftchaos.core.judging.verdict import Conclusion, aborted_for_steady_state, conclude, first_assertion
 from raftchaos.core.progress import Progress
-from raftchaos.core.wording.numbers import many
 from raftchaos.model.judged import Judged
+from raftchaos.model.reasons.base import NameSample
+from raftchaos.model.reasons.execution import CancelRequested
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.search import (
+    AllSetsHeld,
+    BrokenSetHadIdleFault,
+    BystandersSuffered,
+    CandidatesTouchedNothing,
+    EndpointsLeftOut,
+    EntryAbsent,
+    EntryIdle,
+    EntryLost,
+    ExperimentReason,
+    FailureBudgetSpent,
+    FindingsFull,
+    MoreWeakSpotsPossible,
+    NoFaultReachedRequests,
+    NotTriedTogether,
+    NoWeakSpotFound,
+    ProxiesNotReached,
+    ProxyLeftSearch,
+    RareEndpointsDominate,
+    SearchCost,
+    SearchCrashed,
+    SearchEndedEarly,
+    SearchGap,
+    SearchObstacle,
+    SearchOutOfTime,
+    SearchUnfinished,
+    SetInDoubt,
+    SetRunEnded,
+    SetsUndecided,
+    SetUnit,
+    TrafficSurveyed,
+    WeakSpotsFound,
+)
+from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.model.runs import RunStatus
-from raftchaos.model.statuses import ASSERTION, UNDECIDED, TaskStatus, Verdict
+from raftchaos.model.statuses import ReasonCategory, TaskStatus, Verdict
 from raftchaos.model.weak_spots import (
-    NOWHERE,
     Cell,
     Doubt,
     Ending,
@@ -37,156 +73,193 @@ _NAMED: Final = 3  # proxies
 _AFTER_A_TURN: Final = 30_000  # ms in which it may still be why the others are found to suffer
 _UNSEARCHED: Final = 0.2  # of all requests; with so many, what held says too little of the service
 _SILENT: Final = ("", reasons.BROKE, reasons.NOT_WANTED)  # these do not say why a set is undecided
-_PASSING: Final = {
-    Passing.DROPPED: "the header {header} does not arrive at {proxies}: let services pass it on, or use `everybody`",
-    Passing.REWRITTEN: "the header {header} is rewritten on the way to {proxies}: let services pass it on unchanged",
-    Passing.SOMETIMES: "only some requests bring the header {header} to {proxies}: look at retries and thread pools",
-    Passing.NOT_HTTP: "no HTTP is spoken at {proxies}: use `everybody`",
-    Passing.UNUSED: "no request used {proxies}: send some that do, or shorten `proxies`",
-}
-_NOWHERE: Final = {Passing.DROPPED: ": ".join(NOWHERE)}
+_HEADER_PROBLEMS: Final = (Passing.DROPPED, Passing.REWRITTEN, Passing.SOMETIMES, Passing.NOT_HTTP, Passing.UNUSED)
+"""In the order in which they are reported."""
 _CUT_SHORT: Final = (Ending.NONE, Ending.BUDGET, Ending.FULL)
-_DOUBTS: Final = {
-    Doubt.NO_EFFECT: "a fault left most requests as they were: choose one that fits its proxy, or give it `proxies`",
-    Doubt.ERROR_TEXT: "responses look like errors, by their text, status or redirect: name their text in `errorTexts`",
-    Doubt.FAILS_SOMETIMES: "requests fail too often to hold, too seldom for a weak spot: try that with `steps`",
-    Doubt.RARE: "too few requests used them: send more, or raise `customersPercent`",
-}
+_DOUBTS: Final = (Doubt.NO_EFFECT, Doubt.ERROR_TEXT, Doubt.FAILS_SOMETIMES, Doubt.RARE)
+"""In the order in which a user should address them."""
 
 
 def conclude_search(progress: Progress, judged: Judged) -> Conclusion:
-    """The end of a search whose runs have all ended, and whose other customers the leader has judged."""
-    task, usual = progress.task, conclude(progress, judged)
-    exploration, findings = task.orchestration.explore, task.searched.findings
+    """Return the end of a search whose runs have all ended, and whose other customers the leader has judged."""
+    task = progress.task
+    exploration = task.orchestration.explore
     assert exploration is not None
+    usual = conclude(progress, judged)
     if usual.status is TaskStatus.REVERT_FAILED or not task.targets:
         return usual
     status = task.final or TaskStatus.COMPLETED
-    found = _found(exploration, findings)
-    broke = status is TaskStatus.ABORTED and reasons.of_text(task.reason) == reasons.STEADY_STATE
-    if broke or judged.broken:
-        told = (usual.reason if broke else judged.broken).removeprefix(f"{reasons.STEADY_STATE}: ")
-        suffered = f"those who had drawn no fault suffered{_turn(progress, exploration)}: {told}"
-        suffered = told if exploration.one_by_one else suffered
-        return Conclusion(status, Verdict.FAILED, _joined(f"{reasons.STEADY_STATE}: {suffered}", found))
-    if found:
-        early = task.reason if task.reason != reasons.CANCELLED else ""  # its status says that
-        if task.final is None and not exploration.one_by_one:
-            missing = _joined(*_unsettled(progress, exploration, to_settle(exploration, findings)))
-            early = _joined(early, missing and f"there may be more, as {missing}")
-        return Conclusion(status, Verdict.FAILED, _joined(found, _cost(findings), early))
+    weak_spots = _new_weak_spots(exploration, task.searched.findings)
+    aborted = aborted_for_steady_state(task)
+    if aborted or judged.broken:
+        breach = usual.explanation if aborted else Explanation.of(ReasonCategory.STEADY_STATE, judged.broken)
+        return Conclusion(status, Verdict.FAILED, _explain_breach(progress, exploration, breach).extended(weak_spots))
+    if weak_spots:
+        cost = _cost(task.searched.findings)
+        return Conclusion(
+            status, Verdict.FAILED, Explanation.of(None, weak_spots, cost, _caveat(progress, exploration))
+        )
     if task.final is not None:
         return usual
     return Conclusion(status, *_without_weak_spots(progress, exploration, judged))
 
 
-def _without_weak_spots(progress: Progress, exploration: Exploration, judged: Judged) -> tuple[Verdict, str]:
-    searched, findings = progress.task.searched, progress.task.searched.findings
-    decided = {one.held: one.told for one in reversed(judged.assertions)}
-    if False in decided:
-        return Verdict.FAILED, f"{ASSERTION}: {decided[False]}"
+def _explain_breach(progress: Progress, exploration: Exploration, breach: Explanation) -> Explanation:
+    """Explain that the steady state broke during a search. That always has the category `steadyState`."""
+    inner_category = None if breach.category is ReasonCategory.STEADY_STATE else breach.category
+    if exploration.one_by_one:
+        if inner_category is None:
+            return breach
+        return Explanation.of(ReasonCategory.STEADY_STATE, SearchEndedEarly(inner_category, _nested(breach)))
+    searched = progress.task.searched
+    global_fault = ""
+    if searched.last_turn is not None and not 0 < searched.turn_ended_ms < progress.off_ms - _AFTER_A_TURN:
+        global_fault = str(exploration.candidates[searched.last_turn])
+    suffered = BystandersSuffered(inner_category, _nested(breach), global_fault, bool(searched.turn_ended_ms))
+    return Explanation.of(ReasonCategory.STEADY_STATE, suffered)
+
+
+def _caveat(progress: Progress, exploration: Exploration) -> SearchEndedEarly | MoreWeakSpotsPossible | None:
+    """Return why a search that found weak spots may have missed others."""
+    task = progress.task
+    if task.final is not None:
+        status_says_all = task.explanation.reasons in ((), (CancelRequested(),))
+        return None if status_says_all else SearchEndedEarly(task.explanation.category, _nested(task.explanation))
+    if exploration.one_by_one:
+        return None
+    gaps = tuple(_unsettled(progress, exploration, to_settle(exploration, task.searched.findings)))
+    return MoreWeakSpotsPossible(gaps) if gaps else None
+
+
+def _nested(explanation: Explanation) -> tuple[ExperimentReason, ...]:
+    """Return the reasons of an early end in the type that a search reason can hold. None of them is a search reason."""
+    return tuple(reason for reason in explanation.reasons if isinstance(reason, ExperimentReason))
+
+
+def _without_weak_spots(progress: Progress, exploration: Exploration, judged: Judged) -> tuple[Verdict, Explanation]:
+    searched = progress.task.searched
+    findings = searched.findings
+    if violated := first_assertion(judged, held=False):
+        return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violated)
     if searched.over == reasons.DEFECT:
-        return Verdict.INCONCLUSIVE, reasons.DEFECT
+        return Verdict.INCONCLUSIVE, Explanation.of(None, SearchCrashed())
     if exploration.one_by_one:
         return _of_all_sets(progress, exploration, judged)
     if not findings.requests and exploration.entry in searched.absent:
-        return Verdict.INCONCLUSIVE, _joined(*_lost(progress)) or f"the proxy {exploration.entry} did not take part"
+        return Verdict.INCONCLUSIVE, Explanation.of(None, _lost_entry(progress) or EntryAbsent(exploration.entry))
     if not findings.requests:
-        idle = f"no request came to the proxy {exploration.entry}: let customers connect to it, or add `load`"
-        return Verdict.INCONCLUSIVE, idle
+        return Verdict.INCONCLUSIVE, Explanation.of(None, EntryIdle(exploration.entry))
     if exploration.look_only:
-        looked = f"looked at {_count(findings.requests, 'request')} in {_length(findings.seconds)}, without any fault"
-        return Verdict.OBSERVED, _joined(looked, *_not_reached(exploration, searched))
-    none = f"no {'new ' if exploration.known else ''}weak spot in {_length(findings.seconds)}"
+        survey = TrafficSurveyed(findings.requests, findings.seconds)
+        return Verdict.OBSERVED, Explanation.of(None, survey, *_not_reached(exploration, searched))
+
     cells = to_settle(exploration, findings)
-    if missing := _joined(*_not_reached(exploration, searched), *_unsettled(progress, exploration, cells)):
-        return Verdict.INCONCLUSIVE, f"{none}, but {missing}"
-    names = ", ".join(findings.unsearched[:_NAMED])
+    gaps = (*_not_reached(exploration, searched), *_unsettled(progress, exploration, cells))
+    unsearched = tuple(findings.unsearched[:_NAMED])
+    no_weak_spot = NoWeakSpotFound(findings.seconds, bool(exploration.known), gaps)
+    if gaps:
+        return Verdict.INCONCLUSIVE, Explanation.of(None, no_weak_spot)
     if findings.unsearched_share >= _UNSEARCHED:
-        left = f"{findings.unsearched_share * 100:.0f} % of the requests went to endpoints too rare to be searched"
-        advice = "send more of each with `load`, or raise `customersPercent`"
-        return Verdict.INCONCLUSIVE, f"{none}, but {left}{f', such as {names}' if names else ''}: {advice}"
-    # A doubt for lack of answers is none here: the more requests take part, the fewer others there are.
+        rare_endpoints = RareEndpointsDominate(findings.unsearched_share, unsearched)
+        return Verdict.INCONCLUSIVE, Explanation.of(None, replace(no_weak_spot, gaps=(rare_endpoints,)))
+    # A mere lack of answers does not count here: the more requests take part, the fewer others there are.
     if judged.unknown and any(probe.whole.bad or probe.unknown for probe in judged.probes):
-        return Verdict.INCONCLUSIVE, f"{reasons.UNKNOWN}: {judged.unknown}; {none}"
-    if None in decided:
-        return Verdict.INCONCLUSIVE, f"{UNDECIDED}: {decided[None]}; {none}"
-    held = sum(cell.state is State.HELD for cell in cells)
-    apart = _apart([cell.faults for cell in cells if cell.state is not State.HELD])
-    told = f"{none}: {many(held)} of {_sets(exploration, cells)} held{apart}"
-    turns = listing(exploration.never_at_once, _NAMED) if exploration.never_at_once else ""
-    left_out = names and f"too rare or too faulty to be searched: {names}", turns and f"not tried together: {turns}"
-    return Verdict.PASSED, _joined(told, _cost(findings), *left_out)
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, judged.unknown, no_weak_spot)
+    if undecided := first_assertion(judged, held=None):
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided, no_weak_spot)
+
+    unmet = [cell.faults for cell in cells if cell.state is not State.HELD]
+    return Verdict.PASSED, Explanation.of(
+        None,
+        _all_held(no_weak_spot, len(cells), _unit(exploration, cells), unmet),
+        _cost(findings),
+        EndpointsLeftOut(unsearched) if unsearched else None,
+        NotTriedTogether(NameSample.of(exploration.never_at_once, _NAMED)) if exploration.never_at_once else None,
+    )
 
 
-def _of_all_sets(progress: Progress, exploration: Exploration, judged: Judged) -> tuple[Verdict, str]:
-    """That of a search without a header in which no set broke the service."""
-    findings, sets = progress.task.searched.findings, list(one_by_one.states(progress))
-    none = f"no {'new ' if exploration.known else ''}weak spot in {_length(findings.seconds)}"
-    held = [faults for _, faults, state in sets if state is State.HELD]
-    left = [(index, faults) for index, faults, state in sets if state in (State.OPEN, State.UNDECIDED)]
-    if left:
-        told = f"{many(len(left))} of {_count(len(sets), 'set')} undecided, such as {_name(exploration, left[0][1])}"
-        return Verdict.INCONCLUSIVE, f"{none}, but {told}: {_why_undecided(progress, left[0][0], judged)}"
-    idle = [faults for _, faults, _ in sets if len(faults) == 1 and not any(faults[0] in one for one in held)]
-    if idle:
-        names = listing([_name(exploration, faults) for faults in idle], _NAMED)
-        advice = "send requests that use each proxy, and name those that do not speak HTTP/1.1 in `everybody`"
-        return Verdict.INCONCLUSIVE, f"{none}, but {names} touched nothing: {advice}"
+def _of_all_sets(progress: Progress, exploration: Exploration, judged: Judged) -> tuple[Verdict, Explanation]:
+    """Return the verdict of a search that ran its sets as steps, and in which no set broke the service."""
+    findings = progress.task.searched.findings
+    sets = list(one_by_one.states(progress))
+    gap = _gap_in_sets(progress, exploration, judged, sets)
+    no_weak_spot = NoWeakSpotFound(findings.seconds, bool(exploration.known), (gap,) if gap else ())
+    if gap:
+        return Verdict.INCONCLUSIVE, Explanation.of(None, no_weak_spot)
     if judged.unknown:
-        return Verdict.INCONCLUSIVE, f"{reasons.UNKNOWN}: {judged.unknown}; {none}"
-    if doubt := next((one.told for one in judged.assertions if one.held is None), ""):
-        return Verdict.INCONCLUSIVE, f"{UNDECIDED}: {doubt}; {none}"
-    apart = _apart([faults for _, faults, state in sets if state is not State.HELD])
-    return Verdict.PASSED, f"{none}: {many(len(held))} of {_count(len(sets), 'set')} held{apart}; {_cost(findings)}"
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, judged.unknown, no_weak_spot)
+    if undecided := first_assertion(judged, held=None):
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided, no_weak_spot)
+    unmet = [faults for _, faults, state in sets if state is not State.HELD]
+    return Verdict.PASSED, Explanation.of(None, _all_held(no_weak_spot, len(sets), "sets", unmet), _cost(findings))
 
 
-def _apart(sets: list[Faults]) -> str:
-    """Of the sets that no request met, as the end of a sentence. A single fault among them is at a fallback."""
-    alone = sum(len(one) == 1 for one in sets)
-    counts = (alone, "not reached without another fault"), (len(sets) - alone, "never used by one request")
-    return "".join(f", {many(count)} {why}" for count, why in counts if count)
+def _gap_in_sets(
+    progress: Progress, exploration: Exploration, judged: Judged, sets: list[tuple[int, Faults, State]]
+) -> SearchGap | None:
+    """Return what is missing from a search that ran its sets as steps. Each set comes with its step and its state."""
+    undecided = [(step, faults) for step, faults, state in sets if state in (State.OPEN, State.UNDECIDED)]
+    if undecided:
+        step, faults = undecided[0]
+        obstacle = _why_undecided(progress, step, judged)
+        return SetsUndecided(len(undecided), len(sets), "sets", _fault_names(exploration, faults), obstacle)
+    exercised = {fault for _, faults, state in sets if state is State.HELD for fault in faults}
+    idle = [faults[0] for _, faults, _ in sets if len(faults) == 1 and faults[0] not in exercised]
+    if idle:
+        return CandidatesTouchedNothing(NameSample.of(_fault_names(exploration, tuple(idle)), _NAMED))
+    return None
 
 
-def _why_undecided(progress: Progress, step: int, judged: Judged) -> str:
+def _all_held(no_weak_spot: NoWeakSpotFound, total: int, unit: SetUnit, unmet: list[Faults]) -> AllSetsHeld:
+    """Summarize a search in which all sets held, except the `unmet` ones that no request met."""
+    single_faults = sum(len(faults) == 1 for faults in unmet)
+    return AllSetsHeld(
+        no_weak_spot.seconds,
+        no_weak_spot.has_known_weak_spots,
+        held=total - len(unmet),
+        total=total,
+        unit=unit,
+        unreached_faults=single_faults,
+        unused_combinations=len(unmet) - single_faults,
+    )
+
+
+def _why_undecided(progress: Progress, step: int, judged: Judged) -> SearchObstacle | SteadyStateReason:
     if progress.task.searched.over == reasons.SPENT:
-        return "no more requests may fail: raise `failedRequestsAtMost`"
+        return FailureBudgetSpent()
     if progress.task.searched.over:
-        return "the deadline came first: raise `deadlineSeconds`"
-    told = next((run.reason for run in progress.runs if run.id.step == step and run.reason not in _SILENT), "")
-    return judged.unknown or told or "the service broke, and one of these faults had touched nothing"
+        return SearchOutOfTime(samples_customers=False)
+    if judged.unknown:
+        return judged.unknown
+    for run in progress.runs:
+        if run.id.step == step and run.reason not in _SILENT:
+            return SetRunEnded(run.reason)
+    return BrokenSetHadIdleFault()
 
 
-def _found(exploration: Exploration, findings: Findings) -> str:
-    """The weak spots that nobody has accepted; empty if there is none."""
+def _new_weak_spots(exploration: Exploration, findings: Findings) -> WeakSpotsFound | None:
+    """Summarize the weak spots that the experiment does not list as known, or return None if there are none."""
     spots = [spot.faults for spot in findings.weak_spots if not _contains(spot.faults, set(exploration.known))]
     if not spots:
-        return ""
-    least = _name(exploration, min(spots, key=len))
-    return (
-        f"{_count(len(spots), 'weak spot')} in {_length(findings.seconds)}{', such as' if spots[1:] else ':'} {least}"
-    )
+        return None
+    return WeakSpotsFound(len(spots), findings.seconds, _fault_names(exploration, min(spots, key=len)))
 
 
-def _cost(findings: Findings) -> str:
-    failed = many(findings.failed) if findings.failed else "none"
-    return f"of {_count(findings.participants, 'request')} that took part, {failed} failed"
+def _cost(findings: Findings) -> SearchCost:
+    return SearchCost(findings.participants, findings.failed)
 
 
-def _turn(progress: Progress, exploration: Exploration) -> str:
-    """The fault for everybody that was under way, as the end of a sentence; empty if there was none."""
-    searched = progress.task.searched
-    if searched.last_turn is None or 0 < searched.turn_ended_ms < progress.off_ms - _AFTER_A_TURN:
-        return ""
-    return (
-        f" {'after' if searched.turn_ended_ms else 'while'} everybody had {exploration.candidates[searched.last_turn]}"
-    )
-
-
-def _not_reached(exploration: Exploration, searched: Searched) -> Iterator[str]:
-    for passing, told in (_PASSING | _NOWHERE if searched.findings.arrives_nowhere else _PASSING).items():
-        if proxies := [proxy for proxy, found in _passing(exploration, searched).items() if found is passing]:
-            yield told.format(header=exploration.header, entry=exploration.entry, proxies=listing(proxies, _NAMED))
+def _not_reached(exploration: Exploration, searched: Searched) -> Iterator[SearchGap]:
+    problem_by_proxy = _passing(exploration, searched)
+    for problem in _HEADER_PROBLEMS:
+        if proxies := [proxy for proxy, passing in problem_by_proxy.items() if passing is problem]:
+            yield ProxiesNotReached(
+                NameSample.of(proxies, _NAMED),
+                problem,
+                exploration.header,
+                exploration.entry,
+                searched.findings.arrives_nowhere,
+            )
 
 
 def _passing(exploration: Exploration, searched: Searched) -> dict[str, Passing]:
@@ -202,7 +275,7 @@ def _passing(exploration: Exploration, searched: Searched) -> dict[str, Passing]
     return found
 
 
-def _unsettled(progress: Progress, exploration: Exploration, cells: list[Cell]) -> Iterator[str]:
+def _unsettled(progress: Progress, exploration: Exploration, cells: list[Cell]) -> Iterator[SearchGap]:
     """What has no answer, and what to do; without that for which `_not_reached` gives the reason."""
     searched = progress.task.searched
     findings, unreached = searched.findings, _passing(exploration, searched)
@@ -215,69 +288,57 @@ def _unsettled(progress: Progress, exploration: Exploration, cells: list[Cell]) 
     ]
     if left:
         first, why = _why(progress, exploration, left)
-        are = "are undecided, such as" if left[1:] else "is undecided,"
-        yield f"{many(len(left))} of {_sets(exploration, cells)} {are} {_name(exploration, first.faults)}: {why}"
+        example = _fault_names(exploration, first.faults)
+        yield SetsUndecided(len(left), len(cells), _unit(exploration, cells), example, why)
     elif findings.ending in _CUT_SHORT and (findings.ending or exploration.at_once > 2):
-        yield f"it was not finished: {_joined(*_lost(progress)) or _ended_by_time(findings)}"
+        yield SearchUnfinished(_lost_entry(progress) or _ended_by_time(findings))
     elif not unreached and cells and all(cell.state is State.NEVER_TOGETHER for cell in cells):
-        yield "no fault has reached a request: send some that need these proxies"
+        yield NoFaultReachedRequests()
 
 
-def _why(progress: Progress, exploration: Exploration, left: list[Cell]) -> tuple[Cell, str]:
+def _why(progress: Progress, exploration: Exploration, left: list[Cell]) -> tuple[Cell, SearchObstacle]:
     """One of the sets without an answer, and its reason: the one to do something about first."""
     searched = progress.task.searched
-    if lost := _joined(*_lost(progress)):
+    if lost := _lost_entry(progress):
         return left[0], lost
     for cell in left:
         if gone := sorted(_proxies(exploration, cell.faults) & {*searched.absent}):
-            return cell, f"no node with the proxy {gone[0]} took part until the end: run it again"
+            return cell, ProxyLeftSearch(gone[0])
     doubt = next((doubt for doubt in _DOUBTS if any(cell.doubt is doubt for cell in left)), Doubt.RARE)
     first = next((cell for cell in left if cell.doubt is doubt), left[0])
     cut_short = doubt in (Doubt.RARE, Doubt.FAILS_SOMETIMES) and searched.findings.ending in _CUT_SHORT
-    return first, _ended_by_time(searched.findings) if cut_short else _DOUBTS[doubt]
+    return first, _ended_by_time(searched.findings) if cut_short else SetInDoubt(doubt)
 
 
 def _proxies(exploration: Exploration, faults: Faults) -> set[str]:
     return {exploration.candidates[place].proxy for place in faults}
 
 
-def _ended_by_time(findings: Findings) -> str:
+def _ended_by_time(findings: Findings) -> SearchObstacle:
     if findings.ending is Ending.FULL:
-        return "the log has no room for more weak spots: mend these, or list them in `known`"
+        return FindingsFull()
     if findings.ending is Ending.BUDGET:
-        return f"{_count(findings.failed, 'request')} failed, and no more may: raise `failedRequestsAtMost`"
-    more = f" by about {_length(findings.remaining_seconds)}" if findings.remaining_seconds else ""
-    return f"the deadline came first: raise `deadlineSeconds`{more}, or `customersPercent`"
+        return FailureBudgetSpent(findings.failed)
+    return SearchOutOfTime(findings.remaining_seconds or 0)
 
 
-def _lost(progress: Progress) -> Iterator[str]:
-    """Why no entry was left, if the search ended for that."""
+def _lost_entry(progress: Progress) -> EntryLost | None:
+    """Return the last loss of a node, if the search ended because no node with the entry proxy was left."""
     lost = [run for run in progress.runs if run.status is not RunStatus.SUCCEEDED and run.reason != reasons.NO_ENTRY]
-    if progress.task.searched.over == reasons.NO_ENTRY and lost:
-        last = max(lost, key=lambda run: run.ended_ms)
-        yield f"{reasons.NO_ENTRY}, the last loss was {last.node}: {last.reason or last.status}"
+    if progress.task.searched.over != reasons.NO_ENTRY or not lost:
+        return None
+    last = max(lost, key=lambda run: run.ended_ms)
+    return EntryLost(last.node, last.reason or str(last.status))
 
 
 def _contains(faults: Faults, known: set[Faults]) -> bool:
     return any(part in known for size in range(1, len(faults) + 1) for part in combinations(faults, size))
 
 
-def _name(exploration: Exploration, faults: Faults) -> str:
-    return " + ".join(str(exploration.candidates[place]) for place in faults)
+def _fault_names(exploration: Exploration, faults: Faults) -> tuple[str, ...]:
+    return tuple(str(exploration.candidates[index]) for index in faults)
 
 
-def _sets(exploration: Exploration, cells: list[Cell]) -> str:
-    pairs = exploration.at_once > 1 and any(len(cell.faults) > 1 for cell in cells)
-    return f"{many(len(cells))} faults and pairs" if pairs else _count(len(cells), "fault")
-
-
-def _count(count: int, what: str) -> str:
-    return f"{many(count)} {what}{'s' * (count != 1)}"
-
-
-def _length(seconds: float) -> str:
-    return f"{seconds:.0f} s" if seconds < 120 else f"{seconds / 60:.0f} min"
-
-
-def _joined(*parts: str) -> str:
-    return "; ".join(filter(None, parts))
+def _unit(exploration: Exploration, cells: list[Cell]) -> SetUnit:
+    has_pairs = exploration.at_once > 1 and any(len(cell.faults) > 1 for cell in cells)
+    return "faultsAndPairs" if has_pairs else "faults"

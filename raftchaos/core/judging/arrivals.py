@@ -11,6 +11,18 @@ from typing import Final, NamedTuple
 
 from raftchaos.core.judging.promises import Standing
 from raftchaos.core.judging.readings import Reading
+from raftchaos.model.reasons.assertions import (
+    AssertionReason,
+    BaselineRateTooLow,
+    FaultsTooShortForBreaker,
+    NoBaselineRate,
+    NoRateDuringFaults,
+    RequestsContinued,
+    RequestsNotCountable,
+    RequestsStopped,
+    RetryAmplification,
+)
+from raftchaos.model.reasons.observations import TooFewBaselineRequests
 
 _KEPT: Final = 6 * 3600  # seconds; a longer task is judged by its first ones
 _ENOUGH: Final = 20  # requests before the faults that say what is usual
@@ -25,8 +37,7 @@ PAUSE: Final = 5
 class Found(NamedTuple):
     """What became of an assertion."""
 
-    told: str
-    """What was found, and expected, as a sentence."""
+    reason: AssertionReason
     held: bool | None = None
     """None: unknown."""
 
@@ -80,11 +91,10 @@ class Arrivals:
         if unknown := self._unknown(before, under):
             return Found(unknown)
         if not any(requests for requests, _ in self._seconds.values()):
-            return Found(f"{self._proxy} relays no HTTP, so its requests cannot be counted")
+            return Found(RequestsNotCountable(self._proxy))
         usual, now = mean(before), mean(under)
-        told = f"{now / usual:.2g} times as many requests reached {self._proxy} while faults were active as before"
-        rates = f"{now:.3g} a second, {usual:.3g} before"
-        return Found(f"{told} ({rates}), expected less than {below:g} times", now / usual < below)
+        factor = now / usual
+        return Found(RetryAmplification(self._proxy, factor, usual, now, below), factor < below)
 
     def breaker(self, active: Active, within: float) -> Found:
         """Whether no request came any more, soon enough after the first fault had begun."""
@@ -94,19 +104,16 @@ class Arrivals:
         usual, now = mean(before), mean(under)
         pause = max(_SECONDS, ceil(_MISSED / usual))
         if pause > PAUSE:
-            return Found(f"only {usual:.2g} requests a second reached {self._proxy} before the first fault: too few")
+            return Found(BaselineRateTooLow(self._proxy, usual))
         first, last = active.on_ms // 1000, active.off_ms // 1000
         quiet = {second for second, counts in self._seconds.items() if not any(counts)}
         begins = next((at for at in range(first, last - pause + 1) if quiet.issuperset(range(at, at + pause))), None)
-        told, expected = f"requests to {self._proxy}", f"expected within {within:g} s"
         if begins is not None:
             took = begins - first
-            only = "only " if took > within else ""
-            return Found(f"{told} stopped {only}{took} s after the first fault, {expected}", not only)
-        told += f" did not stop ({now:.2g} a second)"
+            return Found(RequestsStopped(self._proxy, took, within), took <= within)
         if active.seconds < within + pause:
-            return Found(f"{told}, but faults were active for only {active.seconds:.0f} s")
-        return Found(f"{told} while faults were active, {expected}", False)
+            return Found(FaultsTooShortForBreaker(self._proxy, now, active.seconds))
+        return Found(RequestsContinued(self._proxy, now, within), False)
 
     # ---- requests a second; where connections break before their request is seen, each counts as one
 
@@ -124,18 +131,17 @@ class Arrivals:
         span = (second for on_ms, off_ms in active.windows for second in range(on_ms // 1000 + 1, off_ms // 1000))
         return [max(self._seconds[second]) for second in span if second in self._seconds]
 
-    def _few(self, before: Sequence[int]) -> str:
-        """That these seconds do not say what is usual; empty if they do."""
+    def _few(self, before: Sequence[int]) -> TooFewBaselineRequests | None:
+        """Return the shortage if these seconds do not establish the usual rate, and None if they do."""
         requests = sum(before)
         if len(before) >= _BEFORE and requests >= _ENOUGH:
-            return ""
-        told = f"{requests or 'no'} requests reached {self._proxy} in {len(before)} s"
-        return f"{told}, expected at least {_ENOUGH} in {_BEFORE} s"
+            return None
+        return TooFewBaselineRequests(self._proxy, requests, len(before), _ENOUGH, _BEFORE)
 
-    def _unknown(self, before: Sequence[int], under: Sequence[int]) -> str:
-        """Why nobody can compare these seconds; empty if one can."""
-        if few := self._few(before):
-            return f"{few} before the first fault"
+    def _unknown(self, before: Sequence[int], under: Sequence[int]) -> NoBaselineRate | NoRateDuringFaults | None:
+        """Return why the rates before and under the faults cannot be compared, or None if they can."""
+        if shortage := self._few(before):
+            return NoBaselineRate(shortage)
         if len(under) < _SECONDS:
-            return f"no data of what reached {self._proxy} under faults: it was gone, or refused connections"
-        return ""
+            return NoRateDuringFaults(self._proxy)
+        return None

@@ -11,13 +11,26 @@ from bisect import bisect_right
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from raftchaos.core.answers import clip, quoted
 from raftchaos.core.judging.arrivals import Active, Arrivals, Found
 from raftchaos.core.judging.ledger import LedgerWatch
 from raftchaos.core.judging.promises import Standing
 from raftchaos.core.judging.readings import ASSERTED, Reading, Sent
-from raftchaos.model.judged import SENTENCE, Asserted, ProbeSeen
-from raftchaos.model.probe_failure_messages import describe_failure
+from raftchaos.model.judged import Asserted, ProbeSeen
+from raftchaos.model.reasons.assertions import (
+    AlarmBeforeFaults,
+    AnomaliesNotReported,
+    DetectorCouldNotRun,
+    FaultDetected,
+    FaultNotDetected,
+    FaultsTooShortToDetect,
+    GoodAnswerShare,
+    NoAnswersDuringFaults,
+    ProbeHealthyAtOnce,
+    ProbeRecovered,
+    ProbeStillFailing,
+    RecoveryTimeUnknown,
+    UnexplainedAnomalies,
+)
 from raftchaos.model.resolved import Claim, ResolvedAssertion, ResolvedOrchestration
 
 _CHANGES: Final = 10_000  # of the answers of a probe at a node; one that changes more often is judged by its first ones
@@ -65,7 +78,7 @@ class AssertionWatch:
         """Whether enough is known of each proxy and ledger for the first fault to begin."""
         self._began_ms = self._began_ms or now_ms
         unready = (ledger.unready(now_ms) for ledger in self._ledgers.values())
-        writes = [Standing(False if given_up else None, told, known=False) for told, given_up in unready if told]
+        writes = [Standing(False if given_up else None, reason, known=False) for reason, given_up in unready if reason]
         return [arrivals.standing(now_ms, self._began_ms) for arrivals in self._arrivals.values()] + writes
 
     def waits(self, now_ms: int, off_ms: int, nodes: Collection[str]) -> bool:
@@ -98,48 +111,41 @@ class AssertionWatch:
                     result = Found(*self._ledgers[place].judged(active.on_ms))
                 case Claim.ANOMALIES:
                     result = self._anomalies(one, active, nodes)
-            found.append(Asserted(one.name, clip(result.told, SENTENCE), result.held))
+            found.append(Asserted(one.name, str(one.claim), result.reason, result.held))
         return tuple(found)
 
     def _silent(self, off_ms: int, nodes: Collection[str]) -> list[str]:
         return [node for node in nodes if node not in self._analysed or self._analysed[node].at_ms < off_ms]
 
-    def _anomalies(self, wanted: ResolvedAssertion, active: Active, nodes: Collection[str]) -> Found:
+    def _anomalies(self, assertion: ResolvedAssertion, active: Active, nodes: Collection[str]) -> Found:
         count = sum(reading.counts[0][1] for reading in self._analysed.values())
-        named = next(
-            (
-                f": {describe_failure(reading.failure)} on {node}"
-                for node, reading in self._analysed.items()
-                if reading.failure
-            ),
-            "",
-        )
-        told = f"{count or 'no'} {'anomaly' if count <= 1 else 'anomalies'} that no fault explains{named}"
-        if count > wanted.bound:
-            return Found(f"{told}; expected at most {wanted.bound:g}", False)
+        examples = ((reading.failure, node) for node, reading in self._analysed.items() if reading.failure)
+        example, example_node = next(examples, (None, ""))
+        anomalies = UnexplainedAnomalies(count, assertion.bound, example, example_node)
+        if count > assertion.bound:
+            return Found(anomalies, False)
         if silent := self._silent(active.off_ms, nodes):
-            return Found(f"{sorted(silent)[0]} has not said which anomalies it found")
-        return Found(told, True)
+            return Found(AnomaliesNotReported(min(silent)))
+        return Found(anomalies, True)
 
 
-def _holds(wanted: ResolvedAssertion, seen: ProbeSeen) -> Found:
-    asked, bad = seen.under.asked, seen.under.bad
-    if not asked:
-        return Found(f"{quoted(wanted.of)} saw nothing under faults")
-    told = f"{quoted(wanted.of)} held for {100 * (asked - bad) / asked:.4g} % of {asked} answers under faults"
-    return Found(f"{told}, expected at least {100 * wanted.bound:.4g} %", asked - bad >= wanted.bound * asked)
+def _holds(assertion: ResolvedAssertion, seen: ProbeSeen) -> Found:
+    total = seen.under.asked
+    if not total:
+        return Found(NoAnswersDuringFaults(assertion.of))
+    good = total - seen.under.bad
+    return Found(GoodAnswerShare(assertion.of, total, good / total, assertion.bound), good >= assertion.bound * total)
 
 
-def _recovers(wanted: ResolvedAssertion, active: Active, after: Standing | None) -> Found:
-    expected = f"expected within {wanted.bound:g} s"
+def _recovers(assertion: ResolvedAssertion, active: Active, after: Standing | None) -> Found:
     if after is None or not (after.holds or after.known):
-        return Found(f"it is unknown when {quoted(wanted.of)} held again after the last fault")
+        return Found(RecoveryTimeUnknown(assertion.of))
     if not after.holds:
-        return Found(f"{quoted(wanted.of)} does not hold again after the last fault, {expected}", False)
+        return Found(ProbeStillFailing(assertion.of, assertion.bound), False)
     if not after.ill_ms:
-        return Found(f"{quoted(wanted.of)} held from its first answer after the last fault on, {expected}", True)
-    took = max(0, after.since_ms - active.off_ms) / 1000
-    return Found(f"{quoted(wanted.of)} held {took:.1f} s after the last fault, {expected}", took <= wanted.bound)
+        return Found(ProbeHealthyAtOnce(assertion.of, assertion.bound), True)
+    seconds = max(0, after.since_ms - active.off_ms) / 1000
+    return Found(ProbeRecovered(assertion.of, seconds, assertion.bound), seconds <= assertion.bound)
 
 
 class _Answers:
@@ -157,22 +163,20 @@ class _Answers:
 
     def detects(self, wanted: ResolvedAssertion, active: Active) -> Found:
         """Whether an answer was bad soon enough after the first fault began."""
-        name, expected = quoted(wanted.of), f"expected within {wanted.bound:g} s"
         if _BAD in self._at(active.on_ms):
-            return Found(f"{name} was not as expected before the first fault already")
+            return Found(AlarmBeforeFaults(wanted.of))
         first = min(
             (at for changes in self._nodes.values() for at, found in changes if found == _BAD and at > active.on_ms),
             default=None,
         )
         if first is not None:
             took = (first - active.on_ms) / 1000
-            only = "only " if took > wanted.bound else ""
-            return Found(f"{name} detected the first fault {only}after {took:.1f} s, {expected}", not only)
+            return Found(FaultDetected(wanted.of, took, wanted.bound), took <= wanted.bound)
         if _GOOD not in self._at(active.on_ms + int(wanted.bound * 1000)):
-            return Found(f"{name} could not be asked while faults were active")
+            return Found(DetectorCouldNotRun(wanted.of))
         if active.seconds < wanted.bound:
-            return Found(f"{name} did not detect the faults, but they were active for only {active.seconds:.0f} s")
-        return Found(f"{name} did not detect the faults, {expected}", False)
+            return Found(FaultsTooShortToDetect(wanted.of, active.seconds))
+        return Found(FaultNotDetected(wanted.of, wanted.bound), False)
 
     def _at(self, at_ms: int) -> set[str]:
         """What its last answer was at that time, at each node."""

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from raftchaos.core.judging.readings import Reading
+from raftchaos.model.reasons.steady_state import ClientRequestCount, ClientsAllFailed, ClientSummary, ClientsUnanswered
 
 _KEPT: Final = 6 * 3600  # seconds
 
@@ -54,3 +55,22 @@ class ClientTraffic:
         span = range(first_ms // 1000 + 1, last_ms // 1000 + 1)
         seconds = [] if self._seconds.keys().isdisjoint(span) else [self._seconds.get(at, (0, 0)) for at in span]
         return seconds, sum(second in self._hung and not self._seconds[second][0] for second in span)
+
+
+def summarize_clients(seconds: Sequence[tuple[int, int]], unanswered_seconds: int = 0) -> ClientSummary | None:
+    """Return the summary that best explains the failures of the clients, or None if there are no seconds.
+
+    Args:
+        seconds: The number of requests and of failed requests in each second.
+        unanswered_seconds: The number of seconds in which clients waited and none was answered.
+    """
+    if not seconds:
+        return None
+    total = sum(requests for requests, _ in seconds)
+    failed = sum(failures for _, failures in seconds)
+    if unanswered_seconds * 2 > failed:
+        return ClientsUnanswered(unanswered_seconds, len(seconds))
+    total_outages = [failures for requests, failures in seconds if requests and requests == failures]
+    if sum(total_outages) * 2 > failed:
+        return ClientsAllFailed(len(total_outages), len(seconds))
+    return ClientRequestCount(total, failed)

@@ -13,8 +13,23 @@ from typing import Final, NamedTuple
 from raftchaos.core.judging.evidence import FULL, RISK, Breach, chance
 from raftchaos.core.judging.requests import TrafficProbe
 from raftchaos.core.judging.stretch import ALWAYS, HEALTHY, Answer, Outage, Stretch
-from raftchaos.core.wording.promises import Counted
 from raftchaos.model.probes.base import ERROR_SHARE
+from raftchaos.model.reasons.observations import (
+    AnswersMissing,
+    ErrorCount,
+    FailedRequests,
+    LowThroughput,
+    NoAnswerInTime,
+    NoGoodAnswer,
+    Observation,
+    OutageMaybeTooLong,
+    OutageTooLong,
+    SeenTooBriefly,
+    SlowRequests,
+    TooFewGoodAnswers,
+    TooManyErrors,
+    WrongAnswers,
+)
 from raftchaos.model.resolved import ResolvedProbe
 from raftchaos.records.record import INTEGER
 
@@ -40,8 +55,8 @@ class Standing(NamedTuple):
 
     holds: bool | None
     """None: not decided yet."""
-    told: str = ""
-    """What was found, if it does not hold."""
+    observation: Observation | None = None
+    """Why it does not hold, or is not decided yet; None if it holds."""
     known: bool = True
     """False if it does not hold because it could not be asked."""
     since_ms: int = 0
@@ -87,20 +102,23 @@ class Promise:
         self.seen.count(one)
         self.seen.last_ms *= not one.bad
 
-    @property
-    def counted(self) -> Counted:
-        """What was seen."""
-        return Counted(self._name, self.share, self.hiccup_ms, self.seen.asked, self.seen.bad, self.seen.last_failure)
+    def _error_count(self) -> ErrorCount:
+        """Return the counts on which a violation or a doubt rests."""
+        return WrongAnswers(self._name, self.seen.asked, self.seen.bad, self.seen.last_failure)
 
-    def broken(self, until_ms: int, *, over: bool) -> str:
-        """What is certainly wrong, as a sentence; "" if nothing is. `over`: the stretch has ended, so that it may be
+    def _too_many_errors(self) -> TooManyErrors:
+        within_limit = self.seen.bad <= self.share * self.seen.asked
+        return TooManyErrors(self._error_count(), self.share, too_close_to_tell=within_limit)
+
+    def broken(self, until_ms: int, *, over: bool) -> Observation | None:
+        """Return what is certainly wrong, or None. `over`: the stretch has ended, so that it may be
         judged as a whole."""
-        return self.away(until_ms, over=over) or (self.counted.too_many() if self._too_many(over=over) else "")
+        return self.away(until_ms, over=over) or (self._too_many_errors() if self._too_many(over=over) else None)
 
-    def away(self, until_ms: int, *, over: bool = True) -> str:
+    def away(self, until_ms: int, *, over: bool = True) -> Observation | None:
         """The same of outages alone."""
         outage = self.seen.outage(until_ms)
-        return self.counted.outage(outage.about_ms) if self._too_long(outage, over=over) else ""
+        return OutageTooLong(self._error_count(), outage.about_ms) if self._too_long(outage, over=over) else None
 
     def broke(self, until_ms: int) -> tuple[int, int]:
         """When it broke, from and to: until the outage was longer than tolerated; if there is none, all the time."""
@@ -109,37 +127,37 @@ class Promise:
             return 0, until_ms
         return 0 if self.seen.first_ms is None else outage.since_ms, outage.first_ms + self.hiccup_ms
 
-    def doubt(self, until_ms: int, whole_ms: int, *, once: bool) -> str:
-        """Why nobody can say that it held, as a sentence; "" if it did. The stretch is `whole_ms` long. `once`: it
+    def doubt(self, until_ms: int, whole_ms: int, *, once: bool) -> Observation | None:
+        """Return why it is not certain to have held, or None. The stretch is `whole_ms` long. `once`: it
         follows a one-shot fault, after which a service may be unseen for as long as it may be away."""
         seen_ms = self.seen.seen_ms(until_ms)
         if self.seen.first_ms is None:
-            return self.counted.never_good() if self.seen.answers else self.counted.unanswered()
+            return NoGoodAnswer(self._error_count()) if self.seen.answers else NoAnswerInTime(self._name)
         wrong = self.seen.bad / max(self.seen.asked, 1)
         needed = _MOSTLY * (1 - wrong if wrong <= self.share else 1)  # the time of errors that may be is not asked for
         if seen_ms < needed * whole_ms and whole_ms - seen_ms >= self.hiccup_ms * once:
-            return self.maybe_away(until_ms, once=False) or self.counted.hardly_seen(seen_ms, whole_ms)
+            return self.maybe_away(until_ms, once=False) or SeenTooBriefly(self._name, seen_ms, whole_ms)
         lost = not self._past[0]  # with the node that had asked; nobody knows how often answers used to come
         gap_ms = self.seen.gap_ms or self.seen.unasked_ms * (lost and self.seen.unasked_ms > _LAG)
         if gap_ms and (self.seen.bad or (lost and gap_ms > self.hiccup_ms + _HANDOVER)):
-            return self.counted.incomplete(gap_ms)
+            return AnswersMissing(self._name, gap_ms, self._error_count() if self.seen.bad else None)
         ended = whole_ms > self.hiccup_ms or self.seen.good >= _ENDED  # else nobody saw how long this burst is
         return self.maybe_away(until_ms, once=once) or self.maybe_too_many(ended=ended)
 
-    def maybe_too_many(self, *, ended: bool = True) -> str:
+    def maybe_too_many(self, *, ended: bool = True) -> Observation | None:
         """The same of the share alone. The worst burst is tolerated if it has `ended`, among several good answers."""
         asked, bad = self.seen.asked, self.seen.bad
         asked, bad = self._beside(self.seen.burst) if ended and asked - bad > _ENDED else (asked, bad)
-        return "" if self._kept(asked, bad) else self.counted.too_many()
+        return None if self._kept(asked, bad) else self._too_many_errors()
 
-    def maybe_away(self, until_ms: int, *, once: bool = True) -> str:
+    def maybe_away(self, until_ms: int, *, once: bool = True) -> Observation | None:
         """The same of outages alone. After a one-shot fault nothing else tells, so all the time between two good
         answers counts."""
         outage = self.seen.outage(until_ms)
         most_ms = max(self.seen.most_ms(until_ms), self.seen.failing_ms, self._stood_ms)
         if (most_ms if once else max(outage.about_ms, self.seen.failing_ms)) <= self.hiccup_ms:
-            return ""
-        return self.counted.uncertain_outage(outage.least_ms, most_ms)
+            return None
+        return OutageMaybeTooLong(self._name, outage.least_ms, most_ms, self.hiccup_ms)
 
     @property
     def really_seen(self) -> Stretch:
@@ -167,10 +185,11 @@ class Promise:
             if chance(self.share, *seen.others) < self._risk or seen.outage(now_ms).least_ms > self.hiccup_ms:
                 return Standing(True, since_ms=max(seen.good_ms, seen.back_ms), ill_ms=seen.ill_ms)
             return Standing(True, since_ms=seen.back_ms)
-        if seen.luck > _LUCKY and (told := self.broken(now_ms, over=True)):
-            return Standing(False, told, ill_ms=seen.ill_ms, broke=self.broke(now_ms), few=few)
-        told = self.counted.too_many() if seen.bad > 1 or (seen.bad and whole) else self.counted.too_few(seen.good)
-        return Standing(None, told, few=few)
+        if seen.luck > _LUCKY and (violation := self.broken(now_ms, over=True)):
+            return Standing(False, violation, ill_ms=seen.ill_ms, broke=self.broke(now_ms), few=few)
+        if seen.bad > 1 or (seen.bad and whole):
+            return Standing(None, self._too_many_errors(), few=few)
+        return Standing(None, TooFewGoodAnswers(self._name, seen.good), few=few)
 
     def _kept(self, asked: float, bad: float) -> bool:
         """Whether none of these answers was bad, or so few that one more would be allowed, too."""
@@ -245,9 +264,11 @@ class OfRequests(Promise):
     def _too_many(self, *, over: bool) -> bool:
         return super()._too_many(over=over or self._breach.refuted)
 
-    @property
-    def counted(self) -> Counted:
-        return super().counted._replace(traffic=True, slower_ms=self._below_ms * (self.seen.failed * 2 < self.seen.bad))
+    def _error_count(self) -> ErrorCount:
+        mostly_slow = self.seen.failed * 2 < self.seen.bad
+        if self._below_ms and mostly_slow:
+            return SlowRequests(self._name, self.seen.asked, self.seen.bad, self._below_ms)
+        return FailedRequests(self._name, self.seen.asked, self.seen.bad)
 
 
 class OfThroughput(OfRequests):
@@ -269,10 +290,10 @@ class OfThroughput(OfRequests):
         Promise.compare(self, before)
         self._real.compare(before)
 
-    def away(self, until_ms: int, *, over: bool = True) -> str:
+    def away(self, until_ms: int, *, over: bool = True) -> Observation | None:
         return self._real.away(until_ms, over=over) or super().away(until_ms, over=over)
 
-    def maybe_away(self, until_ms: int, *, once: bool = True) -> str:
+    def maybe_away(self, until_ms: int, *, once: bool = True) -> Observation | None:
         return self._real.maybe_away(until_ms, once=once) or super().maybe_away(until_ms, once=once)
 
     def take(self, one: Answer, window: tuple[int, int] = ALWAYS) -> None:
@@ -292,9 +313,8 @@ class OfThroughput(OfRequests):
     def take_late(self, one: Answer) -> None:
         self._real.take_late(one)  # of the throughput they were missing already
 
-    @property
-    def counted(self) -> Counted:
-        return super().counted._replace(throughput=(self._succeeded / max(self._seconds, 1), self._bound))
+    def _error_count(self) -> ErrorCount:
+        return LowThroughput(self._name, self._succeeded / max(self._seconds, 1), self._bound)
 
     def _kept(self, asked: float, bad: float) -> bool:
         return bad <= self.share * asked  # these are shares of a bound that has its room already

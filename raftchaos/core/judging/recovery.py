@@ -5,11 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from raftchaos.core.answers import quoted
 from raftchaos.core.judging.parts import Part, since
 from raftchaos.core.judging.promises import Standing
 from raftchaos.core.judging.watching import ProbeWatch
-from raftchaos.core.wording.causes import not_back
+from raftchaos.model.reasons.steady_state import (
+    AfterOneShotFault,
+    Confounded,
+    FirstSeenHealthyLate,
+    NotRecovered,
+    PeriodicOutage,
+    RecoveredLate,
+    RecoveryFinding,
+    RecoveryUnknown,
+    TargetNotBack,
+)
 from raftchaos.model.runs import Run, Survival
 from raftchaos.model.tasks import Task
 
@@ -25,12 +34,12 @@ class Recovery(NamedTuple):
     """Whether the service has recovered after the faults."""
 
     over: bool
-    broken: str = ""
-    unknown: str = ""
+    broken: RecoveryFinding | None = None
+    unknown: RecoveryFinding | Confounded | None = None
     recovered_ms: int | None = None
     broke: tuple[int, int] = (0, 0)
     """When it was decided that it is broken."""
-    anyway: str = ""
+    anyway: PeriodicOutage | None = None
     """Why the faults may not be what broke it."""
 
 
@@ -46,18 +55,17 @@ def recovery(now_ms: int, task: Task, off_ms: int, found: list[Standing]) -> Rec
         broken = worst.holds is False and worst in late
         if now_ms - off_ms <= (within + WATCHED + (slowest(task) if broken else patience(task, open_))) * 1000:
             return Recovery(False)
-        told = f"{within:g} s after the last fault: {worst.told}"
+        assert worst.observation is not None  # Only a standing that holds has none.
         if broken:
-            return Recovery(True, f"it had not recovered {told}", broke=worst.broke)
-        return Recovery(True, unknown=told)
+            return Recovery(True, NotRecovered(within, worst.observation), broke=worst.broke)
+        return Recovery(True, unknown=RecoveryUnknown(within, worst.observation))
     recovered_ms = max([off_ms, *(one.since_ms for one in found)]) - off_ms
     if now_ms - off_ms - recovered_ms < WATCHED * 1000:
         return Recovery(False)
-    told = f"{recovered_ms / 1000:.1f} s after the last fault, expected {within:g} s"
     if late:
-        return Recovery(True, f"it recovered only {told}", broke=(off_ms, off_ms + recovered_ms))
+        return Recovery(True, RecoveredLate(recovered_ms, within), broke=(off_ms, off_ms + recovered_ms))
     if recovered_ms >= within * 1000:
-        return Recovery(True, unknown=f"first seen healthy only {told}")
+        return Recovery(True, unknown=FirstSeenHealthyLate(recovered_ms, within))
     return Recovery(True, recovered_ms=max([off_ms, *(one.since_ms for one in found if one.ill_ms)]) - off_ms)
 
 
@@ -70,23 +78,25 @@ def after_one_shot(now_ms: int, task: Task, runs: list[Run], probes: list[ProbeW
     if run is None or steps[run.id.step].lasts or run.survival is Survival.BROKE:
         return None
     step = steps[run.id.step].name
-    after, promises = f"after the step {quoted(step)}, ", [one for probe in probes for one in probe.of(part)]
+    promises = [one for probe in probes for one in probe.of(part)]
     outlasted = any(other.ended_ms > run.ended_ms and steps[other.id.step].lasts for other in runs)
     for one in promises:
         away = one.away(now_ms)
         if away and outlasted:
-            return Recovery(True, unknown=f"{after}{away}; or it was recovering from a step that ended later")
+            return Recovery(True, unknown=AfterOneShotFault(step, away, overlaps_later_step=True))
         if away:
-            return Recovery(True, after + away, broke=one.broke(now_ms))
+            return Recovery(True, AfterOneShotFault(step, away), broke=one.broke(now_ms))
     if task.judged.unknown:  # one more doubt changes nothing, and later steps may still break it
         return None
-    if doubt := next(filter(None, (one.maybe_away(now_ms) for one in promises)), ""):
-        return Recovery(True, unknown=after + doubt)
+    for promise in promises:
+        if doubt := promise.maybe_away(now_ms):
+            return Recovery(True, unknown=AfterOneShotFault(step, doubt))
     ill_ms = max((one.seen.bad_ms for one in promises), default=0)
     if ill_ms >= run.ended_ms and run.ended_ms - run.active_ms >= 1000 * run.duration_seconds - _NOTED:
         away_for = [one for probe in probes for one in probe.again(since(run.active_ms, ill_ms + 1))]
-        if doubt := next(filter(None, (one.maybe_too_many() for one in away_for)), ""):
-            return Recovery(True, unknown=not_back(step, doubt))
+        for promise in away_for:
+            if doubt := promise.maybe_too_many():
+                return Recovery(True, unknown=TargetNotBack(step, doubt))
     return None
 
 

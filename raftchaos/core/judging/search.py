@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from raftchaos.core.progress import Progress
+from raftchaos.model.reasons.execution import BreakingPoint
 from raftchaos.model.resolved import ResolvedStep
 from raftchaos.model.runs import Survival
 
@@ -90,8 +91,8 @@ def surpassed(progress: Progress, step: int) -> bool:
     return Survival.SURVIVED in stronger
 
 
-def sentences(progress: Progress) -> Iterator[tuple[str, Found]]:
-    """What each search of a task has found, for people."""
+def breaking_points(progress: Progress) -> Iterator[tuple[BreakingPoint, Found]]:
+    """Yield the result of each search of a task, as values of its parameter and as indexes of its stages."""
     steps = progress.task.orchestration.steps
     index = 0
     while index < len(steps):
@@ -100,19 +101,19 @@ def sentences(progress: Progress) -> Iterator[tuple[str, Found]]:
         if stage is not None and progress.takes_place(index) is not False:
             seen = found(results(progress, index, last))
             values = [one.stage.value for one in steps[index:last] if one.stage is not None]
-            yield f"{stage.of}: {_told(stage.parameter, values, seen)}", seen
+            yield _breaking_point(stage.of, stage.parameter, values, seen), seen
         index = last
 
 
-def _told(parameter: str, values: Sequence[float], seen: Found) -> str:
-    survives = f"survives {parameter} up to {values[seen.survives]:g}" if seen.survives >= 0 else ""
-    if seen.unclear >= 0:
-        return f"{survives or 'nothing is known'}; at {values[seen.unclear]:g} the result is unclear"
-    if seen.breaks == 0:
-        return f"breaks at {parameter} {values[0]:g} already"
-    if seen.breaks == len(values):
-        return survives or "was not tried"
-    return f"survives {parameter} {values[seen.survives]:g}, breaks at {values[seen.breaks]:g}"
+def _breaking_point(step: str, parameter: str, values: Sequence[float], stages: Found) -> BreakingPoint:
+    value_by_stage = dict(enumerate(values))
+    return BreakingPoint(
+        step,
+        parameter,
+        survives=value_by_stage.get(stages.survives),
+        breaks=value_by_stage.get(stages.breaks),
+        unclear=value_by_stage.get(stages.unclear),
+    )
 
 
 def _survival(progress: Progress, step: int) -> Survival | None:

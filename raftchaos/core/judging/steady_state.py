@@ -10,22 +10,21 @@ a new leader is that of the old one. All times are milliseconds of the clock of 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos.core import reasons
-from raftchaos.core.answers import clip, quoted
 from raftchaos.core.asking import Asking
 from raftchaos.core.judging.arrivals import Active
 from raftchaos.core.judging.assertions import AssertionWatch
 from raftchaos.core.judging.by_hand import own_doing, probes_hit, there
-from raftchaos.core.judging.clients import ClientTraffic
+from raftchaos.core.judging.clients import ClientTraffic, summarize_clients
 from raftchaos.core.judging.evidence import RISK
+from raftchaos.core.judging.exposure import exposures, summarize_faults
 from raftchaos.core.judging.parts import Part, last_fault_ms, parts_of, side_by_side, since, since_one_shot, windows_of
-from raftchaos.core.judging.promises import Standing, promises
+from raftchaos.core.judging.promises import Promise, Standing, promises
 from raftchaos.core.judging.readings import CLIENTS, Sent
 from raftchaos.core.judging.recovery import WATCHED, Recovery, after_one_shot, patience, recovery, slowest
 from raftchaos.core.judging.stretch import CALM
@@ -33,21 +32,29 @@ from raftchaos.core.judging.watching import ProbeWatch, watch_of
 from raftchaos.core.measures.response_times import response_times
 from raftchaos.core.progress import Progress
 from raftchaos.core.state import ClusterState
-from raftchaos.core.wording.causes import causes, fails_anyway, survived
-from raftchaos.core.wording.clients import clients_saw
-from raftchaos.model.judged import SENTENCE, Asserted, BrokeIn, Judged, ProbeSeen, Under
+from raftchaos.model.judged import Asserted, BrokeIn, Judged, ProbeSeen, Under
 from raftchaos.model.nodes import NodeStatus
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.observations import Observation
+from raftchaos.model.reasons.steady_state import (
+    Confounded,
+    DuringFaults,
+    FaultsStillActive,
+    Interference,
+    PeriodicOutage,
+    PulseWindow,
+    SteadyStateReason,
+    StepNeverActive,
+)
 from raftchaos.model.resolved import Claim, Phase
 from raftchaos.model.runs import Run, Survival
-from raftchaos.model.statuses import TaskStatus
+from raftchaos.model.statuses import ReasonCategory, TaskStatus
 from raftchaos.model.tasks import Task
 from raftchaos.records.record import INTEGER
 
 POOLS: Final = 30.0
 """Seconds after the last fault for which it is watched until clients keep as many connections as before, at most."""
 
-_BETWEEN: Final = "and between the pulses, "
-_WITHIN: Final = "in the pulses of one of them, "
 _FEW: Final = 5  # answers are waited for after a one-shot fault, unless they take too long
 _BEFORE: Final = 15_000  # ms before the last fault was off, in which what made the service ill may have happened
 
@@ -61,10 +68,10 @@ PATIENCE: Final = 60.0
 class Judgement(NamedTuple):
     """What the health of the service of a task means for the planner now."""
 
-    waits: str = ""
-    """Why no fault may begin yet; empty if one may."""
-    breach: str = ""
-    """Why the task must end, beginning with a word of `core.reasons`; empty if it need not."""
+    waits: Observation | FaultsStillActive | None = None
+    """Why no fault may begin yet; None if one may."""
+    breach: Explanation | None = None
+    """Why the task must end; None if it may continue."""
     over: bool = True
     """Whether a task that recovers has been watched for long enough."""
     ill: bool = False
@@ -75,16 +82,19 @@ class Outcome(NamedTuple):
     """What came of a part of a task."""
 
     survival: Survival
-    told: str = ""
-    """Why, unless the service survived it."""
-    blame: str = ""
-    """What else may have broken it, so that it is unclear; empty if nothing."""
+    reason: SteadyStateReason | None = None
+    """Why the service broke, or the result is unclear; None if it survived."""
     under: tuple[Under, ...] = ()
     """What each probe saw."""
     ill: bool = False
     """Whether the service still did not answer at its end."""
     broke_in: BrokeIn | None = None
     """Where it broke."""
+
+    @property
+    def confounded(self) -> bool:
+        """Whether something other than the faults may have broken the service."""
+        return isinstance(self.reason, Confounded)
 
 
 class Judge:
@@ -159,6 +169,75 @@ class _TaskWatch:
             watch.look(now_ms, parts, until_ms)
 
 
+class _PartEvidence:
+    """The results of the probes for one part of a task, at one moment."""
+
+    def __init__(self, watch: _TaskWatch, part: Part, now_ms: int) -> None:
+        self._watch = watch
+        self._part = part
+        self._now_ms = now_ms
+        self._probes = watch.during(Phase.CHAOS)
+        self._promises = [promise for probe in self._probes for promise in probe.of(part)]
+        # Pulsing faults are also judged in views, which cover only the time within the pulses or between them.
+        self._views = {promise: view for view in part.views for probe in self._probes for promise in probe.of(view)}
+        self._view_window = PulseWindow.BETWEEN_PULSES if part.pulse else PulseWindow.WITHIN_PULSES
+        self._outage_continues = any(promise.seen.present(now_ms).answers for promise in self._promises)
+
+    def first_violation(self) -> tuple[Promise, Observation, PulseWindow | None] | None:
+        """Return the first promise that is certainly broken, the proof, and the window to which the proof applies."""
+        for promise in [*self._promises, *self._views]:
+            if violation := promise.broken(self._now_ms, over=self._part.over):
+                return promise, violation, self._view_window if promise in self._views else None
+        return None
+
+    def doubts(self) -> Iterator[tuple[Observation, PulseWindow | None]]:
+        """Yield each reason why the service is not certain to have survived the part, which must be over."""
+        part = self._part
+        whole_ms = part.whole_ms(part.off_ms)
+        for promise in self._promises:
+            if doubt := promise.doubt(self._now_ms, whole_ms, once=part.once):
+                yield doubt, None
+        for promise, view in self._views.items():
+            if part.pulse or promise.seen.bad:
+                view_ms = min(whole_ms, view.whole_ms(part.off_ms))
+                if doubt := promise.doubt(self._now_ms, view_ms, once=False):
+                    yield doubt, self._view_window
+        if part.once:
+            # Judge once more only the time for which the target of the one-shot fault was away.
+            for probe in self._probes:
+                for promise in probe.again(part.away):
+                    if whole_ms >= promise.hiccup_ms and (doubt := promise.doubt(part.off_ms, whole_ms, once=True)):
+                        yield doubt, None
+
+    def awaits_answers(self, task: Task, *, in_doubt: bool) -> bool:
+        """Return whether answers that may change the outcome can still arrive."""
+        if self._now_ms - self._part.off_ms < self._grace_seconds(task, in_doubt=in_doubt) * 1000:
+            return True
+        return any(probe.waits(self._now_ms, self._part) for probe in self._watch.probes)
+
+    def outcome(
+        self, survival: Survival, reason: SteadyStateReason | None = None, broke_in: BrokeIn | None = None
+    ) -> Outcome:
+        """Return an outcome with the counts of all probes."""
+        counts = tuple(_under(probe, self._part, self._now_ms) for probe in self._watch.probes)
+        return Outcome(survival, reason, counts, self._outage_continues, broke_in)
+
+    def _grace_seconds(self, task: Task, *, in_doubt: bool) -> float:
+        """Return for how long after the end of the part its judgement is postponed."""
+        slowest_answer_seconds = LATEST + slowest(task)
+        if not self._part.once:
+            return slowest_answer_seconds if in_doubt else 0.0
+        if in_doubt or self._outage_continues or not all(promise.seen.good for promise in self._promises):
+            # The outage may still be going on, and its length decides.
+            return task.orchestration.recover_within_seconds
+        few_answers = any(promise.seen.answers < _FEW for promise in self._promises)
+        seconds = slowest_answer_seconds if few_answers else 0.0
+        if not self._watch.during(Phase.AFTER):
+            # No probe watches the recovery, so delayed effects must be seen here.
+            return max(seconds, WATCHED)
+        return seconds
+
+
 class SteadyStates(Judge):
     """The steady states of all tasks, and the traffic of their clients."""
 
@@ -207,79 +286,65 @@ class SteadyStates(Judge):
             return self._recovery(task, since_ms)
         blind = self._blind(task, phase)
         if phase is Phase.CHAOS:
-            return Judgement("its faults are active", f"{reasons.UNKNOWN}: {blind}" if blind else "")
+            return Judgement(FaultsStillActive(), Explanation.of(ReasonCategory.UNKNOWN, blind) if blind else None)
         found = self._standings(task, phase) + self._watch(task).assertions.before(self._now_ms)
         against = next((one for one in found if one.holds is False), None)
-        if blind or (against and not against.known):
-            return Judgement(breach=f"{reasons.UNKNOWN}: {blind or (against.told if against else '')}")
+        if blind:
+            return Judgement(breach=Explanation.of(ReasonCategory.UNKNOWN, blind))
+        if against and not against.known:
+            return Judgement(breach=Explanation.of(ReasonCategory.UNKNOWN, against.observation))
         if against:
-            blame = self._own_doing(task, (), max(since_ms, task.submitted_ms))
-            return Judgement(breach=f"{reasons.NOT_WELL}: {against.told}{blame}")
-        waits = next((one.told for one in found if not one.holds), "")
+            interference = self._own_doing(task, (), max(since_ms, task.submitted_ms))
+            return Judgement(breach=Explanation.of(ReasonCategory.NOT_WELL, against.observation, interference))
+        waits = next((standing.observation for standing in found if not standing.holds), None)
         watch = self._watch(task)
         watch.well_ms = watch.well_ms if waits else self._now_ms
         waited = self._now_ms - max(since_ms, task.submitted_ms, self._first_ms, watch.well_ms)
         if waits and waited > (PATIENCE + patience(task, found)) * 1000:
-            return Judgement(breach=f"{reasons.UNKNOWN}: {waits}")
+            return Judgement(breach=Explanation.of(ReasonCategory.UNKNOWN, waits))
         return Judgement(waits)
 
     def outcome(self, task: Task, part: Part) -> Outcome | None:
-        watch, now_ms = self._watch(task), self._now_ms
+        watch = self._watch(task)
         if part.over:
             if not self.heard(part.off_ms):
                 return None
-            watch.look(now_ms, parts_of(Progress(task, self._state.runs_of(task.id))), part.off_ms)
-        probes = watch.during(Phase.CHAOS)
-        found = [one for probe in probes for one in probe.of(part)]
-        ill = any(one.seen.present(now_ms).answers for one in found)
-        step = task.orchestration.steps[part.step]
-
-        def came(survival: Survival, told: str = "", blame: str = "", runs: Iterable[Run] = part.runs) -> Outcome:
-            said = clip(told and f"{causes(task, runs, now_ms)}, {told}{blame}", SENTENCE)
-            return Outcome(survival, said, blame, tuple(_under(probe, part, now_ms) for probe in watch.probes), ill)
-
-        views = {one: view for view in part.views for probe in probes for one in probe.of(view)}
-        where = _BETWEEN if part.pulse else _WITHIN
-        for one in [*found, *views]:
-            if broken := one.broken(now_ms, over=part.over):
-                broken = where * (one in views) + broken
-                since_ms, until_ms = one.broke(now_ms)
-                on_ms = min((run.active_ms for run in part.runs if run.active_ms), default=0)
-                since_ms = max(since_ms, on_ms)
-                blame = self._own_doing(task, part.runs, since_ms, until_ms)
-                runs = [
-                    run for run in self._state.runs_of(task.id) if run in part.runs or there(run, since_ms, until_ms)
-                ]
-                broke_in = BrokeIn(part.step, since_ms, since_ms - on_ms)
-                return came(Survival.BROKE, broken, blame, runs)._replace(broke_in=broke_in)
+            watch.look(self._now_ms, parts_of(Progress(task, self._state.runs_of(task.id))), part.off_ms)
+        evidence = _PartEvidence(watch, part, self._now_ms)
+        if broken := self._outcome_if_broken(task, part, evidence):
+            return broken
         if not part.over:
             return None
         if not part.spans:
-            reason = next((run.reason for run in part.runs if run.reason), "unknown reason")
-            return Outcome(
-                Survival.UNCLEAR, clip(f"the step {quoted(step.name)} did not take place: {reason}", SENTENCE)
-            )
-        whole_ms = part.whole_ms(part.off_ms)
-        doubts = [one.doubt(now_ms, whole_ms, once=part.once) for one in found]
-        lengths = (
-            (one, min(whole_ms, view.whole_ms(part.off_ms)))
-            for one, view in views.items()
-            if part.pulse or one.seen.bad
-        )
-        doubts += [where + told for one, length_ms in lengths if (told := one.doubt(now_ms, length_ms, once=False))]
-        if part.once:  # what it ended was away for so long
-            away = [one for probe in probes for one in probe.again(part.away) if whole_ms >= one.hiccup_ms]
-            doubts += [one.doubt(part.off_ms, whole_ms, once=True) for one in away]
-        doubt = probes_hit(task, part.runs) or next(filter(None, doubts), "")
-        few = part.once and any(one.seen.answers < _FEW for one in found)
-        wait = LATEST + slowest(task) if doubt or few else 0.0  # who has asked under the fault may still wait
-        if part.once and not watch.during(Phase.AFTER):
-            wait = max(wait, WATCHED)  # nobody will see what comes later
-        if part.once and (doubt or ill or not all(one.seen.good for one in found)):
-            wait = task.orchestration.recover_within_seconds  # an outage continues, and its length tells
-        if now_ms - part.off_ms < wait * 1000 or any(one.waits(now_ms, part) for one in watch.probes):
+            run_reason = next((run.reason for run in part.runs if run.reason), "")
+            return Outcome(Survival.UNCLEAR, StepNeverActive(task.orchestration.steps[part.step].name, run_reason))
+        doubt = self._first_doubt(task, part, evidence)
+        if evidence.awaits_answers(task, in_doubt=doubt is not None):
             return None
-        return came(Survival.UNCLEAR, doubt) if doubt else came(Survival.SURVIVED)
+        return evidence.outcome(Survival.UNCLEAR, doubt) if doubt else evidence.outcome(Survival.SURVIVED)
+
+    def _outcome_if_broken(self, task: Task, part: Part, evidence: _PartEvidence) -> Outcome | None:
+        """Return the outcome of a part in which the service certainly broke a promise, and otherwise None."""
+        violation = evidence.first_violation()
+        if violation is None:
+            return None
+        promise, observation, window = violation
+        since_ms, until_ms = promise.broke(self._now_ms)
+        on_ms = min((run.active_ms for run in part.runs if run.active_ms), default=0)
+        since_ms = max(since_ms, on_ms)
+        suspects = [run for run in self._state.runs_of(task.id) if run in part.runs or there(run, since_ms, until_ms)]
+        finding = DuringFaults(exposures(task, suspects, self._now_ms), observation, window)
+        interference = self._own_doing(task, part.runs, since_ms, until_ms)
+        reason = Confounded(finding, interference) if interference else finding
+        return evidence.outcome(Survival.BROKE, reason, BrokeIn(part.step, since_ms, since_ms - on_ms))
+
+    def _first_doubt(self, task: Task, part: Part, evidence: _PartEvidence) -> DuringFaults | None:
+        """Return why the service is not certain to have survived a part that is over, or None if it is."""
+        if kubelet_probes_hit := probes_hit(task, part.runs):
+            return DuringFaults(exposures(task, part.runs, self._now_ms), kubelet_probes_hit)
+        for observation, window in evidence.doubts():
+            return DuringFaults(exposures(task, part.runs, self._now_ms), observation, window)
+        return None
 
     def heard(self, until_ms: int) -> bool:
         if not self._listened(self._first_ms):
@@ -308,11 +373,12 @@ class SteadyStates(Judge):
         off_ms = max((run.ended_ms for run in runs), default=self._now_ms)
         active = Active(windows_of(task, runs if task.orchestration.assertions else ()) or ((first_ms, off_ms),))
         if not task.recovering_ms:
-            clients = clients_saw(*self._clients.get(task.id, self._clients[""]).between(first_ms, off_ms))
+            clients = summarize_clients(*self._clients.get(task.id, self._clients[""]).between(first_ms, off_ms))
+            interference = self._own_doing(task, runs, first_ms, off_ms) if clients else None
             return replace(
                 task.judged,
-                clients=clip(clients and clients + self._own_doing(task, runs, first_ms, off_ms), SENTENCE),
-                survived="" if task.final else clip(survived(task, runs, seen), SENTENCE),
+                clients=Confounded(clients, interference) if clients and interference else clients,
+                survived=None if task.final else summarize_faults(task, runs, seen),
                 probes=seen,
                 assertions=watch.assertions.judged(active, self._there(), seen, {}),
             )
@@ -322,9 +388,9 @@ class SteadyStates(Judge):
         asserted = watch.assertions.judged(active, self._there(), seen, dict(zip(names, found, strict=True)))
         return replace(
             task.judged,
-            broken=clip(after.broken, SENTENCE),
-            unknown=task.judged.unknown or clip(after.unknown, SENTENCE),
-            anyway=clip(after.anyway, SENTENCE),
+            broken=after.broken,
+            unknown=task.judged.unknown or after.unknown,
+            anyway=after.anyway,
             recovered_ms=after.recovered_ms,
             probes=seen,
             assertions=_known(task.judged.assertions, asserted),
@@ -337,7 +403,7 @@ class SteadyStates(Judge):
         after the last one, if the service was ill: else the next fault would hide that, or be blamed for it."""
         found, watch = self._standings(task, Phase.AFTER), self._watch(task)
         health = [one for probe in watch.during(Phase.AFTER) for one in probe.health]
-        waits = next((one.told for one in found if not one.holds), "")
+        waits = next((standing.observation for standing in found if not standing.holds), None)
         until_ms = min(off_ms + 1000 * task.orchestration.recover_within_seconds, self._first_ms - CALM)
         if watch.well_ms <= off_ms and health and all(0 < one.seen.calm_ms <= until_ms for one in health):
             watch.well_ms = self._now_ms  # an earlier leader has seen it recover
@@ -345,7 +411,7 @@ class SteadyStates(Judge):
         after = self._recovered(task, watch.well_ms if recovered else off_ms, found)
         sick = after.broken or after.unknown
         if recovered and all(one.holds is not False for one in found) and not any(one.down for one in health):
-            sick = ""
+            sick = None
         well = not (waits or sick) and (after.over or recovered)
         watch.well_ms = self._now_ms if well else watch.well_ms
         over = after.over and (bool(sick) or self._reconnected(task))
@@ -355,9 +421,12 @@ class SteadyStates(Judge):
             was_ill = any(one.troubled(self._now_ms) for one in health) or any(one.ill_ms for one in found)
             ill = any(one.down for one in health) or (was_ill and not (well or recovered))
             return Judgement(waits, over=False, ill=ill or not heard)
-        word = reasons.STEADY_STATE if after.broken else reasons.UNKNOWN
-        tried = "" if task.recovering_ms else self.judged(task).survived  # else the task ends with that anyway
-        return Judgement(waits, f"{word}: {sick}{tried and f'; {tried}'}" if sick else "")
+        if not sick:
+            return Judgement(waits)
+        category = ReasonCategory.STEADY_STATE if after.broken else ReasonCategory.UNKNOWN
+        # A task that is already recovering gets this summary with its verdict.
+        summary = None if task.recovering_ms else self.judged(task).survived
+        return Judgement(waits, Explanation.of(category, sick, summary))
 
     def _recovered(self, task: Task, off_ms: int, found: list[Standing]) -> Recovery:
         runs, watch = [run for run in self._state.runs_of(task.id) if run.active_ms], self._watch(task)
@@ -367,25 +436,26 @@ class SteadyStates(Judge):
             after = after_one_shot(self._now_ms, task, runs, probes, watch.since_one_shot) or after
         for probe in probes if after.over and (after.broken or task.judged.broke_in) else ():
             if (beat := probe.rhythm(off_ms)) and beat.anyway:
-                told = fails_anyway(probe.probe.name, beat.every_ms)
-                return Recovery(True, unknown=told, anyway=told)
+                periodic = PeriodicOutage(probe.probe.name, beat.every_ms)
+                return Recovery(True, unknown=periodic, anyway=periodic)
             if beat and self._now_ms < beat.due_ms + LATEST * 1000:
                 return Recovery(False)
         since_ms = after.broke[0] or watch.well_ms or off_ms - _BEFORE
-        blame = after.broken and self._own_doing(task, (), since_ms, after.broke[1])
-        return Recovery(True, unknown=after.broken + blame) if blame else after
+        if after.broken and (interference := self._own_doing(task, (), since_ms, after.broke[1])):
+            return Recovery(True, unknown=Confounded(after.broken, interference))
+        return after
 
     def _standings(self, task: Task, phase: Phase) -> list[Standing]:
         return [one.standing(self._now_ms) for one in self._watch(task).during(phase)]
 
-    def _blind(self, task: Task, phase: Phase) -> str:
-        """Why nobody sees its service; "" if somebody sees it fail."""
-        askers = self._asking.of(task, self._state.nodes)
-        watches = zip(self._watch(task).probes, askers, strict=True)
-        found = [(one, one.blind(self._now_ms, nodes)) for one, nodes in watches if phase in one.probe.during]
-        if phase is Phase.CHAOS and any(not told and not one.standing(self._now_ms).holds for one, told in found):
-            return ""
-        return next((told for _, told in found if told), "")
+    def _blind(self, task: Task, phase: Phase) -> Observation | None:
+        """Return why the service cannot be observed. Return None if it can, or if another probe sees it fail."""
+        watches = zip(self._watch(task).probes, self._asking.of(task, self._state.nodes), strict=True)
+        obstacles = {watch: watch.blind(self._now_ms, nodes) for watch, nodes in watches if phase in watch.probe.during}
+        observing = (watch for watch, obstacle in obstacles.items() if obstacle is None)
+        if phase is Phase.CHAOS and any(not watch.standing(self._now_ms).holds for watch in observing):
+            return None
+        return next((obstacle for obstacle in obstacles.values() if obstacle), None)
 
     def _reconnected(self, task: Task) -> bool:
         """Whether clients use all their connections again, or have had their time."""
@@ -402,10 +472,9 @@ class SteadyStates(Judge):
         """Whether all that was seen until then has had its time to arrive."""
         return self._now_ms - since_ms >= LATEST * 1000
 
-    def _own_doing(self, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int = 0) -> str:
-        """What else was done to the service meanwhile, so that it is unclear whose fault it was; "" if nothing."""
-        told = own_doing(self._state, task, runs, since_ms, until_ms or self._now_ms)
-        return f"; {told}" if told else ""
+    def _own_doing(self, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int = 0) -> Interference | None:
+        """Return what else happened to the service in that time and may be the cause of a failure, or None."""
+        return own_doing(self._state, task, runs, since_ms, until_ms or self._now_ms)
 
     def _watch(self, task: Task) -> _TaskWatch:
         watch = self._tasks.get(task.id)

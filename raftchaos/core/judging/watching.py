@@ -8,16 +8,24 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.core.answers import quoted
 from raftchaos.core.judging.parts import Part, Place
 from raftchaos.core.judging.promises import Promise, Standing
 from raftchaos.core.judging.readings import Reading
 from raftchaos.core.judging.rhythm import Rhythm, rhythm
 from raftchaos.core.judging.stragglers import Stragglers
 from raftchaos.core.judging.stretch import Answer
-from raftchaos.model.probe_failure_messages import describe_failure
 from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.probes import traffic
+from raftchaos.model.reasons.observations import (
+    LatestRequestsFailed,
+    NoNodeCanProbe,
+    NotProbedYet,
+    NoTrafficToObserve,
+    Observation,
+    ProbeCouldNotRun,
+    ProbeNotReported,
+    RequestsHanging,
+)
 from raftchaos.model.resolved import Askers, ResolvedProbe
 from raftchaos.records.record import INTEGER
 
@@ -62,8 +70,8 @@ class ProbeWatch(ABC):
         """Sort what was heard into these parts; all that was asked before `until_ms` has arrived."""
 
     @abstractmethod
-    def blind(self, now_ms: int, nodes: Sequence[str]) -> str:
-        """Why nobody sees the service now, if these nodes are to ask; "" if somebody does."""
+    def blind(self, now_ms: int, nodes: Sequence[str]) -> Observation | None:
+        """Return why the service cannot be observed now by the nodes that are to probe it, or None if it can."""
 
     def waits(self, now_ms: int, part: Part) -> bool:
         """Whether somebody who asked before the fault was off may still wait for the answer."""
@@ -82,7 +90,7 @@ class ProbeWatch(ABC):
         """How healthy the service is now: as it is for the asker that finds it worst."""
         found = [one.standing(now_ms) for one in self.health]
         if not found:
-            return Standing(None, f"{quoted(self.probe.name)} has not been asked yet")
+            return Standing(None, NotProbedYet(self.probe.name))
         worst = min(found, key=lambda one: (one.holds is not False, one.holds is True))
         if not worst.holds:
             return worst
@@ -186,24 +194,22 @@ class AskedWatch(ProbeWatch):
         for asker, answer in heard:
             self._take(asker, (answer,), parts)
 
-    def blind(self, now_ms: int, nodes: Sequence[str]) -> str:
-        name, probe = quoted(self.probe.name), self.probe
+    def blind(self, now_ms: int, nodes: Sequence[str]) -> Observation | None:
+        probe = self.probe
         patience = _SILENCE + probe.failure_threshold * probe.interval_seconds + probe.timeout_seconds
         self._there_ms = now_ms if nodes else self._there_ms or now_ms
         if now_ms - self._there_ms > 1000 * patience:
-            return f"{name}: no active node can ask it"
+            return NoNodeCanProbe(probe.name)
         # whoever is to ask again, after others did, has its time from now on
         self._heard_ms = {node: self._heard_ms.get(node, now_ms) for node in nodes}
         for node in nodes:
             count, failure = self._unknown.get(node, (0, None))
             if count >= probe.failure_threshold:
-                again = f", {count} times in a row" * (count > 1)
-                cause = describe_failure(failure) if failure else "it could not be asked"
-                return f"{name} on {node}: {cause}{again}"
+                return ProbeCouldNotRun(probe.name, node, count, failure)
             silent = (now_ms - max(self._heard_ms[node], self._since_ms)) / 1000
             if silent > patience:
-                return f"{name}: {node} has not reported it for {silent:.0f} s"
-        return ""
+                return ProbeNotReported(probe.name, node, silent)
+        return None
 
 
 class TrafficWatch(ProbeWatch):
@@ -243,11 +249,10 @@ class TrafficWatch(ProbeWatch):
                 for promise in self._in(self._parts, part, ""):
                     promise.take_late(Answer(until_ms, now_ms, lost, lost, failed=lost, waited=lost))
 
-    def blind(self, now_ms: int, nodes: Sequence[str]) -> str:
+    def blind(self, now_ms: int, nodes: Sequence[str]) -> Observation | None:
         if (now_ms - max(self._asked_ms, self._began_ms, self._since_ms)) / 1000 < _QUIET or not self._began_ms:
-            return ""
-        where = "was sent" if self.probe.parameters.get("load") else "came through the proxies"
-        return f"{quoted(self.probe.name)}: no request {where} for {_QUIET:.0f} s"
+            return None
+        return NoTrafficToObserve(self.probe.name, _QUIET, from_load=bool(self.probe.parameters.get("load")))
 
     def waits(self, now_ms: int, part: Part) -> bool:
         return self._stragglers.wait(part) or (bool(self._hung) and now_ms - part.off_ms < _LATE)
@@ -255,10 +260,10 @@ class TrafficWatch(ProbeWatch):
     def standing(self, now_ms: int) -> Standing:
         found = super().standing(now_ms)
         if self._hung and found.holds is not False:
-            return Standing(None, f"no request to {quoted(self.probe.name)} was answered for {len(self._hung)} s")
+            return Standing(None, RequestsHanging(self.probe.name, len(self._hung)))
         lately = (zip(self.health, one.counts, strict=False) for one in self._open.values())
         if found.holds and any(bad > one.share * asked for some in lately for one, (asked, bad) in some):
-            return Standing(None, f"the last requests to {quoted(self.probe.name)} went wrong")
+            return Standing(None, LatestRequestsFailed(self.probe.name))
         return found
 
     def _judge(self, second: int, one: Reading, parts: Sequence[Part]) -> None:

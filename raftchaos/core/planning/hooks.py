@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.core import reasons
-from raftchaos.core.answers import quoted
 from raftchaos.core.commands import CallHooks, Command, FinishTask, PlanRuns, WindDownTask
 from raftchaos.core.planning.plan_modes import Round
 from raftchaos.core.progress import Progress
 from raftchaos.model.judged import Judged
-from raftchaos.model.probe_failure_messages import describe_failure
+from raftchaos.model.reasons.execution import StartHookFailed
+from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.resolved import HookAt
-from raftchaos.model.statuses import TaskStatus
+from raftchaos.model.statuses import ReasonCategory, TaskStatus
 
 _PATIENCE: Final = 300.0
 """Seconds until a task ends although its last hooks have not been called: no node may be there that could."""
@@ -38,8 +38,7 @@ def after_hooks(round_: Round, progress: Progress, found: list[Command]) -> list
     called = {call.hook: call.failure for call in task.called if call.at is at}
     for hook, failure in called.items():
         if at is HookAt.START and failure is not None:
-            name = quoted(task.orchestration.hooks[hook].asks.name)
-            reason = f"{reasons.HOOK}: {name} failed, so no fault was injected: {describe_failure(failure)}"
-            return [WindDownTask(term, task.id, str(TaskStatus.ABORTED), reason)]
+            reason = StartHookFailed(task.orchestration.hooks[hook].asks.name, failure)
+            return [WindDownTask(term, task.id, str(TaskStatus.ABORTED), Explanation.of(ReasonCategory.HOOK, reason))]
     waited = round_.now_ms - task.hooks_ms >= _PATIENCE * 1000
     return found if len(called) == len(places) or (at is HookAt.END and waited) else []

@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 
 from raftchaos.core import capability, reasons
-from raftchaos.core.answers import quoted
 from raftchaos.core.commands import (
     Command,
     EndSearch,
@@ -28,9 +27,11 @@ from raftchaos.core.planning.conditions import takes_place
 from raftchaos.core.progress import FAILING, UNSETTLED, Progress, SlotState, slots
 from raftchaos.core.state import ClusterState
 from raftchaos.model.nodes import Node, NodeStatus
+from raftchaos.model.reasons.execution import ConditionNotEvaluated
+from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.resolved import Claim, Phase, ResolvedStep
 from raftchaos.model.runs import ANY_NODE
-from raftchaos.model.statuses import CoordinationMode, TaskStatus
+from raftchaos.model.statuses import CoordinationMode, ReasonCategory, TaskStatus
 from raftchaos.model.variables import WrongExpression
 from raftchaos.records.record import INTEGER
 
@@ -218,8 +219,9 @@ def _stop(
         return []
     for slot, state in states.items():
         if state in stopping:
-            reason = f"{reasons.STEP_FAILED}: {step_failure(progress, step, slot, state)}"
-            return [WindDownTask(round_.state.term, task.id, str(TaskStatus.FAILED), reason)]
+            failure = step_failure(progress, step, slot, state)
+            explanation = Explanation.of(ReasonCategory.STEP_FAILED, failure, progress.rollout_position)
+            return [WindDownTask(round_.state.term, task.id, str(TaskStatus.FAILED), explanation)]
     return []
 
 
@@ -272,9 +274,9 @@ def _plan(round_: Round, progress: Progress, due: list[tuple[int, str, str]]) ->
     try:
         wanted = takes_place(progress, due[0][0], round_.judge)
     except WrongExpression as error:
-        name = quoted(task.orchestration.steps[due[0][0]].name)
-        reason = f"{reasons.STEP_FAILED}: it is unknown whether the step {name} should run: {error}"
-        return [WindDownTask(term, task.id, str(TaskStatus.FAILED), reason)]
+        failure = ConditionNotEvaluated(task.orchestration.steps[due[0][0]].name, str(error))
+        explanation = Explanation.of(ReasonCategory.STEP_FAILED, failure)
+        return [WindDownTask(term, task.id, str(TaskStatus.FAILED), explanation)]
     if wanted is None or (not wanted and _may_still_hold(round_, progress, due[0][0])):
         return []
     planned: list[tuple[str, float]] = []

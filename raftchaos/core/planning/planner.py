@@ -20,9 +20,11 @@ from raftchaos.core.planning.hooks import after_hooks
 from raftchaos.core.planning.plan_modes import Round, finish, next_commands, unable
 from raftchaos.core.progress import Progress, SlotState
 from raftchaos.core.state import ClusterState
+from raftchaos.model.reasons.execution import DeadlinePassed, HealthNeverEstablished, NeverApproved, RunUnfinished
+from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.resolved import HookAt, Phase
 from raftchaos.model.runs import ANY_NODE, Run, RunStatus, Survival
-from raftchaos.model.statuses import CoordinationMode, TaskStatus
+from raftchaos.model.statuses import CoordinationMode, ReasonCategory, TaskStatus
 from raftchaos.model.tasks import Task
 
 _UNJUDGED = Judge()
@@ -62,20 +64,20 @@ def _plan_task(round_: Round, progress: Progress) -> list[Command]:
         return after_hooks(round_, progress, finish(round_, progress))
     searches = task.orchestration.explore is not None and task.touched and task.status is TaskStatus.RUNNING
     if round_.now_ms >= task.deadline_ms and not searches:  # for a search that is a normal end
-        return [_wind_down(round_, task, TaskStatus.FAILED, _deadline_text(round_, progress))]
+        return [_wind_down(round_, task, TaskStatus.FAILED, _explain_deadline(round_, progress))]
     if task.status in (TaskStatus.PAUSED, TaskStatus.AWAITING_APPROVAL):
         return []
     if _halt_follows(round_, progress):
         return []
     unreverted = [run for run in progress.runs if run.status is RunStatus.REVERT_FAILED]
     if unreverted:
-        reason = f"{reasons.STEP_FAILED}: {not_reverted(unreverted[0])}"
-        return [_wind_down(round_, task, TaskStatus.REVERT_FAILED, reason)]
+        explanation = Explanation.of(ReasonCategory.STEP_FAILED, not_reverted(unreverted[0]))
+        return [_wind_down(round_, task, TaskStatus.REVERT_FAILED, explanation)]
     if (found := _outcomes(round_, progress)) is not None:
         return found
     breach = round_.judge.judgement(task).breach
     if breach:
-        return [_wind_down(round_, task, TaskStatus.ABORTED, f"{breach}{progress.where}")]
+        return [_wind_down(round_, task, TaskStatus.ABORTED, breach.extended(progress.rollout_position))]
     return after_hooks(round_, progress, _skips(round_, progress) + next_commands(round_, progress))
 
 
@@ -92,18 +94,19 @@ def _outcomes(round_: Round, progress: Progress) -> list[Command] | None:
         waits = waits or (outcome is None and part.over)
         if outcome is None:
             continue
-        survival, told = outcome.survival, outcome.told
+        survival = outcome.survival
         ends = survival is Survival.BROKE and task.orchestration.steps[part.step].stage is None
-        if survival is Survival.BROKE and outcome.blame:
+        if survival is Survival.BROKE and outcome.confounded:
             survival = Survival.UNCLEAR
         rest = outcome.ill or outcome.survival is Survival.BROKE
         place = task.id, part.iteration, part.step, survival, part.node
-        unclear = told if survival is Survival.UNCLEAR else ""
+        unclear = outcome.reason if survival is Survival.UNCLEAR else None
         broke_in = outcome.broke_in if ends and not unclear else None
         found.append(JudgeStep(term, *place, unclear, outcome.under, rest, broke_in))
         if ends:
-            word = reasons.UNKNOWN if outcome.blame else reasons.STEADY_STATE
-            return [*found, _wind_down(round_, task, TaskStatus.ABORTED, f"{word}: {told}{progress.where}")]
+            category = ReasonCategory.UNKNOWN if outcome.confounded else ReasonCategory.STEADY_STATE
+            explanation = Explanation.of(category, outcome.reason, progress.rollout_position)
+            return [*found, _wind_down(round_, task, TaskStatus.ABORTED, explanation)]
     return found if found or (waits and not _more_beside(progress)) else None
 
 
@@ -143,22 +146,23 @@ def _skips(round_: Round, progress: Progress) -> list[Command]:
     return found
 
 
-def _wind_down(round_: Round, task: Task, final: TaskStatus, reason: str) -> WindDownTask:
-    return WindDownTask(round_.state.term, task.id, str(final), reason)
+def _wind_down(round_: Round, task: Task, final: TaskStatus, explanation: Explanation) -> WindDownTask:
+    return WindDownTask(round_.state.term, task.id, str(final), explanation)
 
 
-def _deadline_text(round_: Round, progress: Progress) -> str:
-    """Says that the deadline has passed, and what the task was waiting for."""
-    seconds = progress.task.orchestration.deadline_seconds
-    waiting = next((run for run in progress.runs if not run.ended), None)
-    waits, told = round_.judge.judgement(progress.task).waits, ""
-    if progress.task.status is TaskStatus.PENDING and waits:
-        told = f"; it did not begin because it is not known yet whether the service is healthy ({waits})"
-    elif progress.task.status is TaskStatus.AWAITING_APPROVAL:
-        told = "; it was not approved"
-    elif waiting is not None:
-        told = f"; {waiting.id} was {waiting.status}" + (f" ({waiting.reason})" if waiting.reason else "")
-    return f"{reasons.DEADLINE}: it did not end within {seconds:g} s{told}"
+def _explain_deadline(round_: Round, progress: Progress) -> Explanation:
+    """Explain that the deadline has passed, and what the task was waiting for."""
+    task = progress.task
+    explanation = Explanation.of(ReasonCategory.DEADLINE, DeadlinePassed(task.orchestration.deadline_seconds))
+    obstacle = round_.judge.judgement(task).waits
+    if task.status is TaskStatus.PENDING and obstacle:
+        return explanation.extended(HealthNeverEstablished(obstacle))
+    if task.status is TaskStatus.AWAITING_APPROVAL:
+        return explanation.extended(NeverApproved())
+    for run in progress.runs:
+        if not run.ended:
+            return explanation.extended(RunUnfinished(str(run.id), str(run.status), run.reason))
+    return explanation
 
 
 def load_of(state: ClusterState) -> dict[str, int]:

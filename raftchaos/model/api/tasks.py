@@ -11,7 +11,7 @@ from raftchaos.model.api.parts import Answer, Body, Part, Reason
 from raftchaos.model.mandate import Mandate
 from raftchaos.model.parameters.common import CommonParameters
 from raftchaos.model.runs import Effect, RunStatus
-from raftchaos.model.statuses import CoordinationMode, TaskStatus, Verdict
+from raftchaos.model.statuses import CoordinationMode, ReasonCategory, TaskStatus, Verdict
 from raftchaos.model.weak_spots import Exploration, Findings
 
 _DOCUMENTS: Final = "#/components/schemas/"
@@ -212,6 +212,19 @@ class ProbeOutcome(Part, frozen=True):
     """How long an answer may take; 0: as long as it likes."""
 
 
+class ReasonView(Part, frozen=True):
+    """One reason for a verdict, as data and as a sentence. Later releases may add codes."""
+
+    code: str
+    """The stable identifier of this kind of reason, such as `outageTooLong`."""
+    text: str
+    """The reason in plain words. The wording may change between releases."""
+    facts: dict[str, Any] = field(default_factory=dict)
+    """The values that belong to the code. A nested reason is an object with its own `code`."""
+    probes: tuple[str, ...] = ()
+    """The names of the probes that it is about."""
+
+
 class AssertionOutcome(Part, frozen=True):
     """What became of an assertion."""
 
@@ -221,6 +234,10 @@ class AssertionOutcome(Part, frozen=True):
     """Null: unknown."""
     told: str
     """What was found, and what was expected."""
+    claim: str = ""
+    """The field of the document that makes the assertion, such as `holdsForShare`; or `ledger`."""
+    reason: ReasonView | None = None
+    """The code and the facts behind `told`."""
 
 
 class ServiceOutcome(Part, frozen=True):
@@ -262,6 +279,7 @@ class TaskRow(Answer, frozen=True):
     """What it ends as; known while it reverts."""
     verdict: Verdict | None
     reason: str
+    """The category and the reasons in one line. Programs should use `reasonCategory` and `reasons`."""
     targets: tuple[str, ...]
     """Names of the nodes that it may touch."""
     max_nodes: int
@@ -294,6 +312,10 @@ class TaskRow(Answer, frozen=True):
     broke_in: BrokeIn | None = None
     """Known as soon as the service has broken: the task then ends as failed. Null if it survived every step, or nobody
     can tell."""
+    reason_category: ReasonCategory | None = None
+    """The kind of problem with which it ends, if any."""
+    reasons: tuple[ReasonView, ...] = ()
+    """Why it has its verdict, or is ending early. The main reason comes first."""
 
 
 class TaskView(TaskRow, frozen=True, kw_only=True):

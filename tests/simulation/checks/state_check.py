@@ -11,6 +11,7 @@ from raftchaos.core.interfaces import Entry
 from raftchaos.core.invariants import check
 from raftchaos.core.state import ClusterState
 from raftchaos.errors import RaftchaosError
+from raftchaos.model.reasons.sentences import describe, describe_explanation
 from raftchaos.model.statuses import ConcurrencyPolicy, CoordinationMode
 from raftchaos.records.record import to_plain
 
@@ -97,6 +98,10 @@ def _told(command: c.Command, result: dict[str, Any]) -> str:
         fields = {"node": command.name, "incarnation": command.incarnation}
     if isinstance(command, c.FinishTask):
         fields["judged"] = to_plain(command.judged)
+    if isinstance(command, c.WindDownTask):
+        fields["reason"] = describe_explanation(fields.pop("explanation"))
+    if isinstance(command, c.JudgeStep):
+        fields["doubt"] = describe(command.doubt)
     shown = " ".join(f"{name}={value}" for name, value in fields.items() if value not in ("", [], {}))
     answer = "" if result.get("ok") else f" -> REFUSED {result.get('code')}: {result.get('error')}"
     return f"{command.kind} {shown[:160]}{answer}{' (repeated)' if result.get('repeated') else ''}"

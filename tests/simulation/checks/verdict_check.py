@@ -6,8 +6,7 @@ from typing import TYPE_CHECKING
 
 from raftchaos import limits
 from raftchaos.core.history import load
-from raftchaos.core.reasons import STEADY_STATE
-from raftchaos.model.statuses import TaskStatus, Verdict
+from raftchaos.model.statuses import ReasonCategory, TaskStatus, Verdict
 from tests.simulation.service import ASKED_EVERY, PROBE
 
 if TYPE_CHECKING:
@@ -40,12 +39,13 @@ class VerdictCheck:
 
     def _judge(self, name: str, begun: float, faulty: tuple[float, float]) -> None:
         ended, service = load(self._cluster.checks.state.state.finished[name]), self._cluster.service
-        self.judged += ended.verdict is Verdict.PASSED or ended.reason.startswith(STEADY_STATE)
+        broke = ended.explanation.category is ReasonCategory.STEADY_STATE
+        self.judged += ended.verdict is Verdict.PASSED or broke
         sick = service.longest(*faulty, well=False)
         if ended.verdict is Verdict.PASSED and sick > UNSEEN:
             self._cluster.world.violated("VERDICT", f"{name} has passed, and its service was sick for {sick:.1f} s")
         least = (PROBE.failure_threshold - 1) * ASKED_EVERY * 0.9
         sick = service.longest(begun, self._cluster.world.now, well=False)
-        if ended.reason.startswith(STEADY_STATE) and sick < least:
+        if broke and sick < least:
             told = f"{name} ended for {ended.reason}, and its service was sick for {sick:.1f} s at most"
             self._cluster.world.violated("VERDICT", told)

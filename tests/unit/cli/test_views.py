@@ -51,18 +51,22 @@ def test_a_time_that_nobody_saw_is_a_bound(ended: int, reason: str, seconds: str
     assert seconds_active(run(endedMs=ended, reason=reason), planned=10.0) == seconds
 
 
+def because(text: str, category: str | None = None) -> dict[str, Any]:
+    """Return the fields of a task that has one reason with this text."""
+    reason = f"{category}: {text}" if category else text
+    return {"reason": reason, "reasonCategory": category, "reasons": [{"code": "any", "text": text}]}
+
+
 def test_a_wait_says_at_once_that_the_service_broke() -> None:
     said: list[str] = []
-    broke = "steadyState: while redis refused connections, 'cart' had no good answer for 6 s"
-    Lines(said.append).update(task(status="recovering", reason=broke))
+    broke = because("while redis refused connections, 'cart' had no good answer for 6 s", "steadyState")
+    Lines(said.append).update(task(status="recovering", **broke))
     assert "recovering (the service failed: while redis refused" in said[0]
 
 
-def test_reasons_are_plain_words_wherever_they_stand() -> None:
-    lost = "the step 'slow' was lost on node-1: leaseEnded"
-    told = "the node could not reach a majority, so its faults ended by themselves"
-    assert explained(lost) == f"the step 'slow' was lost on node-1: {told}"
-    assert explained("enough: customers complain") == "enough: customers complain"
+def test_the_keyword_of_a_run_is_spelled_out_and_an_error_message_is_not() -> None:
+    assert explained("leaseEnded") == "the node could not reach a majority, so its faults ended by themselves"
+    assert explained("cannot start: unknown") == "cannot start: unknown"
 
 
 def test_voters_that_are_not_reached_are_named(capsys: pytest.CaptureFixture[str]) -> None:
@@ -111,24 +115,24 @@ SERVICE = {
             "verdict passed: the service kept its steady state; it recovered 1.2 s after the last fault",
         ),
         (
-            {"verdict": "observed", "reason": "in 58 of 60 s every request failed"},
+            {"verdict": "observed", **because("in 58 of 60 s every request failed")},
             "verdict observed: in 58 of 60 s every request failed; add `steadyState` to the experiment to get a "
             "verdict",
         ),
         (
-            {"verdict": "failed", "status": "aborted", "reason": "steadyState: 'a' on n1: 503", "service": SERVICE},
+            {"verdict": "failed", "status": "aborted", **because("'a' on n1: 503", "steadyState"), "service": SERVICE},
             "verdict failed: 'a' on n1: 503; it recovered 1.2 s after the last fault",
         ),
         (
-            {"verdict": "inconclusive", "status": "aborted", "reason": "notWell: 'answers' on n1: 503"},
+            {"verdict": "inconclusive", "status": "aborted", **because("'answers' on n1: 503", "notWell")},
             "verdict inconclusive: the service was not healthy before the first fault, so none was injected: 'answers' "
             "on n1: 503",
         ),
         (
-            {"verdict": "inconclusive", "status": "cancelled", "reason": "enough"},
+            {"verdict": "inconclusive", "status": "cancelled", **because("enough")},
             "verdict inconclusive: cancelled: enough",
         ),
-        ({"verdict": "inconclusive", "status": "cancelled", "reason": "cancelled"}, "verdict inconclusive: cancelled"),
+        ({"verdict": "inconclusive", "status": "cancelled", **because("cancelled")}, "verdict inconclusive: cancelled"),
     ],
 )
 def test_the_last_line_of_an_ended_task_is_its_verdict(

@@ -8,7 +8,11 @@ from raftchaos.core.history import FinishedTask
 from raftchaos.core.judging.readings import ASSERTED, Reading, Sent
 from raftchaos.core.judging.steady_state import SteadyStates
 from raftchaos.model.probe_failures import UnexplainedAnomaly
+from raftchaos.model.reasons import assertions as reasons
+from raftchaos.model.reasons.explanation import AnyReason, Explanation
+from raftchaos.model.reasons.observations import TooFewBaselineRequests
 from raftchaos.model.resolved import Claim, Phase, ResolvedAssertion, ResolvedProbe
+from raftchaos.model.statuses import ReasonCategory
 from tests.unit.core.core_world import BAD, GOOD, START_MS, UNKNOWN, World, orchestration, probe, step
 
 PAGER = probe("pager", during=(Phase.BEFORE,))
@@ -21,27 +25,28 @@ def asserting(world: World, claim: Claim, bound: float, of: str, *probes: Resolv
     world.accept("t", orchestration("parallel", late, steady_state=(*probes, probe("shop")), assertions=assertions))
 
 
-def outcome(result: FinishedTask) -> tuple[str, bool | None, str]:
+def outcome(result: FinishedTask) -> tuple[str, bool | None, AnyReason]:
     (found,) = result.judged.assertions
-    return result.verdict, found.held, found.told
+    return result.verdict, found.held, found.reason
 
 
 @pytest.mark.parametrize(
-    ("after", "verdict", "told"),
+    ("after", "verdict", "reason"),
     [
-        (3, "passed", "'pager' detected the first fault after 3.0 s, expected within 10 s"),
-        (15, "failed", "'pager' detected the first fault only after 15.0 s, expected within 10 s"),
-        (99, "failed", "'pager' did not detect the faults, expected within 10 s"),
+        (3, "passed", reasons.FaultDetected("pager", pytest.approx(3, abs=0.05), 10)),
+        (15, "failed", reasons.FaultDetected("pager", pytest.approx(15, abs=0.05), 10)),
+        (99, "failed", reasons.FaultNotDetected("pager", 10)),
     ],
 )
-def test_the_time_to_detect_ends_with_the_first_bad_answer(after: int, verdict: str, told: str) -> None:
+def test_the_time_to_detect_ends_with_the_first_bad_answer(after: int, verdict: str, reason: AnyReason) -> None:
     world = World()
     asserting(world, Claim.DETECTS, 10.0, "pager", PAGER)
     world.pass_time(10.0 + after - 0.5)
     world.answers["pager"] = BAD
     result = world.finish("t")
-    assert outcome(result) == (verdict, verdict == "passed", told)
-    assert result.reason.startswith("while web was slowed for 30 s" if verdict == "passed" else f"assertion: {told}")
+    assert outcome(result) == (verdict, verdict == "passed", reason)
+    assert result.explanation.category is (None if verdict == "passed" else ReasonCategory.ASSERTION)
+    assert result.explanation.reasons[0] == (result.judged.survived if verdict == "passed" else reason)
 
 
 def test_monitoring_that_is_down_detects_nothing_and_proves_nothing() -> None:
@@ -50,8 +55,8 @@ def test_monitoring_that_is_down_detects_nothing_and_proves_nothing() -> None:
     world.pass_time(11.0)
     world.answers["pager"] = UNKNOWN
     result = world.finish("t")
-    assert outcome(result) == ("inconclusive", None, "'pager' could not be asked while faults were active")
-    assert result.reason.startswith("undecided: 'pager' could not")
+    assert outcome(result) == ("inconclusive", None, reasons.DetectorCouldNotRun("pager"))
+    assert result.explanation == Explanation.of(ReasonCategory.UNDECIDED, reasons.DetectorCouldNotRun("pager"))
 
 
 @pytest.mark.parametrize(("bound", "verdict"), [(5.0, "passed"), (1.0, "failed")])
@@ -64,7 +69,7 @@ def test_the_time_to_recover_of_one_probe(bound: float, verdict: str) -> None:
     world.answers["answers"] = GOOD
     found = outcome(world.finish("t"))
     assert found[:2] == (verdict, verdict == "passed")
-    assert found[2].startswith("'answers' held ")
+    assert (found[2].code, found[2].probe_names()) == ("probeRecovered", ("answers",))
 
 
 def test_what_never_broke_has_recovered_at_once() -> None:
@@ -82,20 +87,19 @@ def test_retries_are_more_requests_than_before(retries: int, verdict: str) -> No
     world.arriving["web"] = (20, 2)  # the load has begun
     world.pass_time(7.0)
     world.arriving["web"] = (20 * retries, 2)
-    told = f"{retries} times as many requests reached web while faults were active as before "
-    told += f"({20 * retries} a second, 20 before), expected less than 2 times"
-    assert outcome(world.finish("t")) == (verdict, verdict == "passed", told)
+    reason = reasons.RetryAmplification("web", retries, rate_before=20, rate_during=20 * retries, limit=2)
+    assert outcome(world.finish("t")) == (verdict, verdict == "passed", reason)
 
 
 @pytest.mark.parametrize(
-    ("after", "verdict", "told"),
+    ("after", "verdict", "reason"),
     [
-        (4, "passed", "requests to web stopped 4 s after the first fault, expected within 10 s"),
-        (14, "failed", "requests to web stopped only 14 s after the first fault, expected within 10 s"),
-        (99, "failed", "requests to web did not stop (20 a second) while faults were active, expected within 10 s"),
+        (4, "passed", reasons.RequestsStopped("web", 4, 10)),
+        (14, "failed", reasons.RequestsStopped("web", 14, 10)),
+        (99, "failed", reasons.RequestsContinued("web", pytest.approx(20, abs=0.5), 10)),
     ],
 )
-def test_a_breaker_is_open_when_no_request_comes_any_more(after: int, verdict: str, told: str) -> None:
+def test_a_breaker_is_open_when_no_request_comes_any_more(after: int, verdict: str, reason: AnyReason) -> None:
     """Now and then it lets one through, to see whether the service is there again."""
     world = World()
     world.arriving["web"] = (20, 2)
@@ -104,7 +108,7 @@ def test_a_breaker_is_open_when_no_request_comes_any_more(after: int, verdict: s
     for second in range(20):
         world.arriving["web"] = (1, 1) if second % 5 == 4 else (0, 0)
         world.pass_time(1.0)
-    assert outcome(world.finish("t")) == (verdict, verdict == "passed", told)
+    assert outcome(world.finish("t")) == (verdict, verdict == "passed", reason)
 
 
 @pytest.mark.parametrize("claim", [Claim.AMPLIFICATION, Claim.BREAKER])
@@ -114,8 +118,8 @@ def test_what_nobody_could_count_proves_nothing(claim: Claim) -> None:
     asserting(world, claim, 5.0, "web")
     world.pass_time(10.0)
     del world.arriving["web"]
-    told = "no data of what reached web under faults: it was gone, or refused connections"
-    assert outcome(world.finish("t")) == ("inconclusive", None, told)
+    reason = reasons.NoRateDuringFaults("web")
+    assert outcome(world.finish("t")) == ("inconclusive", None, reason)
 
 
 def test_the_first_fault_waits_for_requests_to_compare_with() -> None:
@@ -147,14 +151,14 @@ def test_without_such_requests_no_fault_is_injected() -> None:
     asserting(world, Claim.BREAKER, 5.0, "web")
     result = world.finish("t", 70)
     assert (result.status, result.verdict, result.runs) == ("aborted", "inconclusive", ())
-    assert result.reason == "unknown: no requests reached web in 0 s, expected at least 20 in 5 s"
+    assert result.explanation == Explanation.of(ReasonCategory.UNKNOWN, TooFewBaselineRequests("web", 0, 0, 20, 5))
 
 
 def test_requests_within_other_protocols_cannot_be_counted() -> None:
     world = World()
     world.arriving["web"] = (0, 20)
     asserting(world, Claim.AMPLIFICATION, 2.0, "web")
-    assert outcome(world.finish("t"))[1:] == (None, "web relays no HTTP, so its requests cannot be counted")
+    assert outcome(world.finish("t"))[1:] == (None, reasons.RequestsNotCountable("web"))
 
 
 @pytest.mark.parametrize(("found", "verdict"), [(0, "passed"), (2, "failed"), (None, "inconclusive")])
@@ -169,12 +173,12 @@ def test_a_task_waits_for_the_anomalies_of_its_last_minute(found: int | None, ve
         reading = Reading(until_ms, ((1, found or 0 if name == "n1" else 0),), failure)
         world.services.hear(world.now_ms, world.state, name, [Sent("t", ASSERTED, reading)])
     result = world.finish("t")
-    words = {
-        "passed": "no anomaly that no fault explains",
-        "failed": "2 anomalies that no fault explains: latency_anomaly of latency_p95 on n1; expected at most 0",
-        "inconclusive": "n3 has not said which anomalies it found",
+    expected = {
+        "passed": reasons.UnexplainedAnomalies(0, 0),
+        "failed": reasons.UnexplainedAnomalies(2, 0, UnexplainedAnomaly("latency_anomaly of latency_p95"), "n1"),
+        "inconclusive": reasons.AnomaliesNotReported("n3"),
     }
-    assert outcome(result) == (verdict, {"passed": True, "failed": False}.get(verdict), words[verdict])
+    assert outcome(result) == (verdict, {"passed": True, "failed": False}.get(verdict), expected[verdict])
     assert result.ended_ms < START_MS + (70_000 if found is not None else 125_000)
 
 

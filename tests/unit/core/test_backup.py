@@ -6,13 +6,14 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.core import commands as c
-from raftchaos.core.applying.restoration import REASON, restored
+from raftchaos.core.applying.restoration import restored
 from raftchaos.core.backup import Backup, decode, encode
 from raftchaos.core.history import load
 from raftchaos.core.interfaces import Entry
 from raftchaos.core.invariants import check
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.errors import UnsupportedFormat
+from raftchaos.model.reasons.execution import RestoredFromBackup
 from raftchaos.model.resolved import TargetRule
 from raftchaos.model.statuses import TaskStatus
 from tests.unit.core.core_world import START_MS, World, orchestration, step
@@ -80,7 +81,10 @@ def test_a_restored_state_is_sound_and_nothing_of_the_old_peers_goes_on() -> Non
     )  # fmt: skip
     ended = {task: load(data) for task, data in state.finished.items()}
     for task in ("paused", "going", "offered"):
-        assert (ended[task].status, ended[task].reason) == (str(TaskStatus.HALTED), REASON), task
+        assert (ended[task].status, ended[task].explanation.reasons) == (
+            str(TaskStatus.HALTED),
+            (RestoredFromBackup(),),
+        ), task
     assert ended["cancelled"].status == str(TaskStatus.CANCELLED), "it was ending as cancelled"
     for task in ("done", "stuck"):
         assert state.finished[task] == before.state.finished[task]

@@ -24,9 +24,13 @@ from raftchaos.core.state import ClusterState, HaltRecord
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.judged import Judged
 from raftchaos.model.nodes import Node, NodeStatus
+from raftchaos.model.reasons.base import NameSample
+from raftchaos.model.reasons.execution import ContinuedWithoutNodes, FaultTouchedNothing, NoNodeMatched, StepIncomplete
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.steady_state import NotCheckedDuringFaults, SearchExposure
 from raftchaos.model.resolved import ResolvedFault, ResolvedProbe, SafetyLimits, TargetRule
 from raftchaos.model.runs import LIVE, Run, RunId, RunStatus
-from raftchaos.model.statuses import FINAL, TaskStatus, Verdict
+from raftchaos.model.statuses import FINAL, ReasonCategory, TaskStatus, Verdict
 from raftchaos.model.tasks import Task
 from tests.unit.core.core_world import START_MS, World, orchestration, step
 
@@ -216,7 +220,7 @@ def _finished(
         for place in range(steps)
         for node in names
     ]
-    end = Conclusion(TaskStatus.FAILED, Verdict.FAILED, "x")
+    end = Conclusion(TaskStatus.FAILED, Verdict.FAILED, Explanation.of(None, NoNodeMatched()))
     data = history.summarize(Progress(task, runs), end, Judged(), START_MS + 9)
     assert len(data) <= limits.TASK_ENCODED
     return history.load(data)
@@ -359,12 +363,11 @@ def test_a_verdict_needs_evidence_of_every_fault_of_every_step() -> None:
     good = [run(0, "a", 1), run(0, "b", 0), run(1, "a", 0), run(1, "b", 2)]
     assert conclude(Progress(task, good), Judged()).verdict is Verdict.OBSERVED
     assert conclude(Progress(task, good[:3]), Judged()).verdict is Verdict.INCONCLUSIVE
-    assert "'two' touched nothing" in conclude(Progress(task, good[:3]), Judged()).reason
+    assert conclude(Progress(task, good[:3]), Judged()).explanation.reasons == (FaultTouchedNothing("latency", "two"),)
     why = "no request reached proxy web while it was slowed"
     told = [*good[:2], replace(good[2], reason=why)]
-    assert (
-        conclude(Progress(task, told), Judged()).reason
-        == f"no evidence: latency of the step 'two' touched nothing: {why}"
+    assert conclude(Progress(task, told), Judged()).explanation == Explanation.of(
+        ReasonCategory.NO_EVIDENCE, FaultTouchedNothing("latency", "two", why)
     )
 
 
@@ -377,11 +380,12 @@ def test_continue_on_failure_hides_neither_a_fault_that_failed_nor_a_lost_node()
     lost = replace(failed, status=RunStatus.INTERRUPTED, reason="nodeFailed")
     assert conclude(Progress(task, [good, failed]), Judged())[1:] == (
         Verdict.INCONCLUSIVE,
-        "no evidence: the step 'one' failed on b: no such proxy",
+        Explanation.of(ReasonCategory.NO_EVIDENCE, StepIncomplete("one", "b", failed=True, run_reason="no such proxy")),
     )
-    assert conclude(Progress(task, [good, lost]), Judged(survived="it held"))[1:] == (
+    summary = NotCheckedDuringFaults(SearchExposure(1000))
+    assert conclude(Progress(task, [good, lost]), Judged(survived=summary))[1:] == (
         Verdict.PASSED,
-        "it held; it went on without b (continueOnFailure)",
+        Explanation.of(None, summary, ContinuedWithoutNodes(NameSample.of(["b"]))),
     )
 
 
@@ -395,5 +399,5 @@ def test_a_one_shot_run_that_may_have_happened_is_not_attempted_again(mode: str,
         assert slot_state(task, step_, [lost]) is state
         left_out = replace(lost, status=RunStatus.SKIPPED, granted_ms=0)
         assert slot_state(task, step_, [left_out]) is not SlotState.SUCCEEDED
-        words = step_failure(Progress(task, [lost]), 0, "" if mode == "leaderAssigned" else "0", SlotState.LOST)
-        assert ("it may have happened" in words) is step_.one_shot
+        failure = step_failure(Progress(task, [lost]), 0, "" if mode == "leaderAssigned" else "0", SlotState.LOST)
+        assert failure.may_have_happened is step_.one_shot

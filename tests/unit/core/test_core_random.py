@@ -22,6 +22,9 @@ from raftchaos.core.invariants import check
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.model.judged import BrokeIn, Judged, Under
 from raftchaos.model.nodes import NodeStatus
+from raftchaos.model.probe_failures import ProbeFailure
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.model.resolved import (
     HookAt,
     OnNoTargets,
@@ -36,6 +39,7 @@ from raftchaos.model.schedules import Freeze, Schedule
 from raftchaos.model.statuses import FINAL, TaskStatus
 from raftchaos.model.weak_spots import Candidate, Exploration, Findings
 from raftchaos.records.record import to_plain
+from tests.probe_results import STATUS_503
 from tests.unit.core.core_world import START_MS, World, orchestration, probe, step
 
 NODES = ("n1", "n2", "n3", "n4")
@@ -364,6 +368,7 @@ _BY_NAME = {
     "issuer": st.sampled_from([letter * 64 for letter in "abc"]),
     "trusts": st.lists(st.sampled_from([letter * 64 for letter in "abc"]), max_size=3),
 }
+_REASONS = st.tuples(st.just("noAnswerInTime"), _TEXT | st.just("long " * 400))
 _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     str: _TEXT,
     int: st.integers(0, 3),
@@ -371,7 +376,10 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     float: st.floats(-1, 100),
     HookAt: st.sampled_from(["start", "end", "never"]),
     Survival: st.sampled_from(["survived", "broke", "unclear", "maybe"]),
-    Judged: st.just({"broken": "it is not well"}),
+    Judged: st.fixed_dictionaries({"broken": _REASONS}),
+    ProbeFailure | None: st.sampled_from([None, to_plain(STATUS_503)]),
+    SteadyStateReason | None: st.none() | _REASONS,
+    Explanation: st.tuples(st.sampled_from([None, "steadyState", "deadline", "never"]), st.lists(_REASONS, max_size=2)),
     Findings: st.fixed_dictionaries({"failed": st.integers(0, 3), "turn": st.none() | st.integers(0, 3)}),
     Schedule: st.fixed_dictionaries(
         {

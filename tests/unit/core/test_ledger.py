@@ -11,6 +11,9 @@ from raftchaos.core.judging.steady_state import SteadyStates
 from raftchaos.core.measures.ledger import Book, Findings, Tally, Writes
 from raftchaos.model.ledger import Ledger
 from raftchaos.model.load import LoadParameters
+from raftchaos.model.reasons.assertions import DefectiveWrites, LedgerDoubt, WritesVerified
+from raftchaos.model.reasons.explanation import AnyReason
+from raftchaos.model.reasons.observations import NoWriteConfirmed
 from raftchaos.model.resolved import Claim, ResolvedAssertion, ResolvedLoad
 from tests.unit.core.core_world import START_MS, World, orchestration
 
@@ -81,9 +84,9 @@ class Kept:
         self.world.until(lambda: self.world.state.tasks["t"].status == "recovering")
         self.world.pass_time(15)
 
-    def end(self) -> tuple[str, str]:
+    def end(self) -> tuple[str, AnyReason]:
         result = self.world.finish("t")
-        return result.verdict, result.judged.assertions[0].told
+        return result.verdict, result.judged.assertions[0].reason
 
 
 @pytest.mark.parametrize("leader_lost", [False, True])
@@ -97,10 +100,10 @@ def test_the_verdict_names_lost_writes(leader_lost: bool) -> None:
         kept.new_leader()
         kept.world.pass_time(10)
     kept.tell("n1", LOST)
+    lost = DefectiveWrites(4, ((7, 9),), pytest.approx(2300, abs=50), pytest.approx(3200, abs=50))
     assert kept.end() == (
         "failed",
-        "of 100 confirmed writes of 'orders', 4 lost (#7-9, … at +2.3 to +3.2 s); "
-        "of 3 that failed, 1 written all the same",
+        WritesVerified("orders", 100, failed=3, failed_but_stored=1, complete=True, lost=lost),
     )
 
 
@@ -128,8 +131,9 @@ def test_a_book_that_is_lost_proves_nothing(how: str, leader_lost: bool) -> None
         kept.new_leader(without="" if how == "process" else "n1")
     if how != "silence":
         kept.tell(heir, WHOLE, book=book, senders=senders)
-    verdict, told = kept.end()
-    assert (verdict, told[:15]) == ("inconclusive", "nobody can tell")
+    verdict, reason = kept.end()
+    assert verdict == "inconclusive"
+    assert isinstance(reason, LedgerDoubt)
 
 
 def test_a_store_that_confirms_nothing_gets_no_fault() -> None:
@@ -137,5 +141,5 @@ def test_a_store_that_confirms_nothing_gets_no_fault() -> None:
     kept.say("n1", Tally("a", 0, 1, 0, 1, trouble="WRONGPASS"))
     result = kept.world.finish("t")
     assert (result.verdict, result.runs) == ("inconclusive", ())
-    assert "no write of 'orders' is confirmed on n1: WRONGPASS" in result.reason
+    assert result.explanation.reasons == (NoWriteConfirmed("orders", "n1", "WRONGPASS"),)
     assert result.ended_ms < START_MS + 15_000

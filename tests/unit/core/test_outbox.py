@@ -10,6 +10,10 @@ from raftchaos.core import snapshot
 from raftchaos.core.applying.restoration import restored
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.core.notices import Notice
+from raftchaos.model.explained import CATEGORY_HEADINGS
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.observations import NoAnswerInTime
+from raftchaos.model.statuses import ReasonCategory
 from tests.unit.core.core_world import START_MS, World, orchestration
 
 
@@ -55,9 +59,17 @@ def test_a_halt_and_a_verdict_are_kept_with_their_reasons() -> None:
 def test_the_end_of_a_task_is_told_once() -> None:
     world = told_world("pager")
     world.must(c.SubmitTask("t", orchestration()))
-    world.must(c.WindDownTask(world.term, "t", "aborted", "the shop is not well"))
+    world.must(
+        c.WindDownTask(world.term, "t", "aborted", Explanation.of(ReasonCategory.NOT_WELL, NoAnswerInTime("shop")))
+    )
     world.must(c.FinishTask(world.term, "t"))
-    assert [(one.kind, one.reason) for one in notices(world)] == [("verdict", "the shop is not well")]
+    (notice,) = notices(world)
+    assert (notice.kind, notice.reason, notice.reason_codes) == (
+        "verdict",
+        world.result("t").reason,
+        ("noAnswerInTime",),
+    )
+    assert notice.plain_reason.startswith(CATEGORY_HEADINGS[ReasonCategory.NOT_WELL])
 
 
 def test_a_revert_that_failed_is_told_once() -> None:

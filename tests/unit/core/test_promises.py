@@ -10,13 +10,35 @@ import pytest
 from raftchaos.core.judging.evidence import RISK
 from raftchaos.core.judging.promises import Promise, promises
 from raftchaos.core.judging.stretch import Answer
-from raftchaos.model.probe_failure_messages import describe_failure
+from raftchaos.model.reasons.observations import (
+    AnswersMissing,
+    ErrorCount,
+    FailedRequests,
+    LowThroughput,
+    NoAnswerInTime,
+    NoGoodAnswer,
+    Observation,
+    OutageMaybeTooLong,
+    OutageTooLong,
+    SeenTooBriefly,
+    SlowRequests,
+    TooManyErrors,
+    WrongAnswers,
+)
 from raftchaos.model.resolved import ResolvedProbe
 from tests.probe_results import STATUS_503
 
 TRAFFIC = {"errorShareBelow": 0.01}
 
-CAUSE = describe_failure(STATUS_503)
+
+def wrong(count: int, *, of: int) -> WrongAnswers:
+    """Return the counts of a probe that got so many wrong answers."""
+    return WrongAnswers("shop", of, count, STATUS_503)
+
+
+def about_seconds(seconds: int) -> Any:
+    """Return a value that equals the milliseconds which round to these seconds at two significant digits."""
+    return pytest.approx(1000 * seconds, abs=50 if seconds < 10 else 500)
 
 
 def of_traffic(expect: dict[str, Any], seconds: Iterable[tuple[int, int]], hiccup: int = 5) -> Promise:
@@ -41,19 +63,19 @@ def asked(answers: str, every_ms: int = 1000, **changes: Any) -> Promise:
 @pytest.mark.parametrize(
     ("answers", "broken", "doubt"),
     [
-        ("++++++++++++++++++++", "", ""),
-        ("++++----++++++++++++", "", ""),  # one burst is tolerated
-        ("+++-------++++++++++", f"'shop' had no good answer for 7 s: 7 of 20 answers were wrong ({CAUSE})", ""),
-        ("+-+-+-+-+-+-+-+-+-+-", f"10 of 20 answers of 'shop' were wrong ({CAUSE}), the limit is 5 %", ""),
-        ("++++++-+++++-+++++++", "", f"2 of 20 answers of 'shop' were wrong ({CAUSE}), the limit is 5 %"),
-        ("++-++++++-++++++-+++", "", f"3 of 20 answers of 'shop' were wrong ({CAUSE}), the limit is 5 %"),
-        ("--------------------", f"'shop' had no good answer for 20 s: 20 of 20 answers were wrong ({CAUSE})", ""),
-        ("----", "", f"4 of 4 answers of 'shop' were wrong ({CAUSE}); a longer step would show whether that lasts"),
-        ("+??????????????????+", "", "'shop' was seen to be healthy for only 2 s of 20 s"),
-        ("????????????????????", "", "'shop' had no answer in time"),
+        ("++++++++++++++++++++", None, None),
+        ("++++----++++++++++++", None, None),  # one burst is tolerated
+        ("+++-------++++++++++", OutageTooLong(wrong(7, of=20), about_seconds(7)), None),
+        ("+-+-+-+-+-+-+-+-+-+-", TooManyErrors(wrong(10, of=20), 0.05), None),
+        ("++++++-+++++-+++++++", None, TooManyErrors(wrong(2, of=20), 0.05)),
+        ("++-++++++-++++++-+++", None, TooManyErrors(wrong(3, of=20), 0.05)),
+        ("--------------------", OutageTooLong(wrong(20, of=20), about_seconds(20)), None),
+        ("----", None, NoGoodAnswer(wrong(4, of=4))),
+        ("+??????????????????+", None, SeenTooBriefly("shop", about_seconds(2), 20_000)),
+        ("????????????????????", None, NoAnswerInTime("shop")),
     ],
 )
-def test_the_answers_of_a_step(answers: str, broken: str, doubt: str) -> None:
+def test_the_answers_of_a_step(answers: str, broken: Observation | None, doubt: Observation | None) -> None:
     promise = asked(answers)
     until_ms = 1000 * (len(answers) + 1)
     assert promise.broken(until_ms, over=True) == broken
@@ -69,7 +91,7 @@ def test_a_fault_breaks_only_what_was_certainly_better_before(before: str, broke
 
 def test_one_bad_answer_among_few_is_no_outage_unless_it_hangs() -> None:
     promise = asked("++-+++", every_ms=10_000)
-    assert (promise.broken(61_000, over=True), promise.doubt(61_000, 60_000, once=False)) == ("", "")
+    assert (promise.broken(61_000, over=True), promise.doubt(61_000, 60_000, once=False)) == (None, None)
     promise.take(Answer(61_000, 69_000, 1, 1))
     assert promise.doubt(71_000, 70_000, once=False)
 
@@ -77,16 +99,16 @@ def test_one_bad_answer_among_few_is_no_outage_unless_it_hangs() -> None:
 @pytest.mark.parametrize(
     ("answers", "doubt"),
     [
-        ("+-" + "+" * 20 + "-" + "+" * 22, ""),
+        ("+-" + "+" * 20 + "-" + "+" * 22, None),
         (
             "+-" + "+" * 20 + "-" + "+" * 21,
-            f"2 of 44 answers of 'shop' were wrong ({CAUSE}), the limit is 5 %, too close to tell",
+            TooManyErrors(wrong(2, of=44), 0.05, too_close_to_tell=True),
         ),
-        ("+++++????+++++", ""),
-        ("+++-+????+++++", f"1 of 10 answers of 'shop' were wrong ({CAUSE}), and others are missing for 5 s"),
+        ("+++++????+++++", None),
+        ("+++-+????+++++", AnswersMissing("shop", about_seconds(5), wrong(1, of=10))),
     ],
 )
-def test_a_pass_does_not_hinge_on_one_answer_nor_on_missing_ones(answers: str, doubt: str) -> None:
+def test_a_pass_does_not_hinge_on_one_answer_nor_on_missing_ones(answers: str, doubt: Observation | None) -> None:
     assert asked(answers).doubt(1000 * len(answers) + 1000, 1000 * len(answers), once=False) == doubt
 
 
@@ -96,7 +118,7 @@ def test_requests_that_time_out_among_good_ones_were_an_outage_when_they_were_se
     for second in range(10, 70):
         late = 5 * (20 <= second < 23)
         promise.take(Answer(1000 * second, 1000 * second + 1000, 5 + late, late, failed=late, waited=late))
-    assert promise.doubt(70_000, 60_000, once=False) == "'shop' had no good answer for 0 s to 3 s, the limit is 1 s"
+    assert promise.doubt(70_000, 60_000, once=False) == OutageMaybeTooLong("shop", 0, about_seconds(3), 1000)
 
 
 def test_a_step_ends_early_only_after_so_many_bad_answers() -> None:
@@ -107,7 +129,7 @@ def test_a_step_ends_early_only_after_so_many_bad_answers() -> None:
 def test_a_slow_worker_is_not_blamed_for_what_it_was_never_asked() -> None:
     """Asked every 20 s, it answers well each time."""
     promise = asked("++++", every_ms=20_000)
-    assert (promise.broken(80_000, over=True), promise.doubt(80_000, 80_000, once=False)) == ("", "")
+    assert (promise.broken(80_000, over=True), promise.doubt(80_000, 80_000, once=False)) == (None, None)
 
 
 @pytest.mark.parametrize(("answers", "holds"), [("+" * 9, True), ("+" * 4, None), ("+-" * 9, False), ("-" * 9, False)])
@@ -116,22 +138,24 @@ def test_a_healthy_service_answers_well_for_a_while(answers: str, holds: bool | 
 
 
 @pytest.mark.parametrize(
-    ("expect", "told"),
+    ("expect", "errors", "share"),
     [
-        (TRAFFIC, "800 of 5 600 requests of 'shop' failed, the limit is 1 %"),
+        (TRAFFIC, FailedRequests("shop", 5600, failed=800), 0.01),
         (
             {"latency": {"belowMs": 400, "forShare": 0.95}},
-            "800 of 5 600 requests of 'shop' took longer than 400 ms, the limit is 5 %",
+            SlowRequests("shop", 5600, slow=800, limit_ms=400),
+            0.05,
         ),
         (
             {"requestsPerSecondAbove": 80},
-            "48 requests of 'shop' succeeded a second, promised: more than 80",
+            LowThroughput("shop", 48, promised_per_second=80),
+            1 / 11,
         ),
     ],
 )
-def test_a_broken_promise_is_told_in_a_sentence(expect: dict[str, Any], told: str) -> None:
+def test_a_broken_promise_carries_its_counts(expect: dict[str, Any], errors: ErrorCount, share: float) -> None:
     promise = of_traffic(expect, [(56, 0)] * 60 + [(56, 20)] * 40)
-    assert promise.broken(100_000, over=True) == told
+    assert promise.broken(100_000, over=True) == TooManyErrors(errors, pytest.approx(share))
 
 
 @pytest.mark.parametrize(("succeeded", "holds"), [(0, False), (10, False), (24, True)])

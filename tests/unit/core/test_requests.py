@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+from raftchaos.core.judging.clients import summarize_clients
 from raftchaos.core.judging.requests import TrafficProbe, reading_of
 from raftchaos.core.measures.cells import ALL, LOAD, REQUEST, Cell, Totals, Waiting, totals
 from raftchaos.core.measures.histogram import LogHistogram, bucket_of
-from raftchaos.core.wording.clients import clients_saw
+from raftchaos.model.reasons.steady_state import ClientRequestCount, ClientsAllFailed, ClientsUnanswered
 from raftchaos.model.resolved import ResolvedProbe
 
 START_MS = 1_700_000_000_000  # 22:13:20 UTC
@@ -79,10 +80,11 @@ def test_a_probe_may_look_at_one_proxy_alone() -> None:
     assert reading_of(0, data, probe(ERRORS, proxy="other")).counts == ((0, 0),)
 
 
-def test_what_clients_saw_is_one_sentence() -> None:
+def test_what_clients_saw_is_summarized_by_its_main_failure() -> None:
     good, dead, half = (20, 0), (20, 20), (20, 10)
-    assert clients_saw([]) == ""
-    assert clients_saw([(0, 0)] * 60) == "no request came"
-    assert clients_saw([good] * 60) == "none of 1 200 requests failed"
-    assert clients_saw([good, *[dead] * 58, good]) == "in 58 of 60 s every request failed"
-    assert clients_saw([half] * 60) == "50 % of 1 200 requests failed"
+    assert summarize_clients([]) is None
+    assert summarize_clients([(0, 0)] * 60) == ClientRequestCount(0, failed=0)
+    assert summarize_clients([good] * 60) == ClientRequestCount(1200, failed=0)
+    assert summarize_clients([good, *[dead] * 58, good]) == ClientsAllFailed(58, total_seconds=60)
+    assert summarize_clients([half] * 60) == ClientRequestCount(1200, failed=600)
+    assert summarize_clients([good, *[(0, 0)] * 9], unanswered_seconds=9) == ClientsUnanswered(9, total_seconds=10)

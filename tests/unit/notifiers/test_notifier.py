@@ -77,6 +77,7 @@ async def test_a_webhook_is_signed_and_says_everything(tmp_path: Path) -> None:
         "status": "completed",
         "verdict": "failed",
         "reason": "a <b> & c",
+        "reasonCodes": [],
         "by": "ops",
     }
     assert receiver.got[1][1] == body, "the same at each try"

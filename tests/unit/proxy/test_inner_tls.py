@@ -9,6 +9,7 @@ import ssl
 import pytest
 
 from raftchaos.core.judging.effects import shortfall
+from raftchaos.model.reasons.execution import ConnectionsUnreadable
 from raftchaos.proxy.inner_tls import InnerTls
 from tests.support.protocols.mysql_wire import mysql_packet
 from tests.support.protocols.postgresql_wire import READY_FOR_QUERY, STARTUP_MESSAGE, postgresql_message
@@ -117,5 +118,5 @@ def test_a_connection_with_tls_spoils_what_others_prove(before: bool) -> None:
     plain.client(postgresql_message(b"Q", b"delete from orders\0"))
     effect = refusing.effect.report()
     assert effect["touched"] == 1
-    assert shortfall("postgresql_error", effect).startswith("could not touch 1 connection with TLS")
+    assert shortfall("postgresql_error", effect) == ConnectionsUnreadable({"unread_tls": 1})
     assert not shortfall("redis_error", other.effect.report())

@@ -21,7 +21,12 @@ from raftchaos.model.api.analytics import Anomaly, AnomalyType
 from raftchaos.model.api.report import TaskReport
 from raftchaos.model.judged import Asserted, BrokeIn, Judged
 from raftchaos.model.probe_failures import UnexpectedStatus
+from raftchaos.model.reasons.assertions import GoodAnswerShare
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.observations import FailedRequests, ProbeCouldNotRun, TooManyErrors, WrongAnswers
+from raftchaos.model.reasons.steady_state import ClientRequestCount
 from raftchaos.model.resolved import (
+    Claim,
     ResolvedFault,
     ResolvedOrchestration,
     ResolvedProbe,
@@ -30,10 +35,10 @@ from raftchaos.model.resolved import (
     TargetRule,
 )
 from raftchaos.model.runs import Run, RunId, RunStatus
-from raftchaos.model.statuses import CoordinationMode, TaskStatus
+from raftchaos.model.statuses import CoordinationMode, ReasonCategory, TaskStatus
 from raftchaos.model.tasks import Task
 from raftchaos.records.record import pack
-from tests.probe_results import RESOLVER_DOWN
+from tests.probe_results import RESOLVER_DOWN, STATUS_503
 
 START_MS = 1_789_000_000_000
 """When the first fault began."""
@@ -66,7 +71,9 @@ def failed(name: str = "checkout-bears-failing-payments") -> TaskReport:
 
 def asserted(**held: bool | None) -> TaskReport:
     """The steady state held, but not each of these assertions; node-2 found an anomaly."""
-    outcomes = tuple(Asserted(name, f"found for {name}", one) for name, one in held.items())
+    outcomes = tuple(
+        Asserted(name, Claim.HOLDS, GoodAnswerShare(name, 60, 0.5, 0.9), result) for name, result in held.items()
+    )
     metric, at = 'error_ratio{endpoint="GET /cart"}', START_MS / 1000
     anomaly = Anomaly("id", AnomalyType.HIGH_ERROR_RATE, metric, at, at, 0.5, expected=False, nodes=("node-2",))
     return replace(_report("asserted", judged=Judged(assertions=outcomes)), anomalies=(anomaly,))
@@ -79,7 +86,7 @@ def observed() -> TaskReport:
 
 def unasked() -> TaskReport:
     """Nobody can tell whether the service was well."""
-    return _report("no-answer", judged=Judged(unknown="'checkout answers': it could not be asked"))
+    return _report("no-answer", judged=Judged(unknown=ProbeCouldNotRun("checkout answers", "node-3", 1)))
 
 
 def forgotten() -> TaskReport:
@@ -90,8 +97,9 @@ def forgotten() -> TaskReport:
 
 def not_begun() -> TaskReport:
     """The service was not well before the first fault."""
-    reason = f"{reasons.NOT_WELL}: 'checkout answers' on node-3: found the status 503, 3 times in a row"
-    done = replace(task("not-well"), started_ms=0, final=TaskStatus.ABORTED, reason=reason)
+    errors = TooManyErrors(WrongAnswers("checkout answers", 3, 3, STATUS_503), 0.05)
+    explanation = Explanation.of(ReasonCategory.NOT_WELL, errors)
+    done = replace(task("not-well"), started_ms=0, final=TaskStatus.ABORTED, explanation=explanation)
     ended, summary = _ended(done, 30, Judged())
     own = _node("node-1", AskedFor(done, ()), ended, broke=False)
     return put_together("node-1", own, Gathered({}, {}), summary, ended)
@@ -142,13 +150,13 @@ def _report(
     *,
     broke: bool = False,
     probes: tuple[ResolvedProbe, ...] = STEADY,
-    judged: Judged = Judged(recovered_ms=1400, clients="none of 6 000 requests failed"),  # noqa: B008 - it never changes
+    judged: Judged = Judged(recovered_ms=1400, clients=ClientRequestCount(6000, 0)),  # noqa: B008 - it never changes
 ) -> TaskReport:
     done, cut = task(name, probes), 12 if broke else 30
     if broke:
-        told = "12 % of requests failed since 00:27:08 UTC, promised: at most 1 %"
-        done = replace(done, final=TaskStatus.ABORTED, reason=f"{reasons.STEADY_STATE}: 'few requests fail': {told}")
-        judged = replace(judged, clients="3 % of 4 200 requests failed", broke_in=BrokeIn(1, START_MS + 34_700, 700))
+        errors = TooManyErrors(FailedRequests("few requests fail", 1200, 144), 0.01)
+        done = replace(done, final=TaskStatus.ABORTED, explanation=Explanation.of(ReasonCategory.STEADY_STATE, errors))
+        judged = replace(judged, clients=ClientRequestCount(4200, 126), broke_in=BrokeIn(1, START_MS + 34_700, 700))
     ended_ms, summary = _ended(done, cut, judged)
     asked = AskedFor(done, _runs(done, cut))
     nodes = {node: _node(node, asked, ended_ms, broke) for node in ("node-1", "node-2", "node-3")}

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from raftchaos.errors import UsageError
 from raftchaos.model.api.report import TaskReport
 from raftchaos.model.resolved import Stage
+from raftchaos.model.statuses import ReasonCategory
 from raftchaos.report import FORMATS, charts, form_of, rendered
 from raftchaos.report.advice import advice
 from tests.support.html import HOSTILE_TEXT, ParsedHtml
@@ -27,7 +28,7 @@ def test_the_page_needs_no_host_and_allows_none() -> None:
     assert "unsafe" not in policy
     for _, attributes in page.tags:
         assert not {"src", "href", "style", "onload", "onclick"} & set(attributes), attributes
-    assert "'few requests fail': 12 % of requests failed" in page.text
+    assert "144 of 1 200 requests of 'few requests fail' failed" in page.text
     assert "Broke after0.7\N{NO-BREAK SPACE}s of failing payments" in page.text
     assert "The report lacks what node-2 has seen: it did not answer within 8 s." in page.text
 
@@ -78,7 +79,7 @@ def test_junit_has_a_case_for_the_verdict_each_probe_and_each_step() -> None:
         "failing payments": [Skipped],
     }
     assert (suite.tests, suite.failures, suite.errors, suite.skipped) == (5, 2, 0, 1)
-    assert "12 % of requests failed" in next(iter(suite)).result[0].message
+    assert "144 of 1 200 requests" in next(iter(suite)).result[0].message
 
 
 @pytest.mark.parametrize(("made", "expected"), [(reports.passed, []), (reports.unasked, [Error])])
@@ -89,15 +90,18 @@ def test_junit_is_red_unless_the_task_has_passed(made: Callable[[], TaskReport],
 
 def test_each_form_says_what_became_of_each_assertion() -> None:
     report = reports.asserted(good=True, unmet=False, unseen=None)
-    assert report.sentence == "an assertion does not hold: found for unmet"
+    good, unmet, unseen = (assertion.told for assertion in report.task.service.assertions)
+    assert report.task.reason_category is ReasonCategory.ASSERTION
+    assert report.sentence == f"an assertion does not hold: {unmet}"
+    assert "Look at the logs of the service at the times" in advice(report)[0].text
     (suite,) = JUnitXml.fromstring(rendered(report, form="junit").encode())
     found = {case.name: [type(result) for result in case.result] for case in suite if "assertions" in case.classname}
     assert found == {"good": [], "unmet": [Failure], "unseen": [Error]}
     text = rendered(report, form="markdown")
-    assert "- ✓ found for good\n- ✕ found for unmet\n- ? found for unseen\n" in text
+    assert f"- ✓ {good}\n- ✕ {unmet}\n- ? {unseen}\n" in text
     assert "| 00:26:40 UTC | node-2 | high error rate (error\\_ratio of GET /cart) | no |" in text
     page = ParsedHtml(rendered(report, form="html")).text
-    assert "✕found for unmet" in page
+    assert f"✕{unmet}" in page
     assert "high error rate (error_ratio of GET /cart)" in page
 
 

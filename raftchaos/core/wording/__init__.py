@@ -1,1 +1,0 @@
-"""Sentences for what `core.judging` has found. Nothing here decides a verdict."""

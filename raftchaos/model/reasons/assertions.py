@@ -1,0 +1,265 @@
+"""Reasons that state what was measured for an assertion, or why nothing could be measured."""
+
+from __future__ import annotations
+
+from raftchaos.model.probe_failures import ProbeFailure
+from raftchaos.model.reasons.base import BaseReason
+from raftchaos.model.reasons.observations import TooFewBaselineRequests
+
+# ---- holdsForShare
+
+
+class GoodAnswerShare(BaseReason, frozen=True):
+    """The share of good answers under faults."""
+
+    probe: str
+    total: int
+    share: float
+    required_share: float
+
+
+class NoAnswersDuringFaults(BaseReason, frozen=True):
+    """The probe had no answers under faults."""
+
+    probe: str
+
+
+# ---- recoversWithinSeconds
+
+
+class ProbeRecovered(BaseReason, frozen=True):
+    """The time from the end of the last fault until the probe held again."""
+
+    probe: str
+    after_seconds: float
+    limit_seconds: float
+
+
+class ProbeHealthyAtOnce(BaseReason, frozen=True):
+    """The probe held from its first answer after the last fault."""
+
+    probe: str
+    limit_seconds: float
+
+
+class ProbeStillFailing(BaseReason, frozen=True):
+    """The probe did not hold again after the last fault."""
+
+    probe: str
+    limit_seconds: float
+
+
+class RecoveryTimeUnknown(BaseReason, frozen=True):
+    """The probe could not tell when the service recovered."""
+
+    probe: str
+
+
+# ---- detectsWithinSeconds
+
+
+class FaultDetected(BaseReason, frozen=True):
+    """The time from the first fault until the probe raised its alarm."""
+
+    probe: str
+    after_seconds: float
+    limit_seconds: float
+
+
+class FaultNotDetected(BaseReason, frozen=True):
+    """The probe never raised its alarm."""
+
+    probe: str
+    limit_seconds: float
+
+
+class AlarmBeforeFaults(BaseReason, frozen=True):
+    """The probe had raised its alarm before the first fault."""
+
+    probe: str
+
+
+class DetectorCouldNotRun(BaseReason, frozen=True):
+    """The probe could not run while faults were active."""
+
+    probe: str
+
+
+class FaultsTooShortToDetect(BaseReason, frozen=True):
+    """The faults ended before the probe's time to detect them had passed."""
+
+    probe: str
+    active_seconds: float
+
+
+ProbeAssertionReason = (
+    GoodAnswerShare
+    | NoAnswersDuringFaults
+    | ProbeRecovered
+    | ProbeHealthyAtOnce
+    | ProbeStillFailing
+    | RecoveryTimeUnknown
+    | FaultDetected
+    | FaultNotDetected
+    | AlarmBeforeFaults
+    | DetectorCouldNotRun
+    | FaultsTooShortToDetect
+)
+"""Any result of an assertion about a probe."""
+
+
+# ---- retryAmplificationBelow and breakerOpensWithinSeconds. Rates are requests per second.
+
+
+class NoBaselineRate(BaseReason, frozen=True):
+    """The usual request rate of a proxy was unknown when the first fault began."""
+
+    shortage: TooFewBaselineRequests
+
+
+class NoRateDuringFaults(BaseReason, frozen=True):
+    """A proxy reported no request counts under faults."""
+
+    proxy: str
+
+
+class RequestsNotCountable(BaseReason, frozen=True):
+    """A proxy relays no HTTP, so it cannot count requests."""
+
+    proxy: str
+
+
+class RetryAmplification(BaseReason, frozen=True):
+    """The factor by which the request rate grew under faults."""
+
+    proxy: str
+    factor: float
+    rate_before: float
+    rate_during: float
+    limit: float
+
+
+class BaselineRateTooLow(BaseReason, frozen=True):
+    """Requests were too rare to tell an open circuit breaker from a chance pause."""
+
+    proxy: str
+    rate_before: float
+
+
+class RequestsStopped(BaseReason, frozen=True):
+    """The time from the first fault until clients stopped sending requests."""
+
+    proxy: str
+    after_seconds: int
+    limit_seconds: float
+
+
+class RequestsContinued(BaseReason, frozen=True):
+    """Clients kept sending requests while faults were active."""
+
+    proxy: str
+    rate_during: float
+    limit_seconds: float
+
+
+class FaultsTooShortForBreaker(BaseReason, frozen=True):
+    """The faults ended before the circuit breaker's time to open had passed."""
+
+    proxy: str
+    rate_during: float
+    active_seconds: float
+
+
+ProxyAssertionReason = (
+    NoBaselineRate
+    | NoRateDuringFaults
+    | RequestsNotCountable
+    | RetryAmplification
+    | BaselineRateTooLow
+    | RequestsStopped
+    | RequestsContinued
+    | FaultsTooShortForBreaker
+)
+"""Any result of an assertion about the requests that reach a proxy."""
+
+
+# ---- unexpectedAnomaliesAtMost
+
+
+class UnexplainedAnomalies(BaseReason, frozen=True):
+    """The number of anomalies that no fault explains."""
+
+    count: int
+    limit: float
+    example: ProbeFailure | None = None
+    example_node: str = ""
+
+
+class AnomaliesNotReported(BaseReason, frozen=True):
+    """A node has not reported its anomalies."""
+
+    node: str
+
+
+# ---- The ledger of a load
+
+
+class DefectiveWrites(BaseReason, frozen=True):
+    """The confirmed writes that share one defect."""
+
+    count: int
+    number_ranges: tuple[tuple[int, int], ...]
+    """The first ranges of their sequence numbers, each including both ends."""
+    first_sent_ms: int
+    """Relative to the beginning of the first fault, like `last_sent_ms`."""
+    last_sent_ms: int
+
+
+class WritesVerified(BaseReason, frozen=True):
+    """The result of comparing the confirmed writes of a load with the store."""
+
+    load: str
+    confirmed: int
+    failed: int
+    failed_but_stored: int
+    complete: bool
+    """False if some ledgers were not compared, so that the defects are lower bounds."""
+    lost: DefectiveWrites | None = None
+    doubled: DefectiveWrites | None = None
+    out_of_order: DefectiveWrites | None = None
+
+
+class LedgerNotCompared(BaseReason, frozen=True):
+    """A node never compared its ledger with the store."""
+
+    load: str
+    node: str
+
+
+class LedgerComparisonFailed(BaseReason, frozen=True):
+    """A node tried to compare its ledger with the store, and failed."""
+
+    load: str
+    node: str
+    error: str
+
+
+class LedgerLost(BaseReason, frozen=True):
+    """A node that sent writes was lost together with its ledger."""
+
+    load: str
+
+
+LedgerDoubt = LedgerNotCompared | LedgerComparisonFailed | LedgerLost
+"""Any reason why the writes of a load could not all be verified."""
+
+
+AssertionReason = (
+    ProbeAssertionReason
+    | ProxyAssertionReason
+    | UnexplainedAnomalies
+    | AnomaliesNotReported
+    | WritesVerified
+    | LedgerDoubt
+)
+"""Any result of an assertion."""

@@ -1,0 +1,79 @@
+"""The base class of reasons, and the values that reasons of all kinds use."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any, Self
+
+import msgspec
+from msgspec.structs import astuple
+
+from raftchaos.records.record import Record, to_plain
+
+
+def _code_for_class(class_name: str) -> str:
+    return class_name[0].lower() + class_name[1:]
+
+
+class NameSample(Record, frozen=True, array_like=True):
+    """The first names of a list that may be too long to store, and the length of the whole list."""
+
+    first: tuple[str, ...]
+    total: int
+
+    @classmethod
+    def of(cls, names: Sequence[str], limit: int = 2) -> Self:
+        """Return a sample with at most `limit` names."""
+        return cls(tuple(names[:limit]), len(names))
+
+
+class BaseReason(Record, frozen=True, array_like=True, tag=_code_for_class):
+    """Base class of all reasons. The fields of a subclass are its facts; one called `probe` holds a probe's name."""
+
+    @property
+    def code(self) -> str:
+        """The stable identifier of this kind of reason: its class name in camel case."""
+        return _code_for_class(type(self).__name__)
+
+    def facts(self) -> dict[str, Any]:
+        """Return the fields as JSON data. A nested reason becomes an object with its `code` and its own facts."""
+        return _fields_as_json(self)
+
+    def probe_names(self) -> tuple[str, ...]:
+        """Return the names of the probes that this reason, or a reason nested in it, is about."""
+        return tuple(dict.fromkeys(_probe_names(self)))
+
+
+class Abridged(BaseReason, frozen=True):
+    """The beginning of the sentence for a reason whose facts are too large for the replicated state."""
+
+    original_code: str
+    text: str
+    probes: tuple[str, ...] = ()
+
+
+def _fields_as_json(struct: msgspec.Struct) -> dict[str, Any]:
+    fields = zip(struct.__struct_encode_fields__, astuple(struct), strict=True)
+    return {name: _as_json(value) for name, value in fields}
+
+
+def _as_json(value: object) -> Any:
+    if isinstance(value, BaseReason):
+        return {"code": value.code, **value.facts()}
+    if isinstance(value, NameSample):
+        return _fields_as_json(value)
+    if isinstance(value, tuple):
+        return [_as_json(element) for element in value]
+    return to_plain(value)
+
+
+def _probe_names(value: object) -> Iterator[str]:
+    if isinstance(value, Abridged):
+        yield from value.probes
+    elif isinstance(value, BaseReason):
+        if probe := getattr(value, "probe", ""):
+            yield probe
+        yield from _probe_names(astuple(value))
+    elif isinstance(value, tuple):
+        for element in value:
+            yield from _probe_names(element)

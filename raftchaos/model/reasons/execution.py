@@ -1,0 +1,230 @@
+"""Reasons that state how the steps of a task went, and who or what ended it.
+
+A field called `run_reason` holds the `reason` of a run: a word such as `nodeFailed`, or the error that its node gave.
+"""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from raftchaos.model.probe_failures import ProbeFailure
+from raftchaos.model.reasons.base import BaseReason, NameSample
+from raftchaos.model.reasons.steady_state import SteadyStateReason
+
+Resource = Literal["cpuTime", "diskSpace", "files", "memory", "other"]
+"""The resource that a fault consumes."""
+StepOutcome = Literal["failed", "lost", "notRun"]
+"""The way in which a step did not succeed."""
+
+
+# ---- Failures
+
+
+class StepFailed(BaseReason, frozen=True):
+    """A step that must succeed did not."""
+
+    step: str
+    node: str
+    """Empty if no node took the run."""
+    outcome: StepOutcome
+    run_reason: str
+    may_have_happened: bool = False
+    """Whether its one-shot fault may have been injected nevertheless."""
+
+
+class FaultNotReverted(BaseReason, frozen=True):
+    """A fault could not be reverted, and may still be active."""
+
+    run: str
+    node: str
+    run_reason: str
+
+
+class ConditionNotEvaluated(BaseReason, frozen=True):
+    """Evaluating the condition of a step raised an error."""
+
+    step: str
+    error: str
+
+
+class StartHookFailed(BaseReason, frozen=True):
+    """A hook failed before the first fault."""
+
+    hook: str
+    failure: ProbeFailure
+
+
+class EndHookFailed(BaseReason, frozen=True):
+    """A hook failed after the last fault."""
+
+    hook: str
+    failure: ProbeFailure
+
+
+ExecutionFailure = StepFailed | FaultNotReverted | ConditionNotEvaluated | StartHookFailed | EndHookFailed
+"""Any failure to carry out the experiment."""
+
+
+# ---- Missing evidence
+
+
+class NoNodeMatched(BaseReason, frozen=True):
+    """The task had no target nodes."""
+
+
+class NoConditionHeld(BaseReason, frozen=True):
+    """Every step was omitted because of its condition."""
+
+
+class StepIncomplete(BaseReason, frozen=True):
+    """A step failed or was skipped on one node, and the task continued."""
+
+    step: str
+    node: str
+    failed: bool
+    run_reason: str
+
+
+class StepCutShort(BaseReason, frozen=True):
+    """A step with a one-shot fault ended before its target was back."""
+
+    step: str
+    run_reason: str
+
+
+class AmountNotReached(BaseReason, frozen=True):
+    """A fault consumed only a share of the resource that it was asked to consume."""
+
+    resource: Resource
+    share: float
+
+
+class ConnectionsUnreadable(BaseReason, frozen=True):
+    """A fault spared the connections whose protocol the proxy could not read."""
+
+    counts: dict[str, int]
+    """The number of connections, by the name of the effect counter that gives the cause."""
+
+
+class FaultFellShort(BaseReason, frozen=True):
+    """A fault did clearly less than the experiment asked for."""
+
+    fault: str
+    step: str
+    node: str
+    shortfall: AmountNotReached | ConnectionsUnreadable
+
+
+class FaultTouchedNothing(BaseReason, frozen=True):
+    """A fault was active, but affected no request, process or resource."""
+
+    fault: str
+    step: str
+    run_reason: str = ""
+
+
+MissingEvidence = NoNodeMatched | NoConditionHeld | StepIncomplete | StepCutShort | FaultFellShort | FaultTouchedNothing
+"""Any reason why an experiment did not test what it was meant to test."""
+
+
+# ---- Early ends
+
+
+class DeadlinePassed(BaseReason, frozen=True):
+    """The task did not end before its deadline."""
+
+    deadline_seconds: float
+
+
+class HealthNeverEstablished(BaseReason, frozen=True):
+    """The task was still waiting for the service to be seen healthy."""
+
+    obstacle: SteadyStateReason
+
+
+class NeverApproved(BaseReason, frozen=True):
+    """The task was still waiting for approval."""
+
+
+class RunUnfinished(BaseReason, frozen=True):
+    """The task was still waiting for a run."""
+
+    run: str
+    status: str
+    run_reason: str
+
+
+class CancelRequested(BaseReason, frozen=True):
+    """A caller cancelled the task."""
+
+    message: str = ""
+
+
+class HaltRequested(BaseReason, frozen=True):
+    """A caller halted the cluster."""
+
+    message: str = ""
+
+
+class SubmitterTokenRevoked(BaseReason, frozen=True):
+    """The token with which the task was submitted was revoked."""
+
+    submitter: str
+
+
+class ReplacedBySchedule(BaseReason, frozen=True):
+    """The schedule of the task was due again, and has the concurrency policy `Replace`."""
+
+
+class RestoredFromBackup(BaseReason, frozen=True):
+    """The cluster was restored from a backup in which the task was unfinished."""
+
+
+EarlyEnd = (
+    DeadlinePassed
+    | HealthNeverEstablished
+    | NeverApproved
+    | RunUnfinished
+    | CancelRequested
+    | HaltRequested
+    | SubmitterTokenRevoked
+    | ReplacedBySchedule
+    | RestoredFromBackup
+)
+"""Any reason for ending a task early that is not about its service or its faults."""
+
+
+# ---- Context
+
+
+class RolloutPosition(BaseReason, frozen=True):
+    """The stage that a rollout had reached."""
+
+    stage: int
+    stages: int
+    nodes: int
+
+
+class ContinuedWithoutNodes(BaseReason, frozen=True):
+    """Nodes were lost in steps that have `continueOnFailure`."""
+
+    nodes: NameSample
+
+
+class BreakingPoint(BaseReason, frozen=True):
+    """The result of a step that searches for the strength at which a fault breaks the service."""
+
+    step: str
+    parameter: str
+    survives: float | None = None
+    """The highest value that the service survived."""
+    breaks: float | None = None
+    """The lowest value that broke it."""
+    unclear: float | None = None
+    """A value with an unclear result, at which the search ended."""
+
+
+ExecutionReason = (
+    ExecutionFailure | MissingEvidence | EarlyEnd | RolloutPosition | ContinuedWithoutNodes | BreakingPoint
+)
+"""Any reason about the execution of a task."""

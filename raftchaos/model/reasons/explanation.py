@@ -1,0 +1,28 @@
+"""The explanation of how a task ended: a category and a list of reasons."""
+
+from __future__ import annotations
+
+from typing import Self
+
+from raftchaos.model.reasons.search import ExperimentReason, SearchReason
+from raftchaos.model.statuses import ReasonCategory
+from raftchaos.records.record import Record
+
+AnyReason = ExperimentReason | SearchReason
+"""Any reason that an explanation can contain."""
+
+
+class Explanation(Record, frozen=True, array_like=True):
+    """The reasons for the verdict of a task, or for ending it early. The main reason comes first."""
+
+    category: ReasonCategory | None = None
+    reasons: tuple[AnyReason, ...] = ()
+
+    @classmethod
+    def of(cls, category: ReasonCategory | None, *reasons: AnyReason | None) -> Self:
+        """Return an explanation with those of the reasons that are not None."""
+        return cls(category, tuple(reason for reason in reasons if reason is not None))
+
+    def extended(self, *reasons: AnyReason | None) -> Self:
+        """Return a copy with more reasons at its end, ignoring those that are None."""
+        return self.of(self.category, *self.reasons, *reasons)

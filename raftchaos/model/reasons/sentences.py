@@ -1,0 +1,711 @@
+"""Turn reasons into English. This module decides nothing, and no other module words a reason.
+
+Each function returns a clause without a capital letter or a full stop, so that callers can join clauses. The state
+machine calls them for its events, so they must not raise for any value that the types allow.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import Final, assert_never
+
+from raftchaos.model.described import untouchable
+from raftchaos.model.explained import CATEGORY_HEADINGS, explained
+from raftchaos.model.probe_failure_messages import describe_failure
+from raftchaos.model.proxy_faults import PROXY_FAULTS, declared
+from raftchaos.model.reasons import assertions, execution, observations, search, steady_state
+from raftchaos.model.reasons.base import Abridged, NameSample
+from raftchaos.model.reasons.explanation import AnyReason, Explanation
+from raftchaos.model.statuses import (
+    NODE_DRAINED,
+    NODE_REMOVED,
+    NOT_REQUESTED,
+    InterruptReason,
+    ReasonCategory,
+)
+from raftchaos.model.weak_spots import NOWHERE, Doubt, Passing
+
+_SHORTEST_MENTIONED_MS: Final = 1000
+"""Shorter outages are left out of summaries."""
+_CONTROL_CHARACTERS: Final = dict.fromkeys([*range(32), *range(127, 160)], "?")
+
+_ABSENCES: Final[dict[str, str]] = {
+    InterruptReason.RESTART: "the peer on {} was restarted",
+    InterruptReason.NODE_FAILED: "the cluster lost {}",
+    InterruptReason.LEASE: "{} lost its contact to the cluster",
+    NODE_DRAINED: "{} was drained",
+    NODE_REMOVED: "{} was removed",
+    NOT_REQUESTED: "{} did not begin its part in time",
+}
+_PULSE_WINDOWS: Final = {
+    None: "",
+    steady_state.PulseWindow.BETWEEN_PULSES: "and between the pulses, ",
+    steady_state.PulseWindow.WITHIN_PULSES: "in the pulses of one of them, ",
+}
+_STEP_OUTCOMES: Final = {"failed": "failed", "lost": "was lost", "notRun": "not run"}
+_RESOURCES: Final = {
+    "cpuTime": "CPU time",
+    "diskSpace": "disk space",
+    "files": "files",
+    "memory": "memory",
+    "other": "amount",
+}
+_HEADER_PROBLEMS: Final = {
+    Passing.DROPPED: "the header {header} does not arrive at {proxies}: let services pass it on, or use `everybody`",
+    Passing.REWRITTEN: "the header {header} is rewritten on the way to {proxies}: let services pass it on unchanged",
+    Passing.SOMETIMES: "only some requests bring the header {header} to {proxies}: look at retries and thread pools",
+    Passing.NOT_HTTP: "no HTTP is spoken at {proxies}: use `everybody`",
+    Passing.UNUSED: "no request used {proxies}: send some that do, or shorten `proxies`",
+}
+_DOUBTS: Final = {
+    Doubt.NO_EFFECT: "a fault left most requests as they were: choose one that fits its proxy, or give it `proxies`",
+    Doubt.ERROR_TEXT: "responses look like errors, by their text, status or redirect: name their text in `errorTexts`",
+    Doubt.FAILS_SOMETIMES: "requests fail too often to hold, too seldom for a weak spot: try that with `steps`",
+    Doubt.RARE: "too few requests used them: send more, or raise `customersPercent`",
+}
+
+
+def describe_explanation(explanation: Explanation, *, plain: bool = False) -> str:
+    """Return all reasons of an explanation in one line, after its category. See `describe` for `plain`."""
+    return _categorized(explanation.category, explanation.reasons, plain)
+
+
+def describe(reason: AnyReason | None, *, plain: bool = False) -> str:
+    """Return the clause for a reason, or an empty string for None.
+
+    Args:
+        reason: The reason to describe.
+        plain: Whether to spell out keywords such as `nodeFailed`. Logs and the API's `reason` field keep them.
+    """
+    if reason is None:
+        return ""
+    if isinstance(reason, steady_state.SteadyStateReason):
+        return _steady_state(reason, plain)
+    if isinstance(reason, assertions.AssertionReason):
+        return _assertion(reason)
+    if isinstance(reason, execution.ExecutionReason):
+        return _execution(reason, plain)
+    if isinstance(reason, search.SearchObstacle):
+        return _search_obstacle(reason, plain)
+    if isinstance(reason, search.SearchGap):
+        return _search_gap(reason, plain)
+    return _search_result(reason, plain)
+
+
+def _categorized(category: ReasonCategory | None, reasons: Iterable[AnyReason], plain: bool) -> str:
+    heading = CATEGORY_HEADINGS[category] if plain and category else category
+    return ": ".join(filter(None, (heading, _clauses(reasons, plain))))
+
+
+def _clauses(reasons: Iterable[AnyReason], plain: bool) -> str:
+    return "; ".join(describe(reason, plain=plain) for reason in reasons)
+
+
+# ---- Observations
+
+
+def _observation(reason: observations.Observation) -> str:  # noqa: C901 - one flat case for each reason
+    match reason:
+        case observations.TooManyErrors(observations.LowThroughput() as errors):
+            return f"{_errors(errors)}, promised: more than {_number(errors.promised_per_second)}"
+        case observations.TooManyErrors(errors, allowed_share, too_close_to_tell):
+            caveat = ", too close to tell" if too_close_to_tell else ""
+            return f"{_errors(errors)}, the limit is {_percent(allowed_share)}{caveat}"
+        case observations.OutageTooLong(errors, duration_ms):
+            counts = _errors(errors, name_probe=False)
+            return f"{_quoted(errors.probe)} had no good answer for {_seconds(duration_ms)}: {counts}"
+        case observations.OutageMaybeTooLong(probe, at_least_ms, at_most_ms, limit_ms):
+            duration = f"{_seconds(at_least_ms)} to {_seconds(at_most_ms)}"
+            return f"{_quoted(probe)} had no good answer for {duration}, the limit is {limit_ms / 1000:g} s"
+        case observations.NoAnswerInTime(probe):
+            return f"{_quoted(probe)} had no answer in time"
+        case observations.NoGoodAnswer(errors):
+            return f"{_errors(errors)}; a longer step would show whether that lasts"
+        case observations.SeenTooBriefly(probe, healthy_ms, total_ms):
+            return f"{_quoted(probe)} was seen to be healthy for only {_seconds(healthy_ms)} of {_seconds(total_ms)}"
+        case observations.AnswersMissing(probe, gap_ms):
+            if reason.errors is None:
+                return f"the answers of {_quoted(probe)} are missing for {_seconds(gap_ms)}"
+            return f"{_errors(reason.errors)}, and others are missing for {_seconds(gap_ms)}"
+        case observations.TooFewGoodAnswers(probe, count):
+            answers = f"only {_count(count, 'good answer')}" if count else "no good answer"
+            return f"{_quoted(probe)} has had {answers} in a row so far"
+        case observations.NotProbedYet(probe):
+            return f"{_quoted(probe)} has not been asked yet"
+        case observations.RequestsHanging(probe, seconds):
+            return f"no request to {_quoted(probe)} was answered for {seconds} s"
+        case observations.LatestRequestsFailed(probe):
+            return f"the last requests to {_quoted(probe)} went wrong"
+        case observations.NoNodeCanProbe(probe):
+            return f"{_quoted(probe)}: no active node can ask it"
+        case observations.ProbeCouldNotRun(probe, node, attempts, last_failure):
+            repeats = f", {attempts} times in a row" if attempts > 1 else ""
+            cause = describe_failure(last_failure) if last_failure else "it could not be asked"
+            return f"{_quoted(probe)} on {node}: {cause}{repeats}"
+        case observations.ProbeNotReported():
+            return f"{_quoted(reason.probe)}: {reason.node} has not reported it for {reason.seconds:.0f} s"
+        case observations.NoTrafficToObserve():
+            source = "was sent" if reason.from_load else "came through the proxies"
+            return f"{_quoted(reason.probe)}: no request {source} for {reason.seconds:.0f} s"
+        case observations.TooFewBaselineRequests():
+            expected = f"expected at least {reason.required_requests} in {reason.required_seconds} s"
+            return f"{reason.requests or 'no'} requests reached {reason.proxy} in {reason.seconds} s, {expected}"
+        case observations.NoWriteConfirmed(load, node, error):
+            detail = f"on {node}: {error}" if node else "yet"
+            return f"no write of {_quoted(load)} is confirmed {detail}"
+        case _:
+            assert_never(reason)
+
+
+def _errors(errors: observations.ErrorCount, *, name_probe: bool = True) -> str:
+    of_probe = f" of {_quoted(errors.probe)}" if name_probe else ""
+    match errors:
+        case observations.WrongAnswers(_, total, wrong, last_failure):
+            example = f" ({describe_failure(last_failure)})" if last_failure else ""
+            return f"{wrong:.0f} of {_grouped(total)} answers{of_probe} were wrong{example}"
+        case observations.FailedRequests(_, total, failed):
+            if not failed:
+                return f"the requests{of_probe} were not answered"
+            return f"{_grouped(failed)} of {_grouped(total)} requests{of_probe} failed"
+        case observations.SlowRequests(_, total, slow, limit_ms):
+            return f"{_grouped(slow)} of {_grouped(total)} requests{of_probe} took longer than {_number(limit_ms)} ms"
+        case observations.LowThroughput(_, per_second):
+            return f"{_number(per_second)} requests{of_probe} succeeded a second"
+        case _:
+            assert_never(errors)
+
+
+# ---- Steady state
+
+
+def _steady_state(reason: steady_state.SteadyStateReason, plain: bool) -> str:
+    if isinstance(reason, observations.Observation):
+        return _observation(reason)
+    if isinstance(reason, steady_state.Interference):
+        return _interference(reason)
+    if isinstance(reason, steady_state.FaultSummary):
+        return f"{_exposure(reason.exposure)}, {_fault_summary(reason)}"
+    if isinstance(reason, steady_state.RecoveryFinding):
+        return _recovery(reason)
+    if isinstance(reason, steady_state.ClientSummary):
+        return _clients(reason)
+    match reason:
+        case steady_state.DuringFaults(exposures, observation, window):
+            faults = " and ".join(_exposure(exposure) for exposure in exposures)
+            return f"{faults}, {_PULSE_WINDOWS[window]}{describe(observation)}"
+        case steady_state.StepNeverActive(step, run_reason):
+            return f"the step {_quoted(step)} did not take place: {_run_reason(run_reason, plain)}"
+        case steady_state.FaultsStillActive():
+            return "its faults are active"
+        case steady_state.Confounded(finding, interference):
+            return _clauses((finding, interference), plain)
+        case Abridged():
+            return reason.text
+        case _:
+            assert_never(reason)
+
+
+def _exposure(exposure: steady_state.Exposure) -> str:
+    duration = "" if exposure.duration_ms is None else f" for {_seconds(exposure.duration_ms)}"
+    match exposure:
+        case steady_state.ProxyFaultExposure(fault, proxies):
+            return _proxy_fault(fault, proxies) + duration
+        case steady_state.NodeFaultExposure(faults, nodes):
+            return f"under {_names(faults)} on {_names(nodes)}{duration}"
+        case steady_state.SearchExposure():
+            return f"after searching{duration}"
+        case steady_state.MultiStepExposure(steps):
+            return f"under {steps} faults{duration}"
+        case _:
+            assert_never(exposure)
+
+
+def _proxy_fault(fault: str, proxies: NameSample) -> str:
+    """Put the names of the proxies into the phrase that the fault type declares, such as "while it was slowed"."""
+    names = _names(proxies)
+    if fault not in PROXY_FAULTS:
+        return f"under {fault} on {names}"
+    phrase = f"{declared(fault).deed} "
+    if proxies.total > 1:
+        phrase = phrase.replace(" it was ", " it were ")
+    phrase = phrase.replace(" it ", f" {names} ")
+    return re.sub(r" its (\w+) ", lambda noun: f" the {noun[1]} of {names} ", phrase).strip()
+
+
+def _interference(reason: steady_state.Interference) -> str:
+    match reason:
+        case steady_state.NodeAbsent(node, run_reason, after_ms):
+            return _ABSENCES.get(run_reason, "{} was absent").format(node) + _after_fault_began(after_ms)
+        case steady_state.NodeUnhealthy(node, problem, after_ms):
+            return f"{node} was not healthy ({problem}){_after_fault_began(after_ms)}"
+        case steady_state.KubeletProbesHit(not_ready_ms, restarts):
+            effects = []
+            if not_ready_ms >= _SHORTEST_MENTIONED_MS:
+                effects.append(f"pods were not ready for {not_ready_ms / 1000:.0f} s")
+            if restarts:
+                effects.append(f"containers started again {_count(restarts, 'time')}")
+            cause = "the fault hit the kubelet's probes as well, which cannot be distinguished over TLS"
+            return f"{', and '.join(effects)}: {cause}"
+        case steady_state.OtherTasksActive(tasks):
+            quoted_tasks = NameSample(tuple(map(_quoted, tasks.first)), tasks.total)
+            return f"faults of {_names(quoted_tasks)} were active then, or just before"
+        case _:
+            assert_never(reason)
+
+
+def _after_fault_began(after_ms: int | None) -> str:
+    return "" if after_ms is None else f" {after_ms / 1000:.0f} s after the fault began"
+
+
+def _fault_summary(reason: steady_state.FaultSummary) -> str:
+    if isinstance(reason, steady_state.NoProbeRanDuringFaults):
+        return "no probe was asked"
+    if isinstance(reason, steady_state.NotCheckedDuringFaults):
+        return "nothing was promised"
+    wrong = _grouped(reason.wrong) if reason.wrong else "none"
+    noun = "requests" if reason.is_traffic else "answers"
+    verb = "was" if reason.wrong == 1 else "were"
+    text = f"{wrong} of {_grouped(reason.total)} {noun} of {_quoted(reason.probe)} {verb} wrong"
+    if reason.longest_outage_ms >= _SHORTEST_MENTIONED_MS:
+        text += f"; the longest outage lasted {_seconds(reason.longest_outage_ms)}"
+        if reason.longest_outage_ms <= 1000 * reason.tolerated_outage_seconds:
+            text += f", and {reason.tolerated_outage_seconds:g} s are tolerated"
+    return text
+
+
+def _recovery(reason: steady_state.RecoveryFinding) -> str:
+    match reason:
+        case steady_state.NotRecovered(limit_seconds, observation):
+            return f"it had not recovered {limit_seconds:g} s after the last fault: {_observation(observation)}"
+        case steady_state.RecoveryUnknown(limit_seconds, observation):
+            return f"{limit_seconds:g} s after the last fault: {_observation(observation)}"
+        case steady_state.RecoveredLate(after_ms, limit_seconds):
+            return f"it recovered only {after_ms / 1000:.1f} s after the last fault, expected {limit_seconds:g} s"
+        case steady_state.FirstSeenHealthyLate(after_ms, limit_seconds):
+            return f"first seen healthy only {after_ms / 1000:.1f} s after the last fault, expected {limit_seconds:g} s"
+        case steady_state.AfterOneShotFault(step, observation, overlaps_later_step):
+            caveat = "; or it was recovering from a step that ended later" if overlaps_later_step else ""
+            return f"after the step {_quoted(step)}, {_observation(observation)}{caveat}"
+        case steady_state.TargetNotBack(step, observation):
+            return (
+                f"the step {_quoted(step)} ended before its target was back; until the last error, "
+                f"{_observation(observation)}; give the step a longer durationSeconds"
+            )
+        case steady_state.PeriodicOutage(probe, period_ms):
+            return (
+                f"{_quoted(probe)} finds an outage about every {_seconds(period_ms)}, also without faults; to see "
+                "whether they began with the faults, give the first step a longer delayBeforeSeconds"
+            )
+        case steady_state.ErrorsOutsideFaults(probe, total, wrong, longest_outage_ms):
+            text = (
+                f"from the first fault to the end {_quoted(probe)} found {_grouped(wrong)} of {_grouped(total)} wrong"
+            )
+            if longest_outage_ms >= _SHORTEST_MENTIONED_MS:
+                text += f", and its longest outage lasted {_seconds(longest_outage_ms)}"
+            return text
+        case _:
+            assert_never(reason)
+
+
+def _clients(reason: steady_state.ClientSummary) -> str:
+    match reason:
+        case steady_state.ClientsUnanswered(seconds, total_seconds):
+            return f"in {seconds} of {total_seconds} s no request was answered"
+        case steady_state.ClientsAllFailed(seconds, total_seconds):
+            return f"in {seconds} of {total_seconds} s every request failed"
+        case steady_state.ClientRequestCount(total=0):
+            return "no request came"
+        case steady_state.ClientRequestCount(total=1, failed=0):
+            return "the only request did not fail"
+        case steady_state.ClientRequestCount(total, failed):
+            share = _percent(failed / total) if failed else "none"
+            return f"{share} of {_grouped(total)} requests failed"
+        case _:
+            assert_never(reason)
+
+
+# ---- Assertions
+
+
+def _assertion(reason: assertions.AssertionReason) -> str:
+    if isinstance(reason, assertions.ProbeAssertionReason):
+        return _probe_assertion(reason)
+    if isinstance(reason, assertions.ProxyAssertionReason):
+        return _proxy_assertion(reason)
+    if isinstance(reason, assertions.LedgerDoubt):
+        question = f"whether the confirmed writes of {_quoted(reason.load)} are there"
+        return f"nobody can tell {question}: {_ledger_doubt(reason)}"
+    match reason:
+        case assertions.UnexplainedAnomalies(count, limit, example, example_node):
+            text = f"{count or 'no'} {'anomaly' if count <= 1 else 'anomalies'} that no fault explains"
+            if example:
+                text += f": {describe_failure(example)} on {example_node}"
+            if count > limit:
+                text += f"; expected at most {limit:g}"
+            return text
+        case assertions.AnomaliesNotReported(node):
+            return f"{node} has not said which anomalies it found"
+        case assertions.WritesVerified():
+            return _verified_writes(reason)
+        case _:
+            assert_never(reason)
+
+
+def _probe_assertion(reason: assertions.ProbeAssertionReason) -> str:
+    probe = _quoted(reason.probe)
+    match reason:
+        case assertions.GoodAnswerShare(_, total, share, required_share):
+            expected = f"expected at least {100 * required_share:.4g} %"
+            return f"{probe} held for {100 * share:.4g} % of {total} answers under faults, {expected}"
+        case assertions.NoAnswersDuringFaults():
+            return f"{probe} saw nothing under faults"
+        case assertions.ProbeRecovered(_, after_seconds, limit_seconds):
+            return f"{probe} held {after_seconds:.1f} s after the last fault, {_within(limit_seconds)}"
+        case assertions.ProbeHealthyAtOnce(_, limit_seconds):
+            return f"{probe} held from its first answer after the last fault on, {_within(limit_seconds)}"
+        case assertions.ProbeStillFailing(_, limit_seconds):
+            return f"{probe} does not hold again after the last fault, {_within(limit_seconds)}"
+        case assertions.RecoveryTimeUnknown():
+            return f"it is unknown when {probe} held again after the last fault"
+        case assertions.FaultDetected(_, after_seconds, limit_seconds):
+            only = "only " if after_seconds > limit_seconds else ""
+            return f"{probe} detected the first fault {only}after {after_seconds:.1f} s, {_within(limit_seconds)}"
+        case assertions.FaultNotDetected(_, limit_seconds):
+            return f"{probe} did not detect the faults, {_within(limit_seconds)}"
+        case assertions.AlarmBeforeFaults():
+            return f"{probe} was not as expected before the first fault already"
+        case assertions.DetectorCouldNotRun():
+            return f"{probe} could not be asked while faults were active"
+        case assertions.FaultsTooShortToDetect(_, active_seconds):
+            return f"{probe} did not detect the faults, but they were active for only {active_seconds:.0f} s"
+        case _:
+            assert_never(reason)
+
+
+def _proxy_assertion(reason: assertions.ProxyAssertionReason) -> str:
+    match reason:
+        case assertions.NoBaselineRate(shortage):
+            return f"{_observation(shortage)} before the first fault"
+        case assertions.NoRateDuringFaults(proxy):
+            return f"no data of what reached {proxy} under faults: it was gone, or refused connections"
+        case assertions.RequestsNotCountable(proxy):
+            return f"{proxy} relays no HTTP, so its requests cannot be counted"
+        case assertions.RetryAmplification(proxy, factor, rate_before, rate_during, limit):
+            return (
+                f"{factor:.2g} times as many requests reached {proxy} while faults were active as before "
+                f"({rate_during:.3g} a second, {rate_before:.3g} before), expected less than {limit:g} times"
+            )
+        case assertions.BaselineRateTooLow(proxy, rate_before):
+            return f"only {rate_before:.2g} requests a second reached {proxy} before the first fault: too few"
+        case assertions.RequestsStopped(proxy, after_seconds, limit_seconds):
+            delay = f"only {after_seconds} s" if after_seconds > limit_seconds else f"{after_seconds} s"
+            return f"requests to {proxy} stopped {delay} after the first fault, {_within(limit_seconds)}"
+        case assertions.RequestsContinued(proxy, rate_during, limit_seconds):
+            return f"{_did_not_stop(proxy, rate_during)} while faults were active, {_within(limit_seconds)}"
+        case assertions.FaultsTooShortForBreaker(proxy, rate_during, active_seconds):
+            return f"{_did_not_stop(proxy, rate_during)}, but faults were active for only {active_seconds:.0f} s"
+        case _:
+            assert_never(reason)
+
+
+def _within(limit_seconds: float) -> str:
+    return f"expected within {limit_seconds:g} s"
+
+
+def _did_not_stop(proxy: str, rate: float) -> str:
+    return f"requests to {proxy} did not stop ({rate:.2g} a second)"
+
+
+def _ledger_doubt(reason: assertions.LedgerDoubt) -> str:
+    match reason:
+        case assertions.LedgerNotCompared(_, node):
+            return f"the book of {node} was not compared: the task ended before, or the book was lost"
+        case assertions.LedgerComparisonFailed(_, node, error):
+            return f"{error} ({node})"
+        case assertions.LedgerLost():
+            return "a node that sent them was lost with its book"
+        case _:
+            assert_never(reason)
+
+
+def _verified_writes(reason: assertions.WritesVerified) -> str:
+    confirmed = f"{reason.confirmed} confirmed writes of {_quoted(reason.load)}"
+    by_defect = {"lost": reason.lost, "doubled": reason.doubled, "out of order": reason.out_of_order}
+    defects = ", ".join(_defective_writes(defect, writes) for defect, writes in by_defect.items() if writes)
+    if defects:
+        text = f"of {confirmed}, {'' if reason.complete else 'at least '}{defects}"
+    else:
+        text = f"all {confirmed} are there"
+    if reason.failed:
+        text += f"; of {reason.failed} that failed, {reason.failed_but_stored or 'none'} written all the same"
+    return text
+
+
+def _defective_writes(defect: str, writes: assertions.DefectiveWrites) -> str:
+    """Return a phrase such as `4 lost (#7-9, #12 at +0.3 to +1.2 s)`."""
+    numbers = [f"#{first}" if first == last else f"#{first}-{last}" for first, last in writes.number_ranges]
+    if sum(last + 1 - first for first, last in writes.number_ranges) < writes.count:
+        numbers.append("…")
+    times = dict.fromkeys(f"{sent_ms / 1000:+.1f}" for sent_ms in (writes.first_sent_ms, writes.last_sent_ms))
+    return f"{writes.count} {defect} ({', '.join(numbers)} at {' to '.join(times)} s)"
+
+
+# ---- Execution
+
+
+def _execution(reason: execution.ExecutionReason, plain: bool) -> str:
+    if isinstance(reason, execution.ExecutionFailure):
+        return _execution_failure(reason, plain)
+    if isinstance(reason, execution.MissingEvidence):
+        return _missing_evidence(reason, plain)
+    if isinstance(reason, execution.EarlyEnd):
+        return _early_end(reason)
+    match reason:
+        case execution.RolloutPosition(stage, stages, nodes):
+            return f"in stage {stage} of {stages} ({_count(nodes, 'node')})"
+        case execution.ContinuedWithoutNodes():
+            return f"it went on without {_names(reason.nodes)} (continueOnFailure)"
+        case execution.BreakingPoint():
+            return f"{reason.step}: {_breaking_point(reason)}"
+        case _:
+            assert_never(reason)
+
+
+def _execution_failure(reason: execution.ExecutionFailure, plain: bool) -> str:
+    match reason:
+        case execution.StepFailed(step, node, outcome, run_reason, may_have_happened):
+            location = f" on {node}" if node else ""
+            caveat = " (it may have happened, and is not repeated)" if may_have_happened else ""
+            cause = _run_reason(run_reason, plain)
+            return f"the step {_quoted(step)} {_STEP_OUTCOMES[outcome]}{location}: {cause}{caveat}"
+        case execution.FaultNotReverted(run, node, run_reason):
+            return f"the fault of {run} on {node} could not be reverted: {_run_reason(run_reason, plain)}"
+        case execution.ConditionNotEvaluated(step, error):
+            return f"it is unknown whether the step {_quoted(step)} should run: {error}"
+        case execution.StartHookFailed(hook, failure):
+            return f"{_quoted(hook)} failed, so no fault was injected: {describe_failure(failure)}"
+        case execution.EndHookFailed(hook, failure):
+            return f"the last hook {_quoted(hook)} failed: {describe_failure(failure)}"
+        case _:
+            assert_never(reason)
+
+
+def _missing_evidence(reason: execution.MissingEvidence, plain: bool) -> str:
+    match reason:
+        case execution.NoNodeMatched():
+            return "no node matched"
+        case execution.NoConditionHeld():
+            return "no step took place, since no condition held"
+        case execution.StepIncomplete(step, node, failed, run_reason):
+            outcome = "failed" if failed else "did not take place"
+            return f"the step {_quoted(step)} {outcome} on {node}: {_run_reason(run_reason, plain)}"
+        case execution.StepCutShort(step, run_reason):
+            return f"the step {_quoted(step)} was cut short: {_run_reason(run_reason, plain)}"
+        case execution.FaultFellShort(fault, step, node, shortfall):
+            return f"{fault} of the step {_quoted(step)} {_shortfall(shortfall)} on {node}"
+        case execution.FaultTouchedNothing(fault, step, run_reason):
+            cause = f": {_run_reason(run_reason, plain)}" if run_reason else ""
+            return f"{fault} of the step {_quoted(step)} touched nothing{cause}"
+        case _:
+            assert_never(reason)
+
+
+def _shortfall(shortfall: execution.AmountNotReached | execution.ConnectionsUnreadable) -> str:
+    if isinstance(shortfall, execution.ConnectionsUnreadable):
+        return untouchable(shortfall.counts)
+    return f"reached {_percent(shortfall.share)} of the promised {_RESOURCES[shortfall.resource]}"
+
+
+def _early_end(reason: execution.EarlyEnd) -> str:
+    match reason:
+        case execution.DeadlinePassed(deadline_seconds):
+            return f"it did not end within {deadline_seconds:g} s"
+        case execution.HealthNeverEstablished(obstacle):
+            return f"it did not begin because it is not known yet whether the service is healthy ({describe(obstacle)})"
+        case execution.NeverApproved():
+            return "it was not approved"
+        case execution.RunUnfinished(run, status, run_reason):
+            return f"{run} was {status} ({run_reason})" if run_reason else f"{run} was {status}"
+        case execution.CancelRequested(message):
+            return message or "cancelled"
+        case execution.HaltRequested(message):
+            return f"halted: {message}" if message else "halted"
+        case execution.SubmitterTokenRevoked(submitter):
+            return f"the token of {submitter}, who submitted it, was revoked"
+        case execution.ReplacedBySchedule():
+            return "replaced"
+        case execution.RestoredFromBackup():
+            return "halted: the cluster was restored from a backup"
+        case _:
+            assert_never(reason)
+
+
+def _breaking_point(reason: execution.BreakingPoint) -> str:
+    survives = "" if reason.survives is None else f"survives {reason.parameter} up to {reason.survives:g}"
+    if reason.unclear is not None:
+        return f"{survives or 'nothing is known'}; at {reason.unclear:g} the result is unclear"
+    if reason.breaks is None:
+        return survives or "was not tried"
+    if reason.survives is None:
+        return f"breaks at {reason.parameter} {reason.breaks:g} already"
+    return f"survives {reason.parameter} {reason.survives:g}, breaks at {reason.breaks:g}"
+
+
+def _run_reason(run_reason: str, plain: bool) -> str:
+    if not run_reason:
+        return "unknown reason"
+    return explained(run_reason) if plain else run_reason
+
+
+# ---- Search for weak spots
+
+
+def _search_result(reason: search.SearchResult, plain: bool) -> str:  # noqa: C901 - one flat case for each reason
+    match reason:
+        case search.WeakSpotsFound(count, seconds, smallest):
+            separator = ", such as" if count > 1 else ":"
+            return f"{_count(count, 'weak spot')} in {_duration(seconds)}{separator} {' + '.join(smallest)}"
+        case search.MoreWeakSpotsPossible(gaps):
+            return f"there may be more, as {_clauses(gaps, plain)}"
+        case search.NoWeakSpotFound(gaps=gaps):
+            return f"{_no_weak_spot(reason)}, but {_clauses(gaps, plain)}" if gaps else _no_weak_spot(reason)
+        case search.AllSetsHeld():
+            text = f"{_no_weak_spot(reason)}: {_grouped(reason.held)} of {_sets(reason.total, reason.unit)} held"
+            if reason.unreached_faults:
+                text += f", {_grouped(reason.unreached_faults)} not reached without another fault"
+            if reason.unused_combinations:
+                text += f", {_grouped(reason.unused_combinations)} never used by one request"
+            return text
+        case search.SearchCost(requests, failed):
+            return f"of {_count(requests, 'request')} that took part, {_grouped(failed) if failed else 'none'} failed"
+        case search.EndpointsLeftOut(endpoints):
+            return f"too rare or too faulty to be searched: {', '.join(endpoints)}"
+        case search.NotTriedTogether(faults):
+            return f"not tried together: {_names(faults)}"
+        case search.TrafficSurveyed(requests, seconds):
+            return f"looked at {_count(requests, 'request')} in {_duration(seconds)}, without any fault"
+        case search.EntryAbsent(proxy):
+            return f"the proxy {proxy} did not take part"
+        case search.EntryIdle(proxy):
+            return f"no request came to the proxy {proxy}: let customers connect to it, or add `load`"
+        case search.SearchCrashed():
+            return "a defect of raftchaos has ended the search: see the log of the leader"
+        case search.SearchEndedEarly(category, reasons):
+            return _categorized(category, reasons, plain)
+        case search.BystandersSuffered(category, reasons, global_fault, global_fault_ended):
+            text = "those who had drawn no fault suffered"
+            if global_fault:
+                text += f" {'after' if global_fault_ended else 'while'} everybody had {global_fault}"
+            return f"{text}: {_categorized(category, reasons, plain)}"
+        case _:
+            assert_never(reason)
+
+
+def _no_weak_spot(reason: search.NoWeakSpotFound | search.AllSetsHeld) -> str:
+    return f"no {'new ' if reason.has_known_weak_spots else ''}weak spot in {_duration(reason.seconds)}"
+
+
+def _search_gap(reason: search.SearchGap, plain: bool) -> str:
+    match reason:
+        case search.ProxiesNotReached(proxies, passing, header, entry, arrives_nowhere):
+            template = _HEADER_PROBLEMS.get(passing, "the header {header} does not work at {proxies}")
+            if arrives_nowhere and passing is Passing.DROPPED:
+                template = ": ".join(NOWHERE)
+            return template.format(header=header, entry=entry, proxies=_names(proxies))
+        case search.SetsUndecided(count, total, unit, example, obstacle):
+            if unit == "sets":
+                predicate = "undecided, such as"
+            else:
+                predicate = "are undecided, such as" if count > 1 else "is undecided,"
+            cause = describe(obstacle, plain=plain)
+            return f"{_grouped(count)} of {_sets(total, unit)} {predicate} {' + '.join(example)}: {cause}"
+        case search.SearchUnfinished():
+            return f"it was not finished: {_search_obstacle(reason.obstacle, plain)}"
+        case search.NoFaultReachedRequests():
+            return "no fault has reached a request: send some that need these proxies"
+        case search.RareEndpointsDominate(share, examples):
+            such_as = f", such as {', '.join(examples)}" if examples else ""
+            return (
+                f"{share * 100:.0f} % of the requests went to endpoints too rare to be searched{such_as}: "
+                "send more of each with `load`, or raise `customersPercent`"
+            )
+        case search.CandidatesTouchedNothing(faults):
+            return (
+                f"{_names(faults)} touched nothing: send requests that use each proxy, and name those that do not "
+                "speak HTTP/1.1 in `everybody`"
+            )
+        case _:
+            assert_never(reason)
+
+
+def _search_obstacle(reason: search.SearchObstacle, plain: bool) -> str:
+    match reason:
+        case search.EntryLost(node, run_reason):
+            return f"no node with the entry is left, the last loss was {node}: {_run_reason(run_reason, plain)}"
+        case search.ProxyLeftSearch(proxy):
+            return f"no node with the proxy {proxy} took part until the end: run it again"
+        case search.FindingsFull():
+            return "the log has no room for more weak spots: mend these, or list them in `known`"
+        case search.FailureBudgetSpent(failed_requests):
+            if failed_requests is None:
+                return "no more requests may fail: raise `failedRequestsAtMost`"
+            return f"{_count(failed_requests, 'request')} failed, and no more may: raise `failedRequestsAtMost`"
+        case search.SearchOutOfTime(missing_seconds, samples_customers):
+            amount = f" by about {_duration(missing_seconds)}" if missing_seconds else ""
+            alternative = ", or `customersPercent`" if samples_customers else ""
+            return f"the deadline came first: raise `deadlineSeconds`{amount}{alternative}"
+        case search.SetInDoubt(doubt):
+            return _DOUBTS.get(doubt, _DOUBTS[Doubt.RARE])
+        case search.SetRunEnded(run_reason):
+            return _run_reason(run_reason, plain)
+        case search.BrokenSetHadIdleFault():
+            return "the service broke, and one of these faults had touched nothing"
+        case _:
+            assert_never(reason)
+
+
+def _sets(total: int, unit: search.SetUnit) -> str:
+    if unit == "faultsAndPairs":
+        return f"{_grouped(total)} faults and pairs"
+    return _count(total, "set" if unit == "sets" else "fault")
+
+
+# ---- Names and numbers
+
+
+def _quoted(name: str) -> str:
+    """Quote a name. Unlike `repr`, this gives the same result in every version of Python."""
+    return f"'{name.translate(_CONTROL_CHARACTERS)}'"
+
+
+def _names(names: NameSample) -> str:
+    text = ", ".join(names.first)
+    omitted = names.total - len(names.first)
+    return f"{text} and {omitted} more" if omitted > 0 else text
+
+
+def _count(count: int, noun: str) -> str:
+    return f"1 {noun}" if count == 1 else f"{_grouped(count)} {noun}s"
+
+
+def _grouped(count: float) -> str:
+    """Format a whole number with spaces between its thousands."""
+    return f"{count:,.0f}".replace(",", " ")
+
+
+def _number(value: float) -> str:
+    """Format a number with two significant digits, or without decimals if it rounds to 10 or more."""
+    return f"{value:.0f}" if value >= 9.95 else f"{value:.2g}"
+
+
+def _percent(share: float) -> str:
+    return f"{_number(100 * share)} %"
+
+
+def _seconds(milliseconds: float) -> str:
+    return f"{_number(milliseconds / 1000)} s"
+
+
+def _duration(seconds: float) -> str:
+    return f"{seconds:.0f} s" if seconds < 120 else f"{seconds / 60:.0f} min"

@@ -1,0 +1,266 @@
+"""Reasons that state how a service behaved under faults and after them."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from raftchaos.model.reasons.base import Abridged, BaseReason, NameSample
+from raftchaos.model.reasons.observations import Observation
+
+
+class PulseWindow(StrEnum):
+    """The part of a step with pulsing faults to which an observation is limited."""
+
+    BETWEEN_PULSES = "betweenPulses"
+    WITHIN_PULSES = "withinPulses"
+
+
+# ---- The faults to which the service was exposed. `duration_ms` is None if all of them were one-shot faults.
+
+
+class ProxyFaultExposure(BaseReason, frozen=True):
+    """A step with a single fault on proxies."""
+
+    fault: str
+    proxies: NameSample
+    duration_ms: int | None
+
+
+class NodeFaultExposure(BaseReason, frozen=True):
+    """A step with any other faults, described by the nodes that ran it."""
+
+    faults: NameSample
+    nodes: NameSample
+    duration_ms: int | None
+
+
+class SearchExposure(BaseReason, frozen=True):
+    """A search for weak spots."""
+
+    duration_ms: int | None
+
+
+class MultiStepExposure(BaseReason, frozen=True):
+    """Several steps, summarized by their number."""
+
+    steps: int
+    duration_ms: int | None
+
+
+Exposure = ProxyFaultExposure | NodeFaultExposure | SearchExposure | MultiStepExposure
+"""Any description of the faults that were active."""
+
+
+# ---- Interference: events other than the intended faults that may have harmed the service
+
+
+class NodeAbsent(BaseReason, frozen=True):
+    """A node was lost, restarted, drained or removed."""
+
+    node: str
+    run_reason: str
+    """The reason with which the node's runs ended, such as `nodeFailed`."""
+    after_ms: int | None
+    """The time since the fault began, or None if no fault had begun."""
+
+
+class NodeUnhealthy(BaseReason, frozen=True):
+    """A node reported a problem of its own."""
+
+    node: str
+    problem: str
+    after_ms: int | None
+    """The time since the fault began, or None if no fault had begun."""
+
+
+class KubeletProbesHit(BaseReason, frozen=True):
+    """A fault also hit the kubelet's probes, so that Kubernetes took pods out of service."""
+
+    not_ready_ms: int
+    restarts: int
+
+
+class OtherTasksActive(BaseReason, frozen=True):
+    """Faults of other tasks were active at the same time, or shortly before."""
+
+    tasks: NameSample
+
+
+Interference = NodeAbsent | NodeUnhealthy | KubeletProbesHit | OtherTasksActive
+"""Any event that makes it impossible to attribute a failure to the intended faults."""
+
+
+# ---- Under the faults
+
+
+class DuringFaults(BaseReason, frozen=True):
+    """A violation or a doubt that arose while faults were active."""
+
+    exposures: tuple[Exposure, ...]
+    observation: Observation | KubeletProbesHit
+    window: PulseWindow | None = None
+
+
+class StepNeverActive(BaseReason, frozen=True):
+    """No fault of a step became active, so there is nothing to judge."""
+
+    step: str
+    run_reason: str
+
+
+class FaultsStillActive(BaseReason, frozen=True):
+    """The health of the service is not assessed while faults are active."""
+
+
+class FaultsSurvived(BaseReason, frozen=True):
+    """The faults that the service went through, and the counts of the probe that saw the most errors."""
+
+    exposure: Exposure
+    probe: str
+    is_traffic: bool
+    total: int
+    wrong: int
+    longest_outage_ms: int
+    tolerated_outage_seconds: float
+
+
+class NoProbeRanDuringFaults(BaseReason, frozen=True):
+    """Probes should have checked the service under the faults, but none of them ran."""
+
+    exposure: Exposure
+
+
+class NotCheckedDuringFaults(BaseReason, frozen=True):
+    """The experiment has no probe that applies while faults are active."""
+
+    exposure: Exposure
+
+
+FaultSummary = FaultsSurvived | NoProbeRanDuringFaults | NotCheckedDuringFaults
+"""Any summary of the time under faults."""
+
+
+# ---- After the faults
+
+
+class NotRecovered(BaseReason, frozen=True):
+    """The service was still unhealthy when its time to recover had passed."""
+
+    limit_seconds: float
+    observation: Observation
+
+
+class RecoveryUnknown(BaseReason, frozen=True):
+    """The health of the service was still unknown when its time to recover had passed."""
+
+    limit_seconds: float
+    observation: Observation
+
+
+class RecoveredLate(BaseReason, frozen=True):
+    """The service recovered, but was seen to be unhealthy after the limit."""
+
+    after_ms: int
+    limit_seconds: float
+
+
+class FirstSeenHealthyLate(BaseReason, frozen=True):
+    """The service was first seen to be healthy after the limit, and may have recovered earlier."""
+
+    after_ms: int
+    limit_seconds: float
+
+
+class AfterOneShotFault(BaseReason, frozen=True):
+    """A violation or a doubt that followed a one-shot fault, such as a killed process."""
+
+    step: str
+    observation: Observation
+    overlaps_later_step: bool = False
+    """Whether a step that ended later may be the cause instead."""
+
+
+class TargetNotBack(BaseReason, frozen=True):
+    """A step ended while the target of its one-shot fault was still away, and the errors continued."""
+
+    step: str
+    observation: Observation
+
+
+class PeriodicOutage(BaseReason, frozen=True):
+    """The service has outages at regular intervals, with or without faults."""
+
+    probe: str
+    period_ms: int
+
+
+class ErrorsOutsideFaults(BaseReason, frozen=True):
+    """The counts from the first fault to the end, which are clearly worse than those under the faults alone."""
+
+    probe: str
+    total: int
+    wrong: int
+    longest_outage_ms: int
+
+
+RecoveryFinding = (
+    NotRecovered
+    | RecoveryUnknown
+    | RecoveredLate
+    | FirstSeenHealthyLate
+    | AfterOneShotFault
+    | TargetNotBack
+    | PeriodicOutage
+    | ErrorsOutsideFaults
+)
+"""Any finding about the time after the faults."""
+
+
+# ---- What the clients of the proxies experienced
+
+
+class ClientsUnanswered(BaseReason, frozen=True):
+    """Clients mostly suffered from seconds in which they waited and none was answered."""
+
+    seconds: int
+    total_seconds: int
+
+
+class ClientsAllFailed(BaseReason, frozen=True):
+    """Clients mostly suffered from seconds in which every request failed."""
+
+    seconds: int
+    total_seconds: int
+
+
+class ClientRequestCount(BaseReason, frozen=True):
+    """The number of client requests under the faults, and how many of them failed."""
+
+    total: int
+    failed: int
+
+
+ClientSummary = ClientsUnanswered | ClientsAllFailed | ClientRequestCount
+"""Any summary of the client traffic under the faults."""
+
+
+class Confounded(BaseReason, frozen=True):
+    """A finding that interference may have caused."""
+
+    finding: DuringFaults | RecoveryFinding | ClientSummary
+    interference: Interference
+
+
+SteadyStateReason = (
+    Observation
+    | Interference
+    | DuringFaults
+    | StepNeverActive
+    | FaultsStillActive
+    | FaultSummary
+    | RecoveryFinding
+    | ClientSummary
+    | Confounded
+    | Abridged
+)
+"""Any reason that judging the steady state can produce."""

@@ -1,0 +1,369 @@
+"""The wording of every reason. Other tests assert on codes and facts."""
+
+from __future__ import annotations
+
+from typing import get_args
+
+import pytest
+
+from raftchaos.model.probe_failure_messages import describe_failure
+from raftchaos.model.reasons import assertions, execution, observations, search, steady_state
+from raftchaos.model.reasons.base import Abridged, NameSample
+from raftchaos.model.reasons.explanation import AnyReason, Explanation
+from raftchaos.model.reasons.sentences import describe, describe_explanation
+from raftchaos.model.statuses import ReasonCategory
+from raftchaos.model.weak_spots import Doubt, Passing
+from raftchaos.records.record import pack, unpack
+from tests.probe_results import STATUS_503
+
+FAILURE = describe_failure(STATUS_503)
+WRONG = observations.WrongAnswers("shop", 20, 7, STATUS_503)
+SILENT = observations.NoAnswerInTime("shop")
+SILENT_TEXT = "'shop' had no answer in time"
+DB = NameSample.of(["db"])
+NODES = NameSample.of(["n1", "n2", "n3"])
+SLOWED = steady_state.ProxyFaultExposure("latency", DB, 10_000)
+SHORTAGE = observations.TooFewBaselineRequests("db", 0, 3, 20, 5)
+SHORTAGE_TEXT = "no requests reached db in 3 s, expected at least 20 in 5 s"
+LEDGER_DOUBT = "nobody can tell whether the confirmed writes of 'orders' are there"
+NO_FAULT = search.NoFaultReachedRequests()
+NO_FAULT_TEXT = "no fault has reached a request: send some that need these proxies"
+
+EXAMPLES: list[tuple[AnyReason, str]] = [
+    (observations.TooManyErrors(WRONG, 0.05), f"7 of 20 answers of 'shop' were wrong ({FAILURE}), the limit is 5 %"),
+    (
+        observations.TooManyErrors(observations.FailedRequests("shop", 5600, 55), 0.01, too_close_to_tell=True),
+        "55 of 5 600 requests of 'shop' failed, the limit is 1 %, too close to tell",
+    ),
+    (
+        observations.TooManyErrors(observations.SlowRequests("shop", 5600, 800, 400), 0.05),
+        "800 of 5 600 requests of 'shop' took longer than 400 ms, the limit is 5 %",
+    ),
+    (
+        observations.TooManyErrors(observations.LowThroughput("shop", 48, 80), 0.1),
+        "48 requests of 'shop' succeeded a second, promised: more than 80",
+    ),
+    (
+        observations.OutageTooLong(WRONG, 7000),
+        f"'shop' had no good answer for 7 s: 7 of 20 answers were wrong ({FAILURE})",
+    ),
+    (
+        observations.OutageTooLong(observations.FailedRequests("shop", 0, 0), 12_400),
+        "'shop' had no good answer for 12 s: the requests were not answered",
+    ),
+    (
+        observations.OutageMaybeTooLong("shop", 0, 3000, 1000),
+        "'shop' had no good answer for 0 s to 3 s, the limit is 1 s",
+    ),
+    (SILENT, SILENT_TEXT),
+    (
+        observations.NoGoodAnswer(observations.WrongAnswers("shop", 4, 4)),
+        "4 of 4 answers of 'shop' were wrong; a longer step would show whether that lasts",
+    ),
+    (observations.SeenTooBriefly("shop", 2400, 20_000), "'shop' was seen to be healthy for only 2.4 s of 20 s"),
+    (observations.AnswersMissing("shop", 5000), "the answers of 'shop' are missing for 5 s"),
+    (
+        observations.AnswersMissing("shop", 5000, WRONG),
+        f"7 of 20 answers of 'shop' were wrong ({FAILURE}), and others are missing for 5 s",
+    ),
+    (observations.TooFewGoodAnswers("shop", 2), "'shop' has had only 2 good answers in a row so far"),
+    (observations.NotProbedYet("sh\nop"), "'sh?op' has not been asked yet"),
+    (observations.RequestsHanging("shop", 4), "no request to 'shop' was answered for 4 s"),
+    (observations.LatestRequestsFailed("shop"), "the last requests to 'shop' went wrong"),
+    (observations.NoNodeCanProbe("shop"), "'shop': no active node can ask it"),
+    (observations.ProbeCouldNotRun("shop", "n2", 3, STATUS_503), f"'shop' on n2: {FAILURE}, 3 times in a row"),
+    (observations.ProbeNotReported("shop", "n2", 9.2), "'shop': n2 has not reported it for 9 s"),
+    (
+        observations.NoTrafficToObserve("shop", 60, from_load=False),
+        "'shop': no request came through the proxies for 60 s",
+    ),
+    (SHORTAGE, SHORTAGE_TEXT),
+    (observations.NoWriteConfirmed("orders"), "no write of 'orders' is confirmed yet"),
+    (observations.NoWriteConfirmed("orders", "n1", FAILURE), f"no write of 'orders' is confirmed on n1: {FAILURE}"),
+    (steady_state.NodeAbsent("n2", "peerRestarted", 13_000), "the peer on n2 was restarted 13 s after the fault began"),
+    (steady_state.NodeUnhealthy("n1", "its event loop is late", None), "n1 was not healthy (its event loop is late)"),
+    (
+        steady_state.KubeletProbesHit(24_400, 2),
+        "pods were not ready for 24 s, and containers started again 2 times: the fault hit the kubelet's probes as "
+        "well, which cannot be distinguished over TLS",
+    ),
+    (steady_state.OtherTasksActive(NameSample.of(["other"])), "faults of 'other' were active then, or just before"),
+    (
+        steady_state.DuringFaults(
+            (SLOWED, steady_state.NodeFaultExposure(NameSample.of(["process_kill"]), NODES, None)), SILENT
+        ),
+        f"while db was slowed for 10 s and under process_kill on n1, n2 and 1 more, {SILENT_TEXT}",
+    ),
+    (
+        steady_state.DuringFaults(
+            (steady_state.ProxyFaultExposure("reset_peer", DB, 5000),), SILENT, steady_state.PulseWindow.BETWEEN_PULSES
+        ),
+        f"while the connections of db were reset for 5 s, and between the pulses, {SILENT_TEXT}",
+    ),
+    (steady_state.StepNeverActive("one", ""), "the step 'one' did not take place: unknown reason"),
+    (steady_state.FaultsStillActive(), "its faults are active"),
+    (
+        steady_state.FaultsSurvived(SLOWED, "shop", False, 19, 0, 0, 5),
+        "while db was slowed for 10 s, none of 19 answers of 'shop' were wrong",
+    ),
+    (
+        steady_state.FaultsSurvived(steady_state.MultiStepExposure(2, 90_000), "shop", True, 1060, 1, 2500, 5),
+        "under 2 faults for 90 s, 1 of 1 060 requests of 'shop' was wrong; the longest outage lasted 2.5 s, "
+        "and 5 s are tolerated",
+    ),
+    (
+        steady_state.NoProbeRanDuringFaults(steady_state.SearchExposure(60_000)),
+        "after searching for 60 s, no probe was asked",
+    ),
+    (
+        steady_state.NotCheckedDuringFaults(
+            steady_state.ProxyFaultExposure("latency", NameSample.of(["a", "b"]), 1000)
+        ),
+        "while a, b were slowed for 1 s, nothing was promised",
+    ),
+    (steady_state.NotRecovered(60, SILENT), f"it had not recovered 60 s after the last fault: {SILENT_TEXT}"),
+    (steady_state.RecoveryUnknown(60, SILENT), f"60 s after the last fault: {SILENT_TEXT}"),
+    (steady_state.RecoveredLate(12_340, 10), "it recovered only 12.3 s after the last fault, expected 10 s"),
+    (
+        steady_state.FirstSeenHealthyLate(12_340, 10),
+        "first seen healthy only 12.3 s after the last fault, expected 10 s",
+    ),
+    (
+        steady_state.AfterOneShotFault("kill", SILENT, overlaps_later_step=True),
+        f"after the step 'kill', {SILENT_TEXT}; or it was recovering from a step that ended later",
+    ),
+    (
+        steady_state.TargetNotBack("kill", SILENT),
+        f"the step 'kill' ended before its target was back; until the last error, {SILENT_TEXT}; "
+        "give the step a longer durationSeconds",
+    ),
+    (
+        steady_state.PeriodicOutage("shop", 30_000),
+        "'shop' finds an outage about every 30 s, also without faults; to see whether they began with the faults, "
+        "give the first step a longer delayBeforeSeconds",
+    ),
+    (
+        steady_state.ErrorsOutsideFaults("shop", 60, 20, 3500),
+        "from the first fault to the end 'shop' found 20 of 60 wrong, and its longest outage lasted 3.5 s",
+    ),
+    (steady_state.ClientsUnanswered(9, 10), "in 9 of 10 s no request was answered"),
+    (steady_state.ClientsAllFailed(58, 60), "in 58 of 60 s every request failed"),
+    (steady_state.ClientRequestCount(0, 0), "no request came"),
+    (steady_state.ClientRequestCount(1, 0), "the only request did not fail"),
+    (steady_state.ClientRequestCount(1200, 0), "none of 1 200 requests failed"),
+    (
+        steady_state.Confounded(
+            steady_state.ClientRequestCount(1200, 600), steady_state.NodeAbsent("n2", "nodeDrained", None)
+        ),
+        "50 % of 1 200 requests failed; n2 was drained",
+    ),
+    (Abridged("stepFailed", "the step…"), "the step…"),
+    (
+        assertions.GoodAnswerShare("shop", 60, 0.5, 0.9),
+        "'shop' held for 50 % of 60 answers under faults, expected at least 90 %",
+    ),
+    (assertions.NoAnswersDuringFaults("shop"), "'shop' saw nothing under faults"),
+    (assertions.ProbeRecovered("shop", 2.5, 5), "'shop' held 2.5 s after the last fault, expected within 5 s"),
+    (
+        assertions.ProbeHealthyAtOnce("shop", 5),
+        "'shop' held from its first answer after the last fault on, expected within 5 s",
+    ),
+    (assertions.ProbeStillFailing("shop", 5), "'shop' does not hold again after the last fault, expected within 5 s"),
+    (assertions.RecoveryTimeUnknown("shop"), "it is unknown when 'shop' held again after the last fault"),
+    (assertions.FaultDetected("pager", 3, 10), "'pager' detected the first fault after 3.0 s, expected within 10 s"),
+    (
+        assertions.FaultDetected("pager", 15, 10),
+        "'pager' detected the first fault only after 15.0 s, expected within 10 s",
+    ),
+    (assertions.FaultNotDetected("pager", 10), "'pager' did not detect the faults, expected within 10 s"),
+    (assertions.AlarmBeforeFaults("pager"), "'pager' was not as expected before the first fault already"),
+    (assertions.DetectorCouldNotRun("pager"), "'pager' could not be asked while faults were active"),
+    (
+        assertions.FaultsTooShortToDetect("pager", 4),
+        "'pager' did not detect the faults, but they were active for only 4 s",
+    ),
+    (assertions.NoBaselineRate(SHORTAGE), f"{SHORTAGE_TEXT} before the first fault"),
+    (
+        assertions.NoRateDuringFaults("db"),
+        "no data of what reached db under faults: it was gone, or refused connections",
+    ),
+    (assertions.RequestsNotCountable("db"), "db relays no HTTP, so its requests cannot be counted"),
+    (
+        assertions.RetryAmplification("db", 3, 20, 60, 2),
+        "3 times as many requests reached db while faults were active as before (60 a second, 20 before), "
+        "expected less than 2 times",
+    ),
+    (assertions.BaselineRateTooLow("db", 0.5), "only 0.5 requests a second reached db before the first fault: too few"),
+    (
+        assertions.RequestsStopped("db", 14, 10),
+        "requests to db stopped only 14 s after the first fault, expected within 10 s",
+    ),
+    (
+        assertions.RequestsContinued("db", 20, 10),
+        "requests to db did not stop (20 a second) while faults were active, expected within 10 s",
+    ),
+    (
+        assertions.FaultsTooShortForBreaker("db", 20, 8),
+        "requests to db did not stop (20 a second), but faults were active for only 8 s",
+    ),
+    (assertions.UnexplainedAnomalies(0, 0), "no anomaly that no fault explains"),
+    (
+        assertions.UnexplainedAnomalies(2, 0, STATUS_503, "n1"),
+        f"2 anomalies that no fault explains: {FAILURE} on n1; expected at most 0",
+    ),
+    (assertions.AnomaliesNotReported("n3"), "n3 has not said which anomalies it found"),
+    (assertions.WritesVerified("orders", 100, 0, 0, complete=True), "all 100 confirmed writes of 'orders' are there"),
+    (
+        assertions.WritesVerified("orders", 100, 3, 1, True, assertions.DefectiveWrites(4, ((7, 9),), 2300, 3200)),
+        "of 100 confirmed writes of 'orders', 4 lost (#7-9, … at +2.3 to +3.2 s); "
+        "of 3 that failed, 1 written all the same",
+    ),
+    (
+        assertions.LedgerNotCompared("orders", "n1"),
+        f"{LEDGER_DOUBT}: the book of n1 was not compared: the task ended before, or the book was lost",
+    ),
+    (assertions.LedgerComparisonFailed("orders", "n1", FAILURE), f"{LEDGER_DOUBT}: {FAILURE} (n1)"),
+    (assertions.LedgerLost("orders"), f"{LEDGER_DOUBT}: a node that sent them was lost with its book"),
+    (execution.StepFailed("one", "", "notRun", "skipped"), "the step 'one' not run: skipped"),
+    (
+        execution.StepFailed("one", "n2", "lost", "nodeFailed", may_have_happened=True),
+        "the step 'one' was lost on n2: nodeFailed (it may have happened, and is not repeated)",
+    ),
+    (
+        execution.FaultNotReverted("t/1/0/n1/1", "n1", "stuck"),
+        "the fault of t/1/0/n1/1 on n1 could not be reverted: stuck",
+    ),
+    (execution.ConditionNotEvaluated("then", "no value"), "it is unknown whether the step 'then' should run: no value"),
+    (execution.StartHookFailed("warm", STATUS_503), f"'warm' failed, so no fault was injected: {FAILURE}"),
+    (execution.EndHookFailed("mark", STATUS_503), f"the last hook 'mark' failed: {FAILURE}"),
+    (execution.NoNodeMatched(), "no node matched"),
+    (execution.NoConditionHeld(), "no step took place, since no condition held"),
+    (
+        execution.StepIncomplete("one", "n1", False, "nodeDrained"),
+        "the step 'one' did not take place on n1: nodeDrained",
+    ),
+    (execution.StepCutShort("one", "paused"), "the step 'one' was cut short: paused"),
+    (
+        execution.FaultFellShort("disk_fill", "one", "n1", execution.AmountNotReached("diskSpace", 0.004)),
+        "disk_fill of the step 'one' reached 0.4 % of the promised disk space on n1",
+    ),
+    (
+        execution.FaultFellShort("redis_error", "one", "n1", execution.ConnectionsUnreadable({"unread_compressed": 2})),
+        "redis_error of the step 'one' could not touch 2 connections with compression (turn it off in the client) "
+        "on n1",
+    ),
+    (execution.FaultTouchedNothing("latency", "one", "idle"), "latency of the step 'one' touched nothing: idle"),
+    (execution.DeadlinePassed(60), "it did not end within 60 s"),
+    (
+        execution.HealthNeverEstablished(SILENT),
+        f"it did not begin because it is not known yet whether the service is healthy ({SILENT_TEXT})",
+    ),
+    (execution.NeverApproved(), "it was not approved"),
+    (execution.RunUnfinished("t/1/0/n1/1", "planned", "limit"), "t/1/0/n1/1 was planned (limit)"),
+    (execution.CancelRequested(), "cancelled"),
+    (execution.CancelRequested("enough"), "enough"),
+    (execution.HaltRequested("smoke"), "halted: smoke"),
+    (execution.SubmitterTokenRevoked("ci"), "the token of ci, who submitted it, was revoked"),
+    (execution.ReplacedBySchedule(), "replaced"),
+    (execution.RestoredFromBackup(), "halted: the cluster was restored from a backup"),
+    (execution.RolloutPosition(2, 3, 2), "in stage 2 of 3 (2 nodes)"),
+    (execution.ContinuedWithoutNodes(NODES), "it went on without n1, n2 and 1 more (continueOnFailure)"),
+    (execution.BreakingPoint("slow", "latencyMs", survives=60, breaks=70), "slow: survives latencyMs 60, breaks at 70"),
+    (execution.BreakingPoint("slow", "latencyMs", survives=140), "slow: survives latencyMs up to 140"),
+    (execution.BreakingPoint("slow", "latencyMs", breaks=50), "slow: breaks at latencyMs 50 already"),
+    (execution.BreakingPoint("slow", "latencyMs", unclear=50), "slow: nothing is known; at 50 the result is unclear"),
+    (search.EntryLost("n1", "nodeFailed"), "no node with the entry is left, the last loss was n1: nodeFailed"),
+    (search.ProxyLeftSearch("db"), "no node with the proxy db took part until the end: run it again"),
+    (search.FindingsFull(), "the log has no room for more weak spots: mend these, or list them in `known`"),
+    (search.FailureBudgetSpent(), "no more requests may fail: raise `failedRequestsAtMost`"),
+    (search.FailureBudgetSpent(50), "50 requests failed, and no more may: raise `failedRequestsAtMost`"),
+    (
+        search.SearchOutOfTime(300),
+        "the deadline came first: raise `deadlineSeconds` by about 5 min, or `customersPercent`",
+    ),
+    (search.SetInDoubt(Doubt.RARE), "too few requests used them: send more, or raise `customersPercent`"),
+    (search.SetRunEnded("paused"), "paused"),
+    (search.BrokenSetHadIdleFault(), "the service broke, and one of these faults had touched nothing"),
+    (
+        search.ProxiesNotReached(DB, Passing.REWRITTEN, "baggage", "shop", False),
+        "the header baggage is rewritten on the way to db: let services pass it on unchanged",
+    ),
+    (
+        search.SetsUndecided(2, 9, "faultsAndPairs", ("a", "b"), SILENT),
+        f"2 of 9 faults and pairs are undecided, such as a + b: {SILENT_TEXT}",
+    ),
+    (search.SetsUndecided(1, 3, "sets", ("a",), SILENT), f"1 of 3 sets undecided, such as a: {SILENT_TEXT}"),
+    (
+        search.SearchUnfinished(search.SearchOutOfTime(samples_customers=False)),
+        "it was not finished: the deadline came first: raise `deadlineSeconds`",
+    ),
+    (NO_FAULT, NO_FAULT_TEXT),
+    (
+        search.RareEndpointsDominate(0.3, ("GET /a",)),
+        "30 % of the requests went to endpoints too rare to be searched, such as GET /a: send more of each with "
+        "`load`, or raise `customersPercent`",
+    ),
+    (
+        search.CandidatesTouchedNothing(DB),
+        "db touched nothing: send requests that use each proxy, and name those that do not speak HTTP/1.1 in "
+        "`everybody`",
+    ),
+    (search.WeakSpotsFound(1, 30, ("a", "b")), "1 weak spot in 30 s: a + b"),
+    (search.WeakSpotsFound(2, 180, ("a",)), "2 weak spots in 3 min, such as a"),
+    (search.MoreWeakSpotsPossible((NO_FAULT,)), f"there may be more, as {NO_FAULT_TEXT}"),
+    (search.NoWeakSpotFound(30, True, (NO_FAULT,)), f"no new weak spot in 30 s, but {NO_FAULT_TEXT}"),
+    (
+        search.AllSetsHeld(30, False, 6, 9, "faults", 1, 2),
+        "no weak spot in 30 s: 6 of 9 faults held, 1 not reached without another fault, 2 never used by one request",
+    ),
+    (search.SearchCost(1200, 0), "of 1 200 requests that took part, none failed"),
+    (search.EndpointsLeftOut(("GET /a",)), "too rare or too faulty to be searched: GET /a"),
+    (search.NotTriedTogether(NameSample.of(["a", "b"])), "not tried together: a, b"),
+    (search.TrafficSurveyed(1, 10), "looked at 1 request in 10 s, without any fault"),
+    (search.EntryAbsent("shop"), "the proxy shop did not take part"),
+    (search.EntryIdle("shop"), "no request came to the proxy shop: let customers connect to it, or add `load`"),
+    (search.SearchCrashed(), "a defect of raftchaos has ended the search: see the log of the leader"),
+    (search.SearchEndedEarly(ReasonCategory.UNKNOWN, (SILENT,)), f"unknown: {SILENT_TEXT}"),
+    (
+        search.BystandersSuffered(None, (SILENT,), "latency at db"),
+        f"those who had drawn no fault suffered while everybody had latency at db: {SILENT_TEXT}",
+    ),
+]
+
+
+@pytest.mark.parametrize(("reason", "sentence"), EXAMPLES, ids=[reason.code for reason, _ in EXAMPLES])
+def test_a_reason_has_its_sentence_and_survives_storage(reason: AnyReason, sentence: str) -> None:
+    assert describe(reason) == sentence
+    explanation = Explanation.of(None, reason)
+    assert unpack(pack(explanation), Explanation) == explanation
+
+
+def test_every_reason_has_an_example() -> None:
+    assert {type(reason) for reason, _ in EXAMPLES} == set(get_args(AnyReason))
+
+
+def test_an_explanation_has_a_form_with_keywords_and_a_plain_one() -> None:
+    failure = execution.StepFailed("one", "n2", "lost", "peerRestarted")
+    explanation = Explanation.of(ReasonCategory.STEP_FAILED, failure, None, execution.RolloutPosition(1, 2, 1))
+    assert describe_explanation(explanation) == (
+        "stepFailed: the step 'one' was lost on n2: peerRestarted; in stage 1 of 2 (1 node)"
+    )
+    assert describe_explanation(explanation, plain=True) == (
+        "a step failed: the step 'one' was lost on n2: its peer was restarted; in stage 1 of 2 (1 node)"
+    )
+
+
+@pytest.mark.parametrize("category", ReasonCategory)
+def test_every_category_can_be_put_in_plain_words(category: ReasonCategory) -> None:
+    assert describe_explanation(Explanation.of(category, SILENT), plain=True).endswith(SILENT_TEXT)
+
+
+def test_the_facts_of_nested_reasons_are_named_and_carry_their_codes() -> None:
+    reason = steady_state.DuringFaults((SLOWED,), SILENT)
+    exposure = {"code": "proxyFaultExposure", "fault": "latency", "proxies": {"first": ["db"], "total": 1}}
+    assert reason.facts() == {
+        "exposures": [exposure | {"durationMs": 10_000}],
+        "observation": {"code": "noAnswerInTime", "probe": "shop"},
+        "window": None,
+    }
+    assert (reason.code, reason.probe_names()) == ("duringFaults", ("shop",))
