@@ -9,6 +9,7 @@ from raftchaos.model import probe_failures as failures
 from raftchaos.model.probe_failures import PendingOperation, ProbeFailure, truncate_text
 
 _SIMPLIFY: Final = "expected a simpler expression or a shorter answer"
+_PAGINATED: Final = "its answer is only one page; with {record} in it each is asked for"
 _PENDING_OPERATIONS: Final[Mapping[PendingOperation, str]] = {
     "secret": "the reading of a secret has not ended",
     "certificates": "the reading of its certificates has not ended",
@@ -163,6 +164,34 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
             )
         case failures.AlertExpired():
             return "the Alertmanager has not heard that the alert is over: the Prometheus may be down"
+        case failures.ErrorStatus():
+            return f"status {failure.status}"
+        case failures.TooManyOpenRequests():
+            return f"not sent, since {failure.limit} others wait for an answer"
+        case failures.StoreRequestFailed():
+            return failure.error or "it answers with an error"
+        case failures.StoreTlsFailed():
+            return f"TLS failed, see caFile and verify: {failure.verify_error or 'it speaks no TLS'}"
+        case failures.SenderOverloaded():
+            return "this machine was too busy to send them in time"
+        case failures.SenderWithoutLease():
+            return "this node has no lease"
+        case failures.NothingToVerify():
+            return f"no write was confirmed: {_describe(failure.cause) if failure.cause else 'none was sent'}"
+        case failures.ReadBackFailed():
+            return f"they cannot be read: {_describe(failure.cause)}"
+        case failures.ReadBackTimeout():
+            return "it took too long to read them"
+        case failures.RecordsStillAppearing():
+            return "more and more of them appeared, until the time was over"
+        case failures.NewestRecordsMissing():
+            return f"ledger.read shows none after #{failure.last_record}: they are lost, or {_PAGINATED}"
+        case failures.RecordsDisappearing():
+            return f"ledger.read shows fewer and fewer: they are being lost, or {_PAGINATED}"
+        case failures.NoRecordsListed():
+            return f"ledger.read shows none of {failure.confirmed}; its answer must contain the names of the records"
+        case failures.TooManyWrites():
+            return f"only its first {failure.limit} writes were noted"
         case _:
             assert_never(failure)
 

@@ -1,4 +1,4 @@
-"""The ways in which a probe, a hook or a request of a load can fail.
+"""The ways in which a probe, a hook, a request of a load or the verification of a ledger can fail.
 
 Each kind of failure is a frozen struct with its facts and a stable `code`, under which it appears in the log and in
 JSON. There are two families:
@@ -472,6 +472,99 @@ class AlertExpired(MeasurementFailure, frozen=True, tag="alertExpired"):
     """An alert disappeared from Alertmanager because it expired, not because Prometheus resolved it."""
 
 
+# A request of a load failed, or was not sent.
+
+
+class ErrorStatus(ServiceFailure, frozen=True, tag="errorStatus"):
+    """The HTTP status of the response reports an error."""
+
+    status: Count
+
+
+class TooManyOpenRequests(ServiceFailure, frozen=True, tag="tooManyOpenRequests"):
+    """The request was dropped, because `limit` earlier ones were still waiting for the service."""
+
+    limit: Count
+
+
+class StoreRequestFailed(ServiceFailure, frozen=True, tag="storeRequestFailed"):
+    """The store of a ledger responded with an error, violated its protocol, or lost the connection."""
+
+    error: FailureText
+
+
+class StoreTlsFailed(ServiceFailure, frozen=True, tag="storeTlsFailed"):
+    """The TLS handshake with the store of a ledger failed. `verify_error` is set if the certificate was rejected."""
+
+    verify_error: FailureText | None = None
+
+
+class SenderOverloaded(MeasurementFailure, frozen=True, tag="senderOverloaded"):
+    """This machine was too busy to send the request when it was due."""
+
+
+class SenderWithoutLease(MeasurementFailure, frozen=True, tag="senderWithoutLease"):
+    """This node has no lease, so it may not send requests."""
+
+
+StoreFailure = (
+    ResponseTimeout
+    | NetworkFailure
+    | ErrorStatus
+    | StoreRequestFailed
+    | StoreTlsFailed
+    | CertificatesUnreadable
+    | HelperFailed
+    | SenderWithoutLease
+)
+"""A failure of one write to the store of a ledger, or of one attempt to read it."""
+
+
+# The writes of a ledger could not be verified, or not all of them.
+
+
+class NothingToVerify(MeasurementFailure, frozen=True, tag="nothingToVerify"):
+    """There is nothing to verify. `cause` is why the last write failed, or None if there was no write."""
+
+    cause: StoreFailure | None
+
+
+class ReadBackFailed(MeasurementFailure, frozen=True, tag="readBackFailed"):
+    """The records could not be read back."""
+
+    cause: StoreFailure
+
+
+class ReadBackTimeout(MeasurementFailure, frozen=True, tag="readBackTimeout"):
+    """Reading the records back took too long."""
+
+
+class RecordsStillAppearing(MeasurementFailure, frozen=True, tag="recordsStillAppearing"):
+    """Missing records were still appearing in the store when the time was up."""
+
+
+class NewestRecordsMissing(MeasurementFailure, frozen=True, tag="newestRecordsMissing"):
+    """The list of records ends early: either the rest is lost, or the response is only the first page."""
+
+    last_record: Count
+
+
+class RecordsDisappearing(MeasurementFailure, frozen=True, tag="recordsDisappearing"):
+    """The list has fewer records at each reading: either they are being lost, or it is only the latest page."""
+
+
+class NoRecordsListed(MeasurementFailure, frozen=True, tag="noRecordsListed"):
+    """The response to `ledger.read` names none of the confirmed records, so its URL is probably wrong."""
+
+    confirmed: Count
+
+
+class TooManyWrites(MeasurementFailure, frozen=True, tag="tooManyWrites"):
+    """Only the first `limit` writes were tracked and verified."""
+
+    limit: Count
+
+
 ProbeFailure = (
     ResponseTimeout
     | NetworkFailure
@@ -520,5 +613,19 @@ ProbeFailure = (
     | AlertRuleBroken
     | AlertFlapping
     | AlertExpired
+    | ErrorStatus
+    | TooManyOpenRequests
+    | StoreRequestFailed
+    | StoreTlsFailed
+    | SenderOverloaded
+    | SenderWithoutLease
+    | NothingToVerify
+    | ReadBackFailed
+    | ReadBackTimeout
+    | RecordsStillAppearing
+    | NewestRecordsMissing
+    | RecordsDisappearing
+    | NoRecordsListed
+    | TooManyWrites
 )
 """Any failure. Success is None."""

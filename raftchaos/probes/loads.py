@@ -11,6 +11,8 @@ from raftchaos.clock import SystemClock
 from raftchaos.core.measures.cells import LOAD, Cell, Waiting, endpoint_of_load
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.core.measures.ledger import Kept
+from raftchaos.model.probe_failure_messages import describe_failure
+from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.resolved import ResolvedLoad
 from raftchaos.probes.asking import Means
 from raftchaos.probes.ledgers.keeping import Keeping
@@ -33,12 +35,12 @@ class _Load:
         )
         self._requests = self._failed = 0
         self._latencies = LogHistogram()
-        self._told: set[str] = set()
+        self._logged: set[ProbeFailure] = set()
         self.task = asyncio.create_task(self._sending.run(self.stop))
 
     def _take(self, ended: Ended) -> None:
         self._requests += 1
-        self._failed += bool(ended.failure)
+        self._failed += ended.failure is not None
         if ended.answered:
             self._latencies.add(1000 * ended.seconds)
 
@@ -53,9 +55,9 @@ class _Load:
         )
         self._requests = self._failed = 0
         self._latencies = LogHistogram()
-        for reason in self._sending.unsent.keys() - self._told:
-            self._told.add(reason)
-            log.warning("requests of the load %s were not sent: %s", self.load.name, reason)
+        for reason in self._sending.unsent.keys() - self._logged:
+            self._logged.add(reason)
+            log.warning("requests of the load %s were not sent: %s", self.load.name, describe_failure(reason))
         return cell.encode()
 
 

@@ -19,7 +19,15 @@ from aiohappyeyeballs import AddrInfoType
 from raftchaos import limits
 from raftchaos.address import parse_address
 from raftchaos.model.load import LoadParameters
-from raftchaos.model.probe_failure_messages import describe_failure
+from raftchaos.model.probe_failures import (
+    ErrorStatus,
+    ProbeFailure,
+    ResponseTimeout,
+    SenderOverloaded,
+    SenderWithoutLease,
+    StoreFailure,
+    TooManyOpenRequests,
+)
 from raftchaos.probes.asking import CannotAsk, Means
 from raftchaos.probes.reaching import Way, connect_failure, request_failure
 from raftchaos.subprocesses.shielded import shielded
@@ -40,13 +48,13 @@ class Ended(NamedTuple):
     """How long after that it had its whole answer, or had failed."""
     status: int
     """That of its answer over HTTP; 0: there is none."""
-    failure: str
-    """What was wrong, in a few words; "" if nothing was."""
+    failure: ProbeFailure | None
+    """None if it succeeded."""
 
     @property
     def answered(self) -> bool:
         """Whether there was an answer, good or bad; or a connection, if that was all."""
-        return bool(self.status) or not self.failure
+        return bool(self.status) or self.failure is None
 
 
 class Sending:
@@ -59,7 +67,7 @@ class Sending:
         *,
         means: Means,
         may: Callable[[], bool] = lambda: True,
-        write: Callable[[], Awaitable[tuple[int, str]]] | None = None,
+        write: Callable[[], Awaitable[tuple[int, StoreFailure | None]]] | None = None,
     ) -> None:
         """`report` gets each request once, when it has ended. Nothing is sent while `may` says no. `write` does a
         request of a ledger instead, within the timeout, and returns its status and its failure."""
@@ -68,8 +76,8 @@ class Sending:
         self._mark = f"raftchaos-{secrets.token_hex(4)}"
         self._addresses: tuple[float, asyncio.Future[list[AddrInfoType]]] | None = None
         self._open: dict[int, float] = {}  # when each request that has not ended was due
-        self._unable = ""  # why this machine cannot send any
-        self.unsent: Counter[str] = Counter()
+        self._unable: ProbeFailure | None = None  # why this machine cannot send any
+        self.unsent: Counter[ProbeFailure] = Counter()
         """Requests that this machine did not send, by the reason. They say nothing about the service."""
 
     async def run(self, stop: asyncio.Event) -> None:
@@ -79,7 +87,7 @@ class Sending:
             if (self._load.url or "").startswith("https:"):
                 tls = await self._way.trust(self._load)
         except CannotAsk as error:
-            self._unable = describe_failure(error.failure)
+            self._unable = error.failure
         ways = self._way.session(tls, limit=0, ttl_dns_cache=_LOOK_UP_AGAIN)
         async with ways as session, asyncio.TaskGroup() as group:
             arriving = group.create_task(self._arrive(session, group))
@@ -100,21 +108,23 @@ class Sending:
             late = loop.time() - due
             if late > _LATE:
                 missed = max(1, int(late * rate))
-                self.unsent["this machine was too busy to send them in time"] += missed
+                self.unsent[SenderOverloaded()] += missed
                 number += missed
                 continue
             if self._unable or not self._may():
-                self.unsent[self._unable or "this node has no lease"] += 1
+                self.unsent[self._unable or SenderWithoutLease()] += 1
             elif len(self._open) < limits.LOAD_OPEN:
                 self._open[number] = due
                 group.create_task(self._send(session, number, due))
             else:
-                self._report(Ended(due, late, 0, f"not sent, since {limits.LOAD_OPEN} others wait for an answer"))
+                self._report(Ended(due, late, 0, TooManyOpenRequests(limits.LOAD_OPEN)))
             number += 1
 
     async def _send(self, session: aiohttp.ClientSession, number: int, due: float) -> None:
         loop, load = asyncio.get_running_loop(), self._load
-        status, failure, watched = 0, "", 0.0
+        status = 0
+        failure: ProbeFailure | None = None
+        watched = 0.0
         try:
             async with asyncio.timeout_at(None if self._write else due + load.timeout_seconds) as patience:
                 if self._write is not None:
@@ -123,17 +133,17 @@ class Sending:
                     watched = await self._connect(patience)
                 else:
                     status = await self._request(session, load.url, f"{self._mark}-{number}")
-                    failure = f"status {status}" if status >= _BAD else ""
+                    failure = ErrorStatus(status) if status >= _BAD else None
         except TimeoutError:
-            failure = f"no answer within {load.timeout_seconds:g} s"
+            failure = ResponseTimeout(load.timeout_seconds)
         except (aiohttp.ClientError, OSError, ValueError) as error:
             if local_failure := self._way.local_failure(getattr(error, "os_error", error)):
-                self.unsent[describe_failure(local_failure)] += 1
+                self.unsent[local_failure] += 1
                 return
             if isinstance(error, aiohttp.ClientError | ValueError):
-                failure = describe_failure(request_failure(error))
+                failure = request_failure(error)
             else:
-                failure = describe_failure(connect_failure(error))
+                failure = connect_failure(error)
         finally:
             del self._open[number]
         self._report(Ended(due, loop.time() - due - watched, status, failure))

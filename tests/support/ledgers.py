@@ -37,7 +37,7 @@ async def write_and_verify(load: LoadParameters, writes: int = 10, between: Call
 def anomaly_ranges(tally: Tally) -> list[tuple[tuple[int, int], ...]]:
     """Return the ranges of the writes that were lost, duplicated, reordered and unconfirmed, in this order."""
     findings = tally.findings
-    assert findings is not None, tally.trouble
+    assert findings is not None, tally.failure
     return [
         anomaly.numbers for anomaly in (findings.lost, findings.doubled, findings.out_of_order, findings.unconfirmed)
     ]

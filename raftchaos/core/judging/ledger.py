@@ -67,7 +67,7 @@ class LedgerWatch:
         if failing is None:
             return NoWriteConfirmed(self._load), False
         give_up = now_ms - failing.opened_ms > _FIRST_WRITE
-        return NoWriteConfirmed(self._load, failing.node, failing.tally.trouble), give_up
+        return NoWriteConfirmed(self._load, failing.node, failing.tally.failure), give_up
 
     def waits(self, now_ms: int, off_ms: int, nodes: Collection[str]) -> bool:
         """Whether one of these nodes will still compare a book; the last fault was reverted at `off_ms`."""
@@ -105,8 +105,8 @@ class LedgerWatch:
         for node, _, tally in books:
             if not tally.closed:
                 return LedgerNotCompared(self._load, node)
-            if tally.trouble:
-                return LedgerComparisonFailed(self._load, node, tally.trouble)
+            if tally.failure is not None:
+                return LedgerComparisonFailed(self._load, node, tally.failure)
         whole = sum(one.opened_ms <= on_ms and one.tally.confirmed > 0 for one in books)
         if whole < max((one.tally.senders for one in books), default=1):
             return LedgerLost(self._load)

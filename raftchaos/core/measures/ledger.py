@@ -12,10 +12,9 @@ from msgspec import Meta
 
 from raftchaos import limits
 from raftchaos.model.load import LoadParameters
+from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.records.record import Count, Finite, Record
 
-TROUBLE: Final = 160
-"""Characters of what went wrong."""
 _RANGES: Final = 2  # of numbers that are named
 
 
@@ -56,7 +55,7 @@ class Findings(Record, frozen=True, array_like=True):
 
 
 class Tally(Record, frozen=True, array_like=True):
-    """What a node tells of its book: when the first write is confirmed, when trouble changes, and when it is closed."""
+    """The state of a ledger, sent at the first confirmed write, when its failure changes, and when it is closed."""
 
     book: Annotated[str, Meta(max_length=limits.NAME)]
     """Its name, with which those of its records begin. A process that begins anew has another one."""
@@ -69,7 +68,7 @@ class Tally(Record, frozen=True, array_like=True):
     closed: bool = False
     """Nothing more will be told of it."""
     findings: Findings | None = None
-    trouble: Annotated[str, Meta(max_length=TROUBLE)] = ""
+    failure: ProbeFailure | None = None
     """Why no write is confirmed yet; once it is closed, why the findings are missing or not all."""
 
 

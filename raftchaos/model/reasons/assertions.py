@@ -241,7 +241,7 @@ class LedgerComparisonFailed(BaseReason, frozen=True):
 
     load: str
     node: str
-    error: str
+    failure: ProbeFailure
 
 
 class LedgerLost(BaseReason, frozen=True):

@@ -183,7 +183,7 @@ class NoWriteConfirmed(BaseReason, frozen=True):
     load: str
     node: str = ""
     """A node whose writes fail, if one is known."""
-    error: str = ""
+    failure: ProbeFailure | None = None
 
 
 Observation = (

@@ -151,8 +151,8 @@ def _observation(reason: observations.Observation) -> str:  # noqa: C901 - one f
         case observations.TooFewBaselineRequests():
             expected = f"expected at least {reason.required_requests} in {reason.required_seconds} s"
             return f"{reason.requests or 'no'} requests reached {reason.proxy} in {reason.seconds} s, {expected}"
-        case observations.NoWriteConfirmed(load, node, error):
-            detail = f"on {node}: {error}" if node else "yet"
+        case observations.NoWriteConfirmed(load, node, failure):
+            detail = f"on {node}: {describe_failure(failure)}" if failure else "yet"
             return f"no write of {_quoted(load)} is confirmed {detail}"
         case _:
             assert_never(reason)
@@ -421,8 +421,8 @@ def _ledger_doubt(reason: assertions.LedgerDoubt) -> str:
     match reason:
         case assertions.LedgerNotCompared(_, node):
             return f"the book of {node} was not compared: the task ended before, or the book was lost"
-        case assertions.LedgerComparisonFailed(_, node, error):
-            return f"{error} ({node})"
+        case assertions.LedgerComparisonFailed(_, node, failure):
+            return f"{describe_failure(failure)} ({node})"
         case assertions.LedgerLost():
             return "a node that sent them was lost with its book"
         case _:

@@ -13,8 +13,9 @@ import aiohttp
 from raftchaos import limits
 from raftchaos.model.ledger import RECORD
 from raftchaos.model.load import LoadParameters
+from raftchaos.model.probe_failures import ErrorStatus
 from raftchaos.probes.asking import Means
-from raftchaos.probes.ledgers.store import CONNECTIONS, Refusal, Store
+from raftchaos.probes.ledgers.store import CONNECTIONS, Refusal, Store, StoreOperationError
 
 _LEDGER_ANSWER: Final = 64 * 1024 * 1024  # bytes of an answer that has records
 _GOOD: Final = range(200, 300)
@@ -54,7 +55,7 @@ class Http(Store):
             async for _ in answer.content.iter_any():
                 pass
         if answer.status not in _GOOD:
-            raise Refusal(f"status {answer.status}", answer.status)
+            raise StoreOperationError(ErrorStatus(answer.status))
         return answer.status
 
     async def read(self, last: int) -> list[int]:
@@ -86,7 +87,7 @@ class Http(Store):
             if answer.status in _MISSING and RECORD in self.url:
                 return named
             if answer.status not in _GOOD:
-                raise Refusal(f"status {answer.status}", answer.status)
+                raise StoreOperationError(ErrorStatus(answer.status))
             rest, longest = b"", len(self._filled(RECORD, 10**9))
             async for data in answer.content.iter_any():
                 if answer.content.total_bytes > _LEDGER_ANSWER:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import socket
 import ssl
 from collections.abc import Callable
 from typing import Final
@@ -11,22 +12,38 @@ from typing import Final
 import aiohttp
 
 from raftchaos import limits
-from raftchaos.core.answers import clip
-from raftchaos.core.measures.ledger import TROUBLE, Book, Findings, Kept, Tally
-from raftchaos.http_client import reason_of, words_of
+from raftchaos.core.measures.ledger import Book, Findings, Kept, Tally
+from raftchaos.http_client import reason_of
 from raftchaos.model.ledger import protocol_of
+from raftchaos.model.probe_failures import (
+    ErrorStatus,
+    NewestRecordsMissing,
+    NoRecordsListed,
+    NothingToVerify,
+    ProbeFailure,
+    ReadBackFailed,
+    ReadBackTimeout,
+    RecordsDisappearing,
+    RecordsStillAppearing,
+    ResponseTimeout,
+    SenderWithoutLease,
+    StoreFailure,
+    StoreRequestFailed,
+    StoreTlsFailed,
+    TooManyWrites,
+)
 from raftchaos.probes.asking import Means
 from raftchaos.probes.ledgers.http import Http
 from raftchaos.probes.ledgers.kafka import Kafka
 from raftchaos.probes.ledgers.postgresql import PostgreSql
 from raftchaos.probes.ledgers.redis import Redis
-from raftchaos.probes.ledgers.store import Refusal, Store
+from raftchaos.probes.ledgers.store import Refusal, Store, StoreOperationError
+from raftchaos.probes.reaching import connect_failure, request_failure
 
 _STORES: Final[dict[str, type[Store]]] = {"http": Http, "redis": Redis, "postgresql": PostgreSql, "kafka": Kafka}
-_FAILURES: Final = (Refusal, OSError, ValueError, OverflowError, aiohttp.ClientError)
+_FAILURES: Final = (Refusal, StoreOperationError, OSError, ValueError, OverflowError, aiohttp.ClientError)
 _AGAIN: Final = 2.0  # seconds until a store is read again
 _LOOK: Final = 0.05  # seconds between two looks at whether the last writes have ended
-_PAGE: Final = "its answer is only one page; with {record} in it each is asked for"
 
 
 class Keeping:
@@ -46,7 +63,7 @@ class Keeping:
         self._due = asyncio.Event()
         self._confirmed = self._closed = False
         self._news: Callable[[], Tally] | None = None
-        self._trouble = ""
+        self._write_failure: StoreFailure | None = None  # The last one before any write was confirmed.
         self.want(kept)
 
     def want(self, kept: Kept) -> None:
@@ -63,32 +80,43 @@ class Keeping:
     def _now(self) -> float:
         return asyncio.get_running_loop().time() - self._opened
 
-    def _tell(self, last: int, confirmed: int, findings: Findings | None = None, trouble: str = "") -> None:
-        counts, told = (confirmed, last - confirmed), clip(trouble, TROUBLE)
+    def _tell(self, last: int, confirmed: int, findings: Findings | None, failure: ProbeFailure | None) -> None:
+        failed = last - confirmed
         self._news = lambda: Tally(
-            self._name, int(1000 * self._now()), self._senders, *counts, self._closed, findings, told
+            self._name, int(1000 * self._now()), self._senders, confirmed, failed, self._closed, findings, failure
         )
 
     # ---- writes
 
-    async def write(self) -> tuple[int, str]:
-        """Write the next record, within the timeout of the load. Returns the status of an answer over HTTP or 0, and
-        what was wrong or ""."""
-        number, tries = self._book.begin(self._now()), self._ledger.retries + 1
-        status, failure, seconds = 0, "it was cancelled", self._load.timeout_seconds / tries
+    async def write(self) -> tuple[int, StoreFailure | None]:
+        """Write the next record, with the retries of the ledger and within the timeout of the load.
+
+        Returns:
+            The HTTP status of the last response or 0, and the failure or None if the write was confirmed.
+        """
+        number = self._book.begin(self._now())
+        confirmed = False  # Stays so if the write is cancelled.
         try:
-            for _ in range(tries):
-                try:
-                    async with asyncio.timeout(seconds):
-                        status, failure = await self._store.write(number), ""
-                    break
-                except _FAILURES as error:
-                    status, failure = getattr(error, "status", 0), _words(error, seconds)
+            status, failure = await self._write_with_retries(number)
+            confirmed = failure is None
         finally:
-            self._book.end(number, self._now(), confirmed=not failure)
-        if not (self._confirmed or self._closed) and (not failure or failure != self._trouble):
-            self._confirmed, self._trouble = not failure, failure
-            self._tell(1, int(not failure), trouble=failure)
+            self._book.end(number, self._now(), confirmed=confirmed)
+        if not (self._confirmed or self._closed) and (confirmed or failure != self._write_failure):
+            self._confirmed = confirmed
+            self._write_failure = failure
+            self._tell(1, int(confirmed), None, failure)
+        return status, failure
+
+    async def _write_with_retries(self, number: int) -> tuple[int, StoreFailure | None]:
+        attempts = self._ledger.retries + 1
+        timeout_seconds = self._load.timeout_seconds / attempts
+        for _ in range(attempts):
+            try:
+                async with asyncio.timeout(timeout_seconds):
+                    return await self._store.write(number), None
+            except _FAILURES as error:
+                failure = _store_failure(error, timeout_seconds)
+        status = failure.status if isinstance(failure, ErrorStatus) else 0
         return status, failure
 
     # ---- after the faults
@@ -99,24 +127,25 @@ class Keeping:
             await self._due.wait()
             await asyncio.sleep(self._ledger.settle_seconds)
             last = min(self._book.last, limits.LEDGER_WRITES)
-            more = f"only its first {last} writes were noted" if self._book.last > last else ""
+            overflow = TooManyWrites(last) if self._book.last > last else None
             while not self._book.ended(last):  # noqa: ASYNC110 - each has a timeout
                 await asyncio.sleep(_LOOK)
-            findings, trouble = await self._compare(last)
+            findings, failure = await self._compare(last)
             self._closed = True
-            self._tell(last, self._book.confirmed(last), findings, trouble or more)
+            self._tell(last, self._book.confirmed(last), findings, failure or overflow)
             await asyncio.Event().wait()
         finally:
             await self._store.close()
             await self._source.close()
 
-    async def _compare(self, last: int) -> tuple[Findings | None, str]:
+    async def _compare(self, last: int) -> tuple[Findings | None, ProbeFailure | None]:
         """A write may take its time to show, in a queue or on its way to a replica. So records are lost only if no more
         of them are there at the next look; where they are read elsewhere, the last one has had its time to settle by
         then, too."""
-        confirmed, trouble = self._book.confirmed(last), "it took too long to read them"
+        confirmed = self._book.confirmed(last)
+        failure: ProbeFailure = ReadBackTimeout()
         if not confirmed:
-            return None, f"no write was confirmed: {self._trouble or 'none was sent'}"
+            return None, NothingToVerify(self._write_failure)
         before: Findings | None = None
         late = self._ledger.settle_seconds if self._ledger.read else 0.0
         try:
@@ -125,40 +154,45 @@ class Keeping:
                     try:
                         found, newest = await self._read(last)
                     except _FAILURES as error:
-                        trouble = f"they cannot be read: {_words(error, self._load.timeout_seconds)}"
+                        failure = ReadBackFailed(_store_failure(error, self._load.timeout_seconds))
                     else:
                         if not found.lost.count or (before is not None and found.lost.count >= before.lost.count):
                             break
                         if before is None:
                             await asyncio.sleep(late)
-                        before, trouble = found, "more and more of them appeared, until the time was over"
+                        before = found
+                        failure = RecordsStillAppearing()
                     await asyncio.sleep(_AGAIN)
         except TimeoutError:
-            return None, trouble
+            return None, failure
         if found.lost.count and before is not None and not self._source.whole and newest:
             if self._book.confirmed(newest) < confirmed:
-                return None, f"ledger.read shows none after #{newest}: they are lost, or {_PAGE}"
+                return None, NewestRecordsMissing(newest)
             if found.lost.count > before.lost.count:
-                return None, f"ledger.read shows fewer and fewer: they are being lost, or {_PAGE}"
+                return None, RecordsDisappearing()
         if found.lost.count == confirmed and self._ledger.read is not None:
-            return None, f"ledger.read shows none of {confirmed}; its answer must contain the names of the records"
-        return found, ""
+            return None, NoRecordsListed(confirmed)
+        return found, None
 
     async def _read(self, last: int) -> tuple[Findings, int]:
         """With the highest number that is there, or 0."""
         if not self._may():
-            raise Refusal("this node has no lease")
+            raise StoreOperationError(SenderWithoutLease())
         await self._source.close()  # an old connection may lead to a server that was demoted since
         numbers = await self._source.read(last)
         return self._book.compared(numbers, last, ordered=self._source.ordered), max(numbers, default=0)
 
 
-def _words(error: Exception, seconds: float) -> str:
-    """Never empty: that would confirm a write."""
+def _store_failure(error: Exception, timeout_seconds: float) -> StoreFailure:
+    """Classify the error of a write or a read."""
+    if isinstance(error, StoreOperationError):
+        return error.failure
     if isinstance(error, TimeoutError):
-        return f"no answer within {seconds:g} s"
+        return ResponseTimeout(timeout_seconds)
     if isinstance(error, ssl.SSLError) and not isinstance(error, aiohttp.ClientError):
-        return f"TLS failed, see caFile and verify: {getattr(error, 'verify_message', '') or 'it speaks no TLS'}"
+        return StoreTlsFailed(getattr(error, "verify_message", None))
     if isinstance(error, aiohttp.ClientError | ValueError):
-        return words_of(error)
-    return reason_of(error) if isinstance(error, OSError) else str(error) or "it answers with an error"
+        return request_failure(error)
+    if isinstance(error, ConnectionRefusedError | socket.gaierror):
+        return connect_failure(error)
+    return StoreRequestFailed(reason_of(error) if isinstance(error, OSError) else str(error))

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from raftchaos.model.load import LoadParameters
-from raftchaos.model.probe_failure_messages import describe_failure
+from raftchaos.model.probe_failures import MAX_TEXT_BYTES, CertificatesUnreadable, HelperFailed, StoreFailure
 from raftchaos.probes.asking import CannotAsk, Means
 from raftchaos.probes.reaching import Way
 
@@ -24,12 +24,18 @@ _DIGITS: Final = 9
 
 
 class Refusal(Exception):
-    """The store has answered with an error, or with what nobody understands; the text says so."""
+    """A store responded with an error or violated its protocol. The message may quote the store."""
 
-    def __init__(self, told: str, status: int = 0) -> None:
-        """`status` is that of an answer over HTTP."""
-        super().__init__("".join(letter if letter.isprintable() else " " for letter in told[:200]))
-        self.status = status
+    def __init__(self, message: str) -> None:
+        super().__init__("".join(letter if letter.isprintable() else " " for letter in message[:MAX_TEXT_BYTES]))
+
+
+class StoreOperationError(Exception):
+    """A write or read failed in a way that has its own kind of failure."""
+
+    def __init__(self, failure: StoreFailure) -> None:
+        super().__init__(failure)
+        self.failure = failure
 
 
 def number_in(digits: bytes) -> int:
@@ -41,7 +47,7 @@ def number_in(digits: bytes) -> int:
 
 class Store(ABC):
     """Where the records of one book are written, or read. The callers limit the time of everything; all methods may
-    raise Refusal, OSError, ValueError and aiohttp.ClientError."""
+    raise Refusal, StoreOperationError, OSError, ValueError and aiohttp.ClientError."""
 
     ordered = True
     """Whether `read` tells the order of the writes."""
@@ -71,7 +77,9 @@ class Store(ABC):
             async with self._trusting:
                 return await self.way.trust(self.load)
         except CannotAsk as error:
-            raise Refusal(describe_failure(error.failure)) from None
+            if not isinstance(error.failure, CertificatesUnreadable | HelperFailed):
+                raise  # Reading certificates fails in no other way.
+            raise StoreOperationError(error.failure) from None
 
 
 class Line(NamedTuple):

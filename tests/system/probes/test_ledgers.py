@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from raftchaos.model.ledger import Ledger
 from raftchaos.model.load import LoadParameters
+from raftchaos.model.probe_failures import NothingToVerify, StoreRequestFailed, StoreTlsFailed
 from raftchaos.subprocesses.launch import free_port
 from raftchaos.testing.chaos import Chaos
 from tests.support.ledgers import anomaly_ranges, write_and_verify
@@ -59,9 +60,10 @@ async def test_rows_of_postgresql(database: int, login: str) -> None:
         insert into raftchaos_ledger (book, number) select book, 7 from raftchaos_ledger where number = 8"""
     found = await write_and_verify(load_of(url), between=lambda: _sql(database, harm))
     assert anomaly_ranges(found) == [((3, 3),), ((7, 7),), ((5, 5),), ()]
-    assert (
-        "28P01 password authentication failed" in (await write_and_verify(load_of(url.replace("p%40", "x")), 1)).trouble
-    )
+    failure = (await write_and_verify(load_of(url.replace("p%40", "x")), 1)).failure
+    assert isinstance(failure, NothingToVerify)
+    assert isinstance(failure.cause, StoreRequestFailed)
+    assert failure.cause.error.startswith("28P01 password authentication failed")
 
 
 @pytest.mark.parametrize("login", ["", "requirepass secret"])
@@ -83,7 +85,8 @@ async def test_a_redis_with_tls(tmp_path: Path) -> None:
     with servers.running(tmp_path, port, "redis-server", "--port", "0", "--save", "", *tls):
         load = load_of(f"rediss://127.0.0.1:{port}/2")
         assert anomaly_ranges(await write_and_verify(load)) == [(), (), (), ()]
-        assert "see caFile and verify: self" in (await write_and_verify(replace(load, verify=True), 1)).trouble
+        failure = (await write_and_verify(replace(load, verify=True), 1)).failure
+        assert failure == NothingToVerify(StoreTlsFailed("self-signed certificate"))
 
 
 async def test_a_cluster_of_redis_tells_where_the_list_belongs(tmp_path: Path) -> None:
@@ -114,7 +117,7 @@ async def test_a_producer_of_kafka_writes_twice_after_a_lost_answer(raftchaos: C
         assert anomaly_ranges(await write_and_verify(load, 3)) == [(), (), (), ()]
         with proxy.kafka_error(error="request_timed_out"):
             found = await write_and_verify(replace(load, timeout_seconds=30), 2)
-        assert (found.failed, found.trouble) == (2, "no write was confirmed: REQUEST_TIMED_OUT")
+        assert (found.failed, found.failure) == (2, NothingToVerify(StoreRequestFailed("REQUEST_TIMED_OUT")))
         with proxy.kafka_error(error="request_timed_out", probability=0.5) as fault:
             found = await write_and_verify(replace(load, timeout_seconds=30), 40)
         assert found.findings is not None

@@ -11,6 +11,7 @@ from raftchaos.core.judging.steady_state import SteadyStates
 from raftchaos.core.measures.ledger import Book, Findings, Tally, Writes
 from raftchaos.model.ledger import Ledger
 from raftchaos.model.load import LoadParameters
+from raftchaos.model.probe_failures import StoreRequestFailed
 from raftchaos.model.reasons.assertions import DefectiveWrites, LedgerDoubt, WritesVerified
 from raftchaos.model.reasons.explanation import AnyReason
 from raftchaos.model.reasons.observations import NoWriteConfirmed
@@ -138,8 +139,8 @@ def test_a_book_that_is_lost_proves_nothing(how: str, leader_lost: bool) -> None
 
 def test_a_store_that_confirms_nothing_gets_no_fault() -> None:
     kept = Kept()
-    kept.say("n1", Tally("a", 0, 1, 0, 1, trouble="WRONGPASS"))
+    kept.say("n1", Tally("a", 0, 1, 0, 1, failure=StoreRequestFailed("WRONGPASS")))
     result = kept.world.finish("t")
     assert (result.verdict, result.runs) == ("inconclusive", ())
-    assert result.explanation.reasons == (NoWriteConfirmed("orders", "n1", "WRONGPASS"),)
+    assert result.explanation.reasons == (NoWriteConfirmed("orders", "n1", StoreRequestFailed("WRONGPASS")),)
     assert result.ended_ms < START_MS + 15_000

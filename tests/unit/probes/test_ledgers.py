@@ -18,6 +18,7 @@ from raftchaos.core.measures.ledger import Kept, Tally
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.ledger import Ledger, protocol_of
 from raftchaos.model.load import LoadParameters
+from raftchaos.model.probe_failures import NewestRecordsMissing, NoRecordsListed, ProbeFailure, RecordsDisappearing
 from raftchaos.model.resolved import ResolvedLoad
 from raftchaos.probes.asking import Allowed
 from raftchaos.probes.ledgers import kafka, keeping
@@ -115,14 +116,14 @@ async def test_the_last_write_gets_its_time_to_show(orders: Orders) -> None:
 
 
 @pytest.mark.parametrize(
-    ("pages", "told"), [([slice(4), slice(4)], "none after #4"), ([slice(3, None), slice(5, None)], "fewer and fewer")]
+    ("pages", "failure"),
+    [([slice(4), slice(4)], NewestRecordsMissing(4)), ([slice(3, None), slice(5, None)], RecordsDisappearing())],
 )
-async def test_one_page_of_a_list_proves_no_loss(orders: Orders, pages: list[slice], told: str) -> None:
+async def test_one_page_of_a_list_proves_no_loss(orders: Orders, pages: list[slice], failure: ProbeFailure) -> None:
     orders.page = iter(pages).__next__
     tally = await write_and_verify(load_of(orders, "/orders"))
     assert tally.findings is None
-    assert told in tally.trouble
-    assert tally.trouble.endswith("each is asked for")
+    assert tally.failure == failure
 
 
 async def test_the_last_records_are_lost_if_each_was_asked_for(orders: Orders) -> None:
@@ -132,7 +133,7 @@ async def test_the_last_records_are_lost_if_each_was_asked_for(orders: Orders) -
 
 async def test_a_wrong_place_to_read_proves_nothing(orders: Orders) -> None:
     tally = await write_and_verify(load_of(orders, "/other?name={record}"))
-    assert (tally.findings, tally.trouble[:28]) == (None, "ledger.read shows none of 10")
+    assert (tally.findings, tally.failure) == (None, NoRecordsListed(10))
 
 
 @pytest.mark.parametrize(
@@ -189,7 +190,7 @@ async def test_an_error_without_words_confirms_nothing(url: str, answer: bytes) 
         _, failure = await ledger.write()
     tally = ledger.news()
     assert tally is not None
-    assert (bool(failure), tally.confirmed, tally.trouble) == (True, 0, failure)
+    assert (bool(failure), tally.confirmed, tally.failure) == (True, 0, failure)
 
 
 async def test_a_broker_may_answer_with_a_whole_page_of_records() -> None:

@@ -17,6 +17,18 @@ from aiohttp import web
 
 from raftchaos import limits
 from raftchaos.model.load import LoadParameters
+from raftchaos.model.probe_failures import (
+    AddressForbidden,
+    CertificatesUnreadable,
+    ConnectFailed,
+    ConnectRefused,
+    ErrorStatus,
+    ProbeFailure,
+    ResponseTimeout,
+    SenderWithoutLease,
+    TlsHandshakeFailed,
+    TooManyOpenRequests,
+)
 from raftchaos.model.resolved import ResolvedLoad
 from raftchaos.probes.asking import Allowed
 from raftchaos.probes.loads import Loads
@@ -69,7 +81,7 @@ class Load:
         self._stop = asyncio.Event()
         self._task = asyncio.create_task(self.sending.run(self._stop))
 
-    async def end(self) -> Counter[str]:
+    async def end(self) -> Counter[ProbeFailure | None]:
         """What was wrong with the requests, once all have ended."""
         self._stop.set()
         await self._task
@@ -89,7 +101,7 @@ async def test_a_stall_shows_in_each_request_that_was_due_meanwhile(service: Ser
     service.answer = stalled
     await until(lambda: sum(one > 0.2 for one in load.sending.waiting()) > 20 and max(load.sending.waiting()) > 1, 60.0)
     again.set()
-    assert set(await load.end()) == {""}
+    assert set(await load.end()) == {None}
     slow = [one.seconds for one in load.ended if one.seconds > 0.2]
     assert len(slow) > 20
     assert max(slow) > 0.9
@@ -104,7 +116,7 @@ async def test_a_service_that_dies_shows_as_failures(service: Service) -> None:
     before = len(load.ended)
     await until(lambda: len(load.sending.waiting()) >= 10, 60.0)
     failures = await load.end()
-    assert failures["no answer within 0.5 s"] >= 10
+    assert failures[ResponseTimeout(0.5)] >= 10
     assert len(load.ended) == len(service.asked) > before, "those that nobody answered before the end count, too"
 
 
@@ -121,7 +133,7 @@ async def test_what_is_wrong_with_an_answer(service: Service) -> None:
     service.answer = broken
     load = Load(url=f"http://{service.address}/")
     await until(lambda: len(load.ended) >= 3, 60.0)
-    assert set(await load.end()) == {"status 503"}
+    assert set(await load.end()) == {ErrorStatus(503)}
     assert all(one.answered for one in load.ended)
 
 
@@ -147,25 +159,25 @@ async def test_whom_a_load_trusts(tmp_path: Path) -> None:
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", 0, ssl_context=tls).start()
     url = f"https://localhost:{runner.addresses[0][1]}/"
-    untrusted = "its certificate is not trusted, or TLS failed: self-signed certificate"
-    for trusts, failure in (({"ca_file": certificate}, ""), ({"verify": False}, ""), ({}, untrusted)):
+    untrusted = TlsHandshakeFailed("self-signed certificate")
+    for trusts, failure in (({"ca_file": certificate}, None), ({"verify": False}, None), ({}, untrusted)):
         load = Load(url=url, **trusts)
         await until(lambda load=load: len(load.ended) >= 3, 60.0)
         assert set(await load.end()) == {failure}
     load = Load(url=url, ca_file="/nowhere.pem")
     await until(lambda: load.sending.unsent, 60.0)
     assert not await load.end()
-    assert "cannot read certificates from /nowhere.pem" in next(iter(load.sending.unsent))
+    assert set(load.sending.unsent) == {CertificatesUnreadable("/nowhere.pem", "No such file or directory")}
     await runner.cleanup()
 
 
 async def test_connections_of_any_protocol(service: Service) -> None:
     load = Load(address=service.address)
     await until(lambda: len(load.ended) >= 5, 60.0)
-    assert set(await load.end()) == {""}
+    assert set(await load.end()) == {None}
     load = Load(address="127.0.0.1:1")
     await until(lambda: len(load.ended) >= 5, 60.0)
-    assert set(await load.end()) == {"cannot connect to it: Connection refused"}
+    assert set(await load.end()) == {ConnectRefused()}
 
 
 async def test_what_this_machine_does_not_send_says_nothing_about_the_service(service: Service) -> None:
@@ -173,9 +185,9 @@ async def test_what_this_machine_does_not_send_says_nothing_about_the_service(se
         load = Load(**where)
         await until(lambda load=load: load.sending.unsent, 60.0)
         assert not await load.end()
-        assert "link-local or metadata address" in next(iter(load.sending.unsent))
+        assert isinstance(next(iter(load.sending.unsent)), AddressForbidden)
     load = Load(url=f"http://{service.address}/", may=lambda: False)
-    await until(lambda: load.sending.unsent["this node has no lease"] > 5, 60.0)
+    await until(lambda: load.sending.unsent[SenderWithoutLease()] > 5, 60.0)
     assert not await load.end()
     assert not service.asked
 
@@ -186,7 +198,7 @@ async def test_a_refused_address_of_a_service_excuses_no_other(monkeypatch: pyte
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: found)
     load = Load(address="shop.example:1")
     await until(lambda: load.ended or load.sending.unsent, 60.0)
-    assert "cannot connect to it" in next(iter(await load.end()))
+    assert isinstance(next(iter(await load.end())), ConnectRefused | ConnectFailed)
     assert not load.sending.unsent
 
 
@@ -214,4 +226,4 @@ async def test_only_so_many_wait_at_a_time(service: Service, monkeypatch: pytest
     load = Load(url=f"http://{service.address}/", timeout_seconds=1.0)
     await until(lambda: load.ended, 60.0)
     assert len(load.sending.waiting()) <= 5
-    assert "not sent, since 5 others wait for an answer" in await load.end()
+    assert TooManyOpenRequests(5) in await load.end()

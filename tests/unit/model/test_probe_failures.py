@@ -1,0 +1,207 @@
+"""Probe failures: their codes, their size limits, and the one test of their wording."""
+
+from __future__ import annotations
+
+from typing import Final, get_args, get_type_hints
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from raftchaos.model import probe_failures as failures
+from raftchaos.model.probe_failure_messages import describe_failure
+from raftchaos.model.probe_failures import MAX_FAILURE_BYTES, MAX_TEXT_BYTES, ProbeFailure
+from raftchaos.records.record import from_plain, pack, to_plain, unpack
+
+SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
+    (failures.ResponseTimeout(0.5), "no answer within 0.5 s"),
+    (failures.ConnectRefused(), "cannot connect to it: Connection refused"),
+    (failures.HostNotFound(), "cannot connect to it: its host name cannot be resolved"),
+    (failures.ConnectFailed("No route to host"), "cannot connect to it: No route to host"),
+    (failures.ClosedAfterAccept(), "cannot connect to it: it accepts connections and closes them at once"),
+    (failures.TlsHandshakeFailed(), "its certificate is not trusted, or TLS failed: not TLS"),
+    (
+        failures.TlsHandshakeFailed("self-signed certificate"),
+        "its certificate is not trusted, or TLS failed: self-signed certificate",
+    ),
+    (failures.TunnelRejected(407), "the proxy on the way to it answers 407"),
+    (failures.InvalidHttpResponse(), "what it answered is not HTTP, or too long a head"),
+    (failures.ClosedWithoutResponse(), "the connection ended without an answer"),
+    (failures.ConnectionBroken("ClientPayloadError"), "the connection failed (ClientPayloadError)"),
+    (failures.SlowResponse(250.4, 100), "found an answer after 250 ms, expected one in less than 100 ms"),
+    (failures.UnexpectedStatus(502, ("2xx", "404")), "found the status 502, expected 2xx or 404"),
+    (
+        failures.UnexpectedStatus(302, ("200",), redirect="/login"),
+        'found the status 302 and a redirect to "/login", which is not followed, expected 200',
+    ),
+    (
+        failures.HeaderMismatch("Server", (), ("nginx*", "envoy")),
+        "found no such header, expected Server: nginx* or envoy",
+    ),
+    (
+        failures.HeaderMismatch("Set-Cookie", ("lang=en", "id=1"), ("session=*",)),
+        'found "lang=en" and "id=1", expected Set-Cookie: session=*',
+    ),
+    (failures.TextNotFound("down", "up"), 'found "down", expected "up" in it'),
+    (failures.PatternNotMatched("down", "^up$"), 'found "down", expected a match of "^up$"'),
+    (failures.InvalidJsonBody("<html>"), 'found "<html>", expected JSON'),
+    (failures.JsonPathNotFound("$.up", "{}"), 'found nothing at $.up in "{}"'),
+    (failures.JsonValueMismatch("$.up", "false", "true"), "found false at $.up, expected true"),
+    (failures.UnexpectedExitCode(3, 0, "no orders"), 'found the exit code 3 and "no orders", expected 0'),
+    (failures.CountOutOfRange("readyPods", 1, minimum=2), "found 1 ready pods, expected at least 2"),
+    (failures.CountOutOfRange("unreadyPods", 2, maximum=0), "found 2 pods that are not ready, expected at most 0"),
+    (failures.CountOutOfRange("restarts", 2, maximum=1), "found 2 restarts of containers, expected at most 1"),
+    (failures.CountOutOfRange("processes", 0, 1, 3), "found 0 such processes, expected 1 to 3"),
+    (failures.CountOutOfRange("processes", 2, 1, 1), "found 2 such processes, expected 1"),
+    (failures.FileMissing("/run/ready"), "found no file /run/ready, expected one"),
+    (failures.UnexpectedFile("/run/lock"), "found the file /run/lock, expected none"),
+    (failures.StaleFile(50.2, 10), "found a file that was changed 50 s ago, expected a change within 10 s"),
+    (failures.MetricOutOfRange("inf", "below", 1, '{job="shop"}'), 'found inf for {job="shop"}, expected below 1'),
+    (failures.MetricOutOfRange(0, "equals", 1), "found 0, expected 1"),
+    (
+        failures.AlertFiring("Errors", '{severity="page"}'),
+        'found the alert Errors for {severity="page"} firing, expected none',
+    ),
+    (failures.HealthScoreTooLow(20, 60, "errors -27.78"), "the health is 20.00, expected at least 60 (errors -27.78)"),
+    (failures.UnexplainedAnomaly("latency_anomaly of latency_p95"), "latency_anomaly of latency_p95"),
+    (failures.MeasurementTimeout(2, "dns"), "no answer within 2 s: the lookup of its name has not ended"),
+    (failures.UnsupportedProbe(), "this peer's release does not know such a probe: upgrade it"),
+    (failures.AddressForbidden("7400 is a port of this peer"), "7400 is a port of this peer"),
+    (failures.LocalNetworkError("Too many open files"), "this machine cannot ask: Too many open files"),
+    (
+        failures.ResolverFailed("Temporary failure in name resolution"),
+        "its name cannot be looked up: Temporary failure in name resolution",
+    ),
+    (
+        failures.CertificatesUnreadable(None, "Permission denied"),
+        "cannot read certificates from this machine: Permission denied",
+    ),
+    (
+        failures.SecretUnavailable("shop", "token", "noDirectory"),
+        "this peer has no secret token: its operator starts it with --secrets DIR",
+    ),
+    (failures.SecretUnavailable(".", "token", "invalidHost"), "its host can have no secrets"),
+    (
+        failures.SecretUnavailable("shop", "token", "unreadable", "Permission denied"),
+        "this peer cannot read its secret shop/token: Permission denied",
+    ),
+    (
+        failures.SecretUnavailable("shop", "token", "malformed"),
+        "the secret shop/token is no line of visible ASCII characters",
+    ),
+    (failures.FileUnreadable("/run/ready", "Permission denied"), "/run/ready cannot be read: Permission denied"),
+    (failures.FileModifiedInFuture(3600), "found a file that was changed 3600 s in the future: the clock was set back"),
+    (failures.HelperFailed("this is not a pod"), "this is not a pod"),
+    (failures.ProbeProcessUnresponsive(), "the probe process did not answer in time"),
+    (failures.ProbeCrashed("KeyError('groups')"), "it could not be asked: KeyError('groups')"),
+    (failures.HealthScoreUnavailable("no request came through its proxies"), "no request came through its proxies"),
+    (
+        failures.EvaluationTimeout(50),
+        "the answer was not searched within 50 ms of CPU time, expected a simpler expression or a shorter answer",
+    ),
+    (
+        failures.PatternTooExpensive("only 100 bytes were searched"),
+        "only 100 bytes were searched, expected a simpler expression or a shorter answer",
+    ),
+    (
+        failures.BodyPartlySearched(failures.TextNotFound("down", "up"), 1024),
+        'found "down", expected "up" in it, but only the first 1,024 bytes were read',
+    ),
+    (failures.JsonBodyTooLarge(1024), "found a body of more than 1,024 bytes, expected a shorter one for jsonPath"),
+    (
+        failures.MonitoringUnreachable(failures.ConnectRefused()),
+        "the monitoring does not answer: cannot connect to it: Connection refused",
+    ),
+    (failures.MonitoringResponseTooLarge(1024), "the monitoring answered with more than 1,024 bytes, expected fewer"),
+    (
+        failures.InvalidMonitoringResponse(502, "<html>"),
+        'found "<html>" (status 502), expected the JSON of a Prometheus or an Alertmanager',
+    ),
+    (failures.QueryRejected("parse error"), "the monitoring answered with an error: parse error"),
+    (failures.UnsupportedResultType("matrix"), "the query gives a matrix, expected a scalar or an instant vector"),
+    (
+        failures.EmptyQueryResult(),
+        "the query finds no series, expected at least one; `or vector(0)` says what none means",
+    ),
+    (
+        failures.NonNumericSample("nan", '{job="shop"}'),
+        'the query gives NaN for {job="shop"}, expected a number: perhaps nothing was there to divide by',
+    ),
+    (failures.NonNumericSample("histogram"), "the query gives a histogram, expected numbers"),
+    (
+        failures.AlertRuleMissing(("Errors", "Latency")),
+        "the monitoring has no alert Errors and no Latency, expected the name of a rule",
+    ),
+    (
+        failures.AlertRuleBroken("Errors", "too many samples"),
+        "the monitoring cannot evaluate the alert Errors: too many samples",
+    ),
+    (
+        failures.AlertFlapping("Errors", "", 3),
+        "the alert Errors was pending 3 times: its `for` may hide a service that flaps",
+    ),
+    (failures.AlertExpired(), "the Alertmanager has not heard that the alert is over: the Prometheus may be down"),
+    (failures.ErrorStatus(503), "status 503"),
+    (failures.TooManyOpenRequests(1000), "not sent, since 1000 others wait for an answer"),
+    (failures.StoreRequestFailed("WRONGPASS"), "WRONGPASS"),
+    (failures.StoreRequestFailed(""), "it answers with an error"),
+    (failures.StoreTlsFailed(), "TLS failed, see caFile and verify: it speaks no TLS"),
+    (failures.SenderOverloaded(), "this machine was too busy to send them in time"),
+    (failures.SenderWithoutLease(), "this node has no lease"),
+    (failures.NothingToVerify(None), "no write was confirmed: none was sent"),
+    (failures.NothingToVerify(failures.ErrorStatus(503)), "no write was confirmed: status 503"),
+    (failures.ReadBackFailed(failures.ResponseTimeout(5)), "they cannot be read: no answer within 5 s"),
+    (failures.ReadBackTimeout(), "it took too long to read them"),
+    (failures.RecordsStillAppearing(), "more and more of them appeared, until the time was over"),
+    (
+        failures.NewestRecordsMissing(4),
+        "ledger.read shows none after #4: they are lost, or its answer is only one page; with "
+        "{record} in it each is asked for",
+    ),
+    (
+        failures.RecordsDisappearing(),
+        "ledger.read shows fewer and fewer: they are being lost, or its answer is only one page; "
+        "with {record} in it each is asked for",
+    ),
+    (failures.NoRecordsListed(10), "ledger.read shows none of 10; its answer must contain the names of the records"),
+    (failures.TooManyWrites(1000), "only its first 1000 writes were noted"),
+]
+EXAMPLES: Final = [failure for failure, _ in SENTENCES]
+
+
+@pytest.mark.parametrize(("failure", "sentence"), SENTENCES, ids=[failure.code for failure in EXAMPLES])
+def test_wording(failure: ProbeFailure, sentence: str) -> None:
+    assert describe_failure(failure) == sentence
+
+
+def test_every_kind_is_in_the_union_and_has_an_example() -> None:
+    kinds = {*failures.ServiceFailure.__subclasses__(), *failures.MeasurementFailure.__subclasses__()}
+    assert kinds == set(get_args(ProbeFailure))
+    assert kinds == {type(failure) for failure in EXAMPLES}
+
+
+def test_json_carries_the_code_and_the_facts() -> None:
+    assert to_plain(failures.ResponseTimeout(0.5)) == {"code": "timeout", "timeoutSeconds": 0.5}
+    for failure in EXAMPLES:
+        assert to_plain(failure)["code"] == failure.code
+        assert msgspec.json.decode(msgspec.json.encode(failure), type=ProbeFailure) == failure
+
+
+@pytest.mark.parametrize("text", ["x" * 10_000, "ß" * 10_000, "\ud800", ""], ids=["long", "wide", "surrogate", "empty"])
+def test_any_text_gives_a_small_failure_that_can_be_decoded(text: str) -> None:
+    for example in EXAMPLES:
+        changes: dict[str, object] = {}
+        for name, annotation in get_type_hints(type(example)).items():
+            if annotation in (str, str | None):
+                changes[name] = text
+            elif annotation == tuple[str, ...]:
+                changes[name] = (text,) * 1_000
+        failure = replace(example, **changes)
+        assert len(pack(failure)) <= MAX_FAILURE_BYTES
+        assert unpack(pack(failure), ProbeFailure) == failure
+        assert len(describe_failure(failure).encode()) <= MAX_TEXT_BYTES
+
+
+def test_an_oversized_text_from_the_sandbox_is_rejected() -> None:
+    with pytest.raises(msgspec.ValidationError):
+        from_plain({"code": "connectFailed", "error": "x" * (MAX_TEXT_BYTES + 1)}, ProbeFailure)
