@@ -8,7 +8,11 @@ from itertools import chain
 from typing import Final
 
 from raftchaos.core.foretold import AnalystReport
-from raftchaos.core.judging.readings import ASSERTED, Reading, Sent
+from raftchaos.core.judging.readings import (
+    AssertionSource,
+    Reading,
+    Sent,
+)
 from raftchaos.core.measures.cell_times import OF_PROXIES, CellTimes
 from raftchaos.core.measures.cells import Arrived
 from raftchaos.model.probe_failures import UnexplainedAnomaly
@@ -53,7 +57,7 @@ class Asserting:
         began_ms = self._times.began(now_ms, seen.at)
         for (task, place), proxy in wanted.items():
             if proxy in seen.arrivals:
-                yield Sent(task, ASSERTED + place, Reading(began_ms, (seen.arrivals[proxy],)))
+                yield Sent(task, AssertionSource(place), Reading(began_ms, (seen.arrivals[proxy],)))
 
     def _found(self) -> Iterator[Sent]:
         """Once for each minute that the analyst has looked at."""
@@ -66,4 +70,4 @@ class Asserting:
             began = (one.started_ms - self._times.ahead_ms) / 1000 // _MINUTE * _MINUTE
             found = [told for opened, told in report.unexplained if one.started_ms and opened >= began]
             failure = UnexplainedAnomaly(found[0]) if found else None
-            yield Sent(task, ASSERTED + place, Reading(at_ms, ((1, len(found)),), failure))
+            yield Sent(task, AssertionSource(place), Reading(at_ms, ((1, len(found)),), failure))

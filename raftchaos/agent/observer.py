@@ -21,7 +21,16 @@ from raftchaos.agent.this_peer import ThisPeer
 from raftchaos.core.asking import Asking, askers
 from raftchaos.core.foretold import AnalystReport
 from raftchaos.core.judging.ledger import patience
-from raftchaos.core.judging.readings import ASSERTED, CLIENTS, Heard, Reading, Readings, Sent
+from raftchaos.core.judging.readings import (
+    AssertionSource,
+    ClientTrafficSource,
+    Heard,
+    ProbeSource,
+    Reading,
+    Readings,
+    ReadingSource,
+    Sent,
+)
 from raftchaos.core.judging.requests import TrafficProbe, reading_of
 from raftchaos.core.measures.cells import Arrived
 from raftchaos.core.measures.health_spans import HealthReading
@@ -70,7 +79,7 @@ class Observer:
         self._asking, self._asserting = Asking(), Asserting(analysis)
         self._seen: tuple[object, object] = None, None  # tasks and nodes that the questions below were made for
         self._tasks: dict[str, Task] = {}  # without those that wait for approval, maybe for days
-        self._asked: dict[str, tuple[str, int]] = {}
+        self._asked: dict[str, tuple[str, ProbeSource]] = {}
         self._traffic: dict[tuple[str, int], TrafficProbe] = {}
         self._health: dict[tuple[str, int], float] = {}
         self._health_number = 0
@@ -90,17 +99,17 @@ class Observer:
             return
         self._recent.clear()  # what clients see under faults says nothing about the next task
         seen = reading_of(now_ms, cell, _ALL)
-        self._add("", CLIENTS, replace(seen, counts=(*seen.counts, (Arrived.of(cell).kept, 0))))
+        self._add("", ClientTrafficSource(), replace(seen, counts=(*seen.counts, (Arrived.of(cell).kept, 0))))
         for (task, probe), question in self._traffic.items():
             if question.parameters.load is None:
-                self._add(task, probe, reading_of(now_ms, cell, question))
+                self._add(task, ProbeSource(probe), reading_of(now_ms, cell, question))
         for sent in self._asserting.take(now_ms, cell):
             self._put(sent)
         reading = self._reading()
         if reading.number != self._health_number:
             self._health_number = reading.number
             for (task, probe), above in self._health.items():
-                self._add(task, probe, _of_health(now_ms, reading, above))
+                self._add(task, ProbeSource(probe), _of_health(now_ms, reading, above))
 
     def loaded(self, key: str, cell: bytes) -> None:
         """One second of a load."""
@@ -110,10 +119,10 @@ class Observer:
             return  # it has ended, and these are its last requests
         now_ms, name = self._now_ms(), found.orchestration.load[int(place)].name
         all_of_it = TrafficProbe(traffic.TrafficParameters(load=name), _FAILED)
-        self._add(owner, CLIENTS, reading_of(now_ms, cell, all_of_it))
+        self._add(owner, ClientTrafficSource(), reading_of(now_ms, cell, all_of_it))
         for (task, probe), question in self._traffic.items():
             if task == owner and question.parameters.load == name:
-                self._add(task, probe, reading_of(now_ms, cell, question))
+                self._add(task, ProbeSource(probe), reading_of(now_ms, cell, question))
 
     def tallied(self, key: str, tally: Tally) -> None:
         """News of the ledger of a load."""
@@ -121,7 +130,7 @@ class Observer:
         if (found := self._peer.state.tasks.get(owner)) is not None:
             claims = [(one.claim, one.of) for one in found.orchestration.assertions]
             asserted = claims.index((Claim.LEDGER, found.orchestration.load[int(place)].name))
-            self._add(owner, ASSERTED + asserted, Reading(self._now_ms(), ((0, 0),), tally=tally))
+            self._add(owner, AssertionSource(asserted), Reading(self._now_ms(), ((0, 0),), tally=tally))
 
     def answered(self, key: str, failure: ProbeFailure | None, took_ms: float, value: float | None = None) -> None:
         """Record the result of a probe. `value` is the number that it read, if its type reads one."""
@@ -134,8 +143,8 @@ class Observer:
         self._copy = self._copy or tuple(self._readings)
         return self._copy
 
-    def _add(self, task: str, probe: int, reading: Reading) -> None:
-        self._put(Sent(task, probe, reading))
+    def _add(self, task: str, source: ReadingSource, reading: Reading) -> None:
+        self._put(Sent(task, source, reading))
 
     def _put(self, sent: Sent) -> None:
         self._readings.append(sent)
@@ -173,7 +182,7 @@ class Observer:
                     self._health[key, place] = from_plain(probe.expect, health.HealthExpected).above
                 else:
                     asked[f"{key}/{place}"] = probe
-                    self._asked[f"{key}/{place}"] = key, place
+                    self._asked[f"{key}/{place}"] = key, ProbeSource(place)
             for place, load in enumerate(task.orchestration.load):
                 senders = askers(load.sent_by, task, state.nodes)
                 if self._peer.name in senders and load.sends.ledger is not None:
@@ -195,7 +204,7 @@ class Observer:
         """Begin to count for a probe, with the minute before."""
         question = TrafficProbe.of(probe)
         for at_ms, cell in self._recent if question.parameters.load is None else ():
-            self._add(task, place, reading_of(at_ms, cell, question))
+            self._add(task, ProbeSource(place), reading_of(at_ms, cell, question))
         return question
 
     # ---- how the leader hears of it

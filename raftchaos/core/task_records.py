@@ -14,7 +14,11 @@ import msgspec
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.core.judging.readings import Reading, Sent
+from raftchaos.core.judging.readings import (
+    ProbeSource,
+    Reading,
+    Sent,
+)
 from raftchaos.core.judging.requests import TrafficProbe
 from raftchaos.core.measures.cells import ALL, totals
 from raftchaos.core.measures.histogram import LogHistogram
@@ -156,7 +160,7 @@ def record(
     spans, own = Spans.of(asked.task, ended_ms, longest), [one for one in readings if one.task == asked.task.id]
     on_ms = min((run.active_ms for run in asked.runs if run.active_ms), default=ended_ms)
     seen = tuple(
-        _seen(spans, probe, [one.reading for one in own if one.probe == place], on_ms)
+        _seen(spans, probe, [sent.reading for sent in own if sent.source == ProbeSource(place)], on_ms)
         for place, probe in enumerate(asked.task.orchestration.steady_state)
     )
     return TaskRecord(node, version, _traffic(spans, seconds), seen, asked)

@@ -14,7 +14,12 @@ from typing import Final
 from raftchaos.core.judging.arrivals import Active, Arrivals, Found
 from raftchaos.core.judging.ledger import LedgerWatch
 from raftchaos.core.judging.promises import Standing
-from raftchaos.core.judging.readings import ASSERTED, Reading, Sent
+from raftchaos.core.judging.readings import (
+    AssertionSource,
+    ProbeSource,
+    Reading,
+    Sent,
+)
 from raftchaos.model.judged import Asserted, ProbeSeen
 from raftchaos.model.reasons.assertions import (
     AlarmBeforeFaults,
@@ -61,14 +66,15 @@ class AssertionWatch:
 
     def hear(self, node: str, sent: Sent) -> None:
         """A reading of a node for this task."""
-        if sent.probe in self._answers:
-            self._answers[sent.probe].hear(node, sent.reading)
-        elif (place := sent.probe - ASSERTED) in self._arrivals:
-            self._arrivals[place].hear(sent.reading)
-        elif place in self._ledgers and sent.reading.tally is not None:
-            self._ledgers[place].hear(node, sent.reading.at_ms, sent.reading.tally)
-        elif 0 <= place < len(self._wanted):
-            self._analysed[node] = sent.reading
+        match sent.source:
+            case ProbeSource(index) if index in self._answers:
+                self._answers[index].hear(node, sent.reading)
+            case AssertionSource(index) if index in self._arrivals:
+                self._arrivals[index].hear(sent.reading)
+            case AssertionSource(index) if index in self._ledgers and sent.reading.tally is not None:
+                self._ledgers[index].hear(node, sent.reading.at_ms, sent.reading.tally)
+            case AssertionSource(index) if index < len(self._wanted):
+                self._analysed[node] = sent.reading
 
     def rest(self, now_ms: int) -> None:
         """The task is paused: nobody needs to send requests."""

@@ -8,14 +8,25 @@ from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.records.record import Count, Finite, Message, Record
 
 _NOBODY = Waiting()
-CLIENTS = 1_000_000
-"""In place of the number of a probe: all requests that came through the proxies of a node, for every task; or those of
-the loads of one task."""
 
 
-ASSERTED = 2_000_000
-"""Added to the place of an assertion, in place of the number of a probe: what a node has seen for it (`assertions` says
-what the counts mean)."""
+class ProbeSource(Record, frozen=True, array_like=True, tag="probe"):
+    """The probe with this index in the steady state of a task."""
+
+    index: Count
+
+
+class AssertionSource(Record, frozen=True, array_like=True, tag="assertion"):
+    """What a node observes for the assertion with this index. The module `assertions` says what the counts mean."""
+
+    index: Count
+
+
+class ClientTrafficSource(Record, frozen=True, array_like=True, tag="clients"):
+    """All requests of the loads of a task or, without a task, all requests through the proxies of a node."""
+
+
+ReadingSource = ProbeSource | AssertionSource | ClientTrafficSource
 
 
 class Reading(Record, frozen=True, array_like=True):
@@ -51,8 +62,7 @@ class Sent(Record, frozen=True, array_like=True):
 
     task: str
     """Empty for what came through proxies."""
-    probe: Count
-    """The place of the probe in the steady state of its task, from 0."""
+    source: ReadingSource
     reading: Reading
 
 

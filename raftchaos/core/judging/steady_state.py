@@ -25,7 +25,7 @@ from raftchaos.core.judging.evidence import RISK
 from raftchaos.core.judging.exposure import exposures, summarize_faults
 from raftchaos.core.judging.parts import Part, last_fault_ms, parts_of, side_by_side, since, since_one_shot, windows_of
 from raftchaos.core.judging.promises import Promise, Standing, promises
-from raftchaos.core.judging.readings import CLIENTS, Sent
+from raftchaos.core.judging.readings import ClientTrafficSource, ProbeSource, Sent
 from raftchaos.core.judging.recovery import WATCHED, Recovery, after_one_shot, patience, recovery, slowest
 from raftchaos.core.judging.stretch import CALM
 from raftchaos.core.judging.watching import ProbeWatch, watch_of
@@ -150,10 +150,10 @@ class _TaskWatch:
         self.well_ms = 0  # when the service was healthy last, while no fault was active
 
     def hear(self, now_ms: int, node: str, sent: Sent) -> None:
-        """A reading of one of its probes; one that it does not have is from no honest node, or for an assertion."""
+        """Pass a reading to the assertions and to its probe. An index that the task does not have is ignored."""
         self.assertions.hear(node, sent)
-        if sent.probe < len(self.probes):
-            self.probes[sent.probe].hear(now_ms, node, sent.reading)
+        if isinstance(sent.source, ProbeSource) and sent.source.index < len(self.probes):
+            self.probes[sent.source.index].hear(now_ms, node, sent.reading)
 
     def during(self, phase: Phase) -> list[ProbeWatch]:
         """Those that have to hold then."""
@@ -252,7 +252,7 @@ class SteadyStates(Judge):
         """New readings of a node, in their order."""
         for sent in readings:
             task = state.tasks.get(sent.task)
-            if sent.probe == CLIENTS and (task is not None or not sent.task):
+            if isinstance(sent.source, ClientTrafficSource) and (task is not None or not sent.task):
                 self._clients.setdefault(sent.task, ClientTraffic()).hear(node, sent.reading)
             elif task is not None:
                 self._watch(task).hear(now_ms, node, sent)

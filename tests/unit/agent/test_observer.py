@@ -18,7 +18,14 @@ from raftchaos.core.commands import (
     encode,
 )
 from raftchaos.core.foretold import AnalystReport
-from raftchaos.core.judging.readings import ASSERTED, CLIENTS, Readings, Sent
+from raftchaos.core.judging.readings import (
+    AssertionSource,
+    ClientTrafficSource,
+    ProbeSource,
+    Readings,
+    ReadingSource,
+    Sent,
+)
 from raftchaos.core.measures.cells import LOAD, REQUEST, Cell
 from raftchaos.core.measures.health_spans import HealthReading
 from raftchaos.model.load import LoadParameters
@@ -94,8 +101,8 @@ def play(scenario: Callable[[Watching], Awaitable[None]]) -> None:
     run_virtually(main)
 
 
-def told(sent: list[Sent]) -> list[tuple[int, tuple[tuple[int, int], ...]]]:
-    return [(one.probe, one.reading.counts) for one in sent]
+def told(sent: list[Sent]) -> list[tuple[ReadingSource, tuple[tuple[int, int], ...]]]:
+    return [(one.source, one.reading.counts) for one in sent]
 
 
 def test_each_answer_reaches_the_leader_at_once_and_once() -> None:
@@ -105,7 +112,11 @@ def test_each_answer_reaches_the_leader_at_once_and_once() -> None:
         for outcome in ("ok", "bad", "unknown"):
             watching.observer.answered("t/0", FAILURE_BY_OUTCOME[outcome], 1.0)
             await asyncio.sleep(0.01)
-        assert told(watching.heard["a"]) == [(0, (GOOD,)), (0, (BAD,)), (0, (UNKNOWN,))]
+        assert told(watching.heard["a"]) == [
+            (ProbeSource(0), (GOOD,)),
+            (ProbeSource(0), (BAD,)),
+            (ProbeSource(0), (UNKNOWN,)),
+        ]
         await asyncio.sleep(10.0)
         assert len(watching.heard["a"]) == 3, "it was acknowledged"
 
@@ -134,7 +145,7 @@ def test_what_is_lost_on_the_way_is_sent_again_before_what_came_later() -> None:
         await asyncio.sleep(0.1)
         log.send = send  # type: ignore[method-assign]
         watching.observer.answered("t/0", None, 1.0)
-        await until(lambda: told(watching.heard["a"]) == [(0, (BAD,)), (0, (GOOD,))], 2.0)
+        await until(lambda: told(watching.heard["a"]) == [(ProbeSource(0), (BAD,)), (ProbeSource(0), (GOOD,))], 2.0)
 
     play(scenario)
 
@@ -148,7 +159,7 @@ def test_readings_wait_for_a_leader() -> None:
         await asyncio.sleep(5.0)
         assert not any(watching.heard.values())
         watching.cluster.elect("c")
-        await until(lambda: told(watching.heard["c"]) == [(0, (BAD,))], 3.0)
+        await until(lambda: told(watching.heard["c"]) == [(ProbeSource(0), (BAD,))], 3.0)
 
     play(scenario)
 
@@ -159,9 +170,15 @@ def test_traffic_is_told_every_second_with_the_quiet_minute_before() -> None:
             watching.observer.take(second(10))
             await asyncio.sleep(1.0)
         await watching.submit(TRAFFIC)
-        await until(lambda: told(watching.heard["a"]) == [(0, ((10, 0),))] * 3, 1.0)
+        await until(lambda: told(watching.heard["a"]) == [(ProbeSource(0), ((10, 0),))] * 3, 1.0)
         watching.observer.take(second(8, 8))
-        await until(lambda: told(watching.heard["a"])[3:] == [(CLIENTS, ((8, 8), (0, 0))), (0, ((8, 8),))], 1.0)
+        await until(
+            lambda: (
+                told(watching.heard["a"])[3:]
+                == [(ClientTrafficSource(), ((8, 8), (0, 0))), (ProbeSource(0), ((8, 8),))]
+            ),
+            1.0,
+        )
 
     play(scenario)
 
@@ -190,7 +207,7 @@ def test_nothing_is_watched_before_a_task_is_approved_but_then_the_minute_before
         assert not watching.heard["a"]
         assert not watching.asked
         await log.propose("yes", encode(ApproveTask("t"), Caller("grace", "operator", "", SOCKET)))
-        await until(lambda: told(watching.heard["a"]) == [(0, ((10, 0),))], 1.0)
+        await until(lambda: told(watching.heard["a"]) == [(ProbeSource(0), ((10, 0),))], 1.0)
 
     play(scenario)
 
@@ -209,10 +226,16 @@ def test_a_load_is_sent_by_the_nodes_that_it_names_and_seen_by_its_probes() -> N
         counts = {"type": {LOAD: (25, 5)}, "endpoint": {"load shoppers": (25, 5)}}
         watching.observer.loaded("t/1", Cell(1, counts=counts).encode())
         await until(lambda: len(watching.heard["a"]) == 2, 1.0)
-        assert told(watching.heard["a"]) == [(CLIENTS, ((25, 5),)), (1, ((25, 5),))]
+        assert told(watching.heard["a"]) == [(ClientTrafficSource(), ((25, 5),)), (ProbeSource(1), ((25, 5),))]
         assert {one.task for one in watching.heard["a"]} == {"t"}
         watching.observer.take(second(10))
-        await until(lambda: told(watching.heard["a"])[2:] == [(CLIENTS, ((10, 0), (0, 0))), (0, ((10, 0),))], 1.0)
+        await until(
+            lambda: (
+                told(watching.heard["a"])[2:]
+                == [(ClientTrafficSource(), ((10, 0), (0, 0))), (ProbeSource(0), ((10, 0),))]
+            ),
+            1.0,
+        )
         await watching.peers["a"].log.propose("p", encode(PauseTask("t")))
         assert not watching.loads[-1], "a paused task leaves its service alone"
         await watching.peers["a"].log.propose("r", encode(ResumeTask("t")))
@@ -232,7 +255,7 @@ def test_each_new_reading_of_the_health_is_judged_once() -> None:
             watching.health = HealthReading(number, score, "errors")
             watching.observer.take(second(0))
             await asyncio.sleep(0.01)
-        found = [sent.reading for sent in watching.heard["a"] if sent.probe == 0]
+        found = [sent.reading for sent in watching.heard["a"] if sent.source == ProbeSource(0)]
         assert [reading.counts for reading in found] == [(GOOD,), (BAD,), (UNKNOWN,)]
         assert found[1].failure == HealthScoreTooLow(20, 60, "errors")
 
@@ -254,8 +277,8 @@ def test_what_reaches_a_proxy_is_told_for_its_assertions_second_by_second() -> N
         await asyncio.sleep(2.5)
         take(4)
         take(5)
-        await until(lambda: len([one for one in watching.heard["a"] if one.probe == ASSERTED]) == 5, 1.0)
-        found = [one.reading for one in watching.heard["a"] if one.probe == ASSERTED]
+        await until(lambda: len([one for one in watching.heard["a"] if one.source == AssertionSource(0)]) == 5, 1.0)
+        found = [one.reading for one in watching.heard["a"] if one.source == AssertionSource(0)]
         assert [one.counts for one in found] == [((at, 1),) for at in range(1, 6)]
         assert [one.at_ms - found[0].at_ms for one in found] == [0, 1000, 2000, 3000, 4000]
 
@@ -275,8 +298,8 @@ def test_anomalies_are_told_once_for_each_minute_that_was_analysed() -> None:
             unexplained = (began - 90, "old"), (began + 5, "new")
             watching.analysis = AnalystReport(examined=examined, unexplained=unexplained)
             watching.observer.take(Cell(at).encode())
-        await until(lambda: len([one for one in watching.heard["a"] if one.probe == ASSERTED]) == 2, 1.0)
-        found = [one.reading for one in watching.heard["a"] if one.probe == ASSERTED]
+        await until(lambda: len([one for one in watching.heard["a"] if one.source == AssertionSource(0)]) == 2, 1.0)
+        found = [one.reading for one in watching.heard["a"] if one.source == AssertionSource(0)]
         assert [(one.counts, one.failure) for one in found] == [(((1, 1),), UnexplainedAnomaly("new"))] * 2
 
     play(scenario)

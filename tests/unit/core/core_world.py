@@ -16,7 +16,14 @@ from raftchaos.core.callers import Caller
 from raftchaos.core.history import FinishedTask, load
 from raftchaos.core.interfaces import Entry
 from raftchaos.core.invariants import check
-from raftchaos.core.judging.readings import ASSERTED, CLIENTS, Reading, Sent
+from raftchaos.core.judging.readings import (
+    AssertionSource,
+    ClientTrafficSource,
+    ProbeSource,
+    Reading,
+    ReadingSource,
+    Sent,
+)
 from raftchaos.core.judging.steady_state import SteadyStates
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.core.measures.cells import Waiting
@@ -211,16 +218,16 @@ class World:
                     if self.nodes[name].up:
                         counts = self.answers.get(probe.name, GOOD)
                         reading = Reading(self.now_ms, (counts,), {BAD: STATUS_503, UNKNOWN: RESOLVER_DOWN}.get(counts))
-                        self.services.hear(self.now_ms, self.state, name, [Sent(key, place, reading)])
+                        self.services.hear(self.now_ms, self.state, name, [Sent(key, ProbeSource(place), reading)])
             for place, one in enumerate(task.orchestration.assertions):
                 if one.of in self.arriving and not self.now_ms % 1000:
                     reading = Reading(self.now_ms - 1000, (self.arriving[one.of],))
-                    self.services.hear(self.now_ms, self.state, "n1", [Sent(key, ASSERTED + place, reading)])
+                    self.services.hear(self.now_ms, self.state, "n1", [Sent(key, AssertionSource(place), reading)])
 
     def tell(
         self,
         task: str,
-        probe: int,
+        source: ReadingSource,
         requests: int,
         failed: int,
         *,
@@ -230,8 +237,8 @@ class World:
         waiting: Waiting | None = None,
     ) -> Sent:
         """A node tells the leader of a second of traffic; 0 for `at_ms` stands for now."""
-        counts = ((requests, failed), (kept, 0)) if probe == CLIENTS else ((requests, failed),)
-        sent = Sent(task, probe, Reading(at_ms or self.now_ms, counts, waiting=waiting or Waiting()))
+        counts = ((requests, failed), (kept, 0)) if source == ClientTrafficSource() else ((requests, failed),)
+        sent = Sent(task, source, Reading(at_ms or self.now_ms, counts, waiting=waiting or Waiting()))
         self.services.hear(self.now_ms, self.state, node, [sent])
         return sent
 

@@ -5,7 +5,11 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.core.history import FinishedTask
-from raftchaos.core.judging.readings import ASSERTED, Reading, Sent
+from raftchaos.core.judging.readings import (
+    AssertionSource,
+    Reading,
+    Sent,
+)
 from raftchaos.core.judging.steady_state import SteadyStates
 from raftchaos.model.probe_failures import UnexplainedAnomaly
 from raftchaos.model.reasons import assertions as reasons
@@ -171,7 +175,7 @@ def test_a_task_waits_for_the_anomalies_of_its_last_minute(found: int | None, ve
     for name in world.nodes if found is not None else ("n1", "n2"):
         failure = UnexplainedAnomaly("latency_anomaly of latency_p95") if found and name == "n1" else None
         reading = Reading(until_ms, ((1, found or 0 if name == "n1" else 0),), failure)
-        world.services.hear(world.now_ms, world.state, name, [Sent("t", ASSERTED, reading)])
+        world.services.hear(world.now_ms, world.state, name, [Sent("t", AssertionSource(0), reading)])
     result = world.finish("t")
     expected = {
         "passed": reasons.UnexplainedAnomalies(0, 0),

@@ -6,7 +6,11 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.core.commands import LeaderStarted
-from raftchaos.core.judging.readings import Reading, Sent
+from raftchaos.core.judging.readings import (
+    ProbeSource,
+    Reading,
+    Sent,
+)
 from raftchaos.core.judging.steady_state import SteadyStates
 from raftchaos.core.planning.preview import preview
 from raftchaos.model.resolved import Condition, ResolvedOrchestration, ResolvedStep, Stage
@@ -60,7 +64,7 @@ def test_the_last_number_that_a_probe_has_found_decides(found: float, expected: 
     told = [("n1", 4.0, 0), ("n1", found, 0), ("n1", None, 0), ("n2", 10.0 - found, 1)]  # n2 has asked before n1 did
     for node, number, ago in told:
         reading = Reading(world.now_ms - ago, (GOOD,), found=number)
-        world.services.hear(world.now_ms, world.state, node, [Sent("t", 0, reading)])
+        world.services.hear(world.now_ms, world.state, node, [Sent("t", ProbeSource(0), reading)])
     world.finish("t")
     assert [int(line.split()[1].split("/")[1]) for line in world.timeline("active")] == expected
 

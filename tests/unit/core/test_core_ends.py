@@ -7,7 +7,7 @@ import pytest
 from raftchaos import limits
 from raftchaos.core import admission
 from raftchaos.core import commands as c
-from raftchaos.core.judging.readings import CLIENTS
+from raftchaos.core.judging.readings import ClientTrafficSource
 from raftchaos.model.mandate import Mandate
 from raftchaos.model.runs import RunStatus
 from raftchaos.model.schedules import Freeze
@@ -60,7 +60,7 @@ def test_to_cancel_a_task_twice_loses_nothing_that_was_seen() -> None:
     active_run(world)
     for _ in range(5):
         world.now_ms += 1000
-        world.tell("", CLIENTS, 10, 3)
+        world.tell("", ClientTrafficSource(), 10, 3)
     world.must(c.CancelTask("t"))
     world.must(c.CancelTask("t"))
     result = world.finish("t")

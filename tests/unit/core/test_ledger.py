@@ -6,7 +6,11 @@ import random
 
 import pytest
 
-from raftchaos.core.judging.readings import ASSERTED, Reading, Sent
+from raftchaos.core.judging.readings import (
+    AssertionSource,
+    Reading,
+    Sent,
+)
 from raftchaos.core.judging.steady_state import SteadyStates
 from raftchaos.core.measures.ledger import Book, Findings, Tally, Writes
 from raftchaos.model.ledger import Ledger
@@ -71,7 +75,7 @@ class Kept:
         self.say(node, Tally(book or node, age_ms, senders, 100, 3, findings is not None, findings))
 
     def say(self, node: str, tally: Tally) -> None:
-        self._told.append((node, Sent("t", ASSERTED, Reading(self.world.now_ms, ((0, 0),), tally=tally))))
+        self._told.append((node, Sent("t", AssertionSource(0), Reading(self.world.now_ms, ((0, 0),), tally=tally))))
         self.world.services.hear(self.world.now_ms, self.world.state, node, [self._told[-1][1]])
 
     def new_leader(self, without: str = "") -> None:

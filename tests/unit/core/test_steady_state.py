@@ -9,7 +9,7 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.core.commands import CancelTask, Command, Halt, PauseTask
-from raftchaos.core.judging.readings import CLIENTS, Sent
+from raftchaos.core.judging.readings import ClientTrafficSource, Sent
 from raftchaos.core.judging.recovery import WATCHED
 from raftchaos.core.judging.steady_state import SteadyStates
 from raftchaos.model.judged import BrokeIn
@@ -345,11 +345,11 @@ def test_a_service_is_watched_until_its_clients_use_all_their_connections_again(
     world = World()
     watched(world)
     while status(world) is not TaskStatus.RECOVERING:
-        world.tell("", CLIENTS, 1, 0, kept=2 if active(world) and max(active(world)) > 1 else 5)
+        world.tell("", ClientTrafficSource(), 1, 0, kept=2 if active(world) and max(active(world)) > 1 else 5)
         world.pass_time(1.0)
     since_ms = world.state.tasks["t"].recovering_ms
     while "t" in world.state.tasks:
-        world.tell("", CLIENTS, 1, 0, kept=5 if world.now_ms - since_ms >= back * 1000 else 2)
+        world.tell("", ClientTrafficSource(), 1, 0, kept=5 if world.now_ms - since_ms >= back * 1000 else 2)
         world.pass_time(1.0)
     assert world.now_ms - since_ms == pytest.approx(lasts * 1000, abs=2000)
     assert world.result("t").verdict == "passed"
@@ -369,7 +369,7 @@ def test_whoever_cancels_an_aborted_task_only_ends_the_watch() -> None:
 def test_an_aborted_task_that_is_cancelled_or_halted_is_not_watched(command: Command) -> None:
     world = World()
     watched(world)
-    world.tell("", CLIENTS, 1, 0)
+    world.tell("", ClientTrafficSource(), 1, 0)
     world.answers["answers"] = BAD
     world.until(lambda: status(world) is not TaskStatus.RUNNING)
     assert status(world) is TaskStatus.REVERTING, "what clients saw is still to come"

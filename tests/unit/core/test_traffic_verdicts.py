@@ -8,7 +8,7 @@ import pytest
 
 from raftchaos.core.commands import PauseTask, ResumeTask
 from raftchaos.core.history import FinishedTask
-from raftchaos.core.judging.readings import CLIENTS, Sent
+from raftchaos.core.judging.readings import ClientTrafficSource, ProbeSource, Sent
 from raftchaos.core.judging.steady_state import SteadyStates
 from raftchaos.core.measures.cells import Waiting
 from raftchaos.model.load import LoadParameters
@@ -31,7 +31,7 @@ def test_what_a_service_does_while_a_task_is_paused_is_not_held_against_it() -> 
     def relay(seconds: int, failed: int) -> None:
         for _ in range(seconds):
             world.now_ms += 1000
-            world.tell("t", 0, 100, failed)
+            world.tell("t", ProbeSource(0), 100, failed)
             world.settle()
 
     while not world.state.runs:
@@ -52,7 +52,7 @@ def test_nor_before_its_first_fault() -> None:
     world.accept("t", orchestration("parallel", late, steady_state=(of_clients(0.01),)))
     for second in range(200):
         world.now_ms += 1000
-        world.tell("t", 0, 100, 100 if 15 < second < 45 else 0)
+        world.tell("t", ProbeSource(0), 100, 100 if 15 < second < 45 else 0)
         if second in (10, 50):
             world.must(PauseTask("t") if second == 10 else ResumeTask("t"))
         world.settle()
@@ -68,7 +68,7 @@ def play(world: World, seconds: float, under: Callable[[int], tuple[int, int, bo
         world.now_ms += 1000
         faulty += any(run.active_ms for run in world.state.runs.values())
         asked, bad, hung = under(faulty) if faulty else (20, 0, False)
-        world.tell("t", 0, asked, bad, waiting=Waiting(hung, 2.0 * hung))
+        world.tell("t", ProbeSource(0), asked, bad, waiting=Waiting(hung, 2.0 * hung))
         world.settle()
     return world.result("t")
 
@@ -121,12 +121,12 @@ def test_an_outage_before_the_first_fault_is_not_its_doing(new_leader: bool) -> 
     world = World()
     world.accept("t", orchestration("parallel", step("one", 12.0), steady_state=(of_clients(0.5),)))
     told = [
-        world.tell("t", 0, 2, 2 if -20 < second <= -13 else 0, at_ms=world.now_ms + 1000 * second)
+        world.tell("t", ProbeSource(0), 2, 2 if -20 < second <= -13 else 0, at_ms=world.now_ms + 1000 * second)
         for second in range(-50, 0)
     ]
     while "t" in world.state.tasks:
         world.now_ms += 1000
-        told.append(world.tell("t", 0, 20, 0))
+        told.append(world.tell("t", ProbeSource(0), 20, 0))
         world.settle()
         if new_leader and any(run.active_ms for run in world.state.runs.values()):
             new_leader = False
@@ -144,8 +144,8 @@ def test_a_new_leader_judges_the_traffic_of_all_nodes_together() -> None:
     told: dict[str, list[Sent]] = {"n1": [], "n2": []}
     for _ in range(30):
         world.now_ms += 1000
-        told["n1"].append(world.tell("t", 0, 10, 10))
-        told["n2"].append(world.tell("t", 0, 990, 0, node="n2"))
+        told["n1"].append(world.tell("t", ProbeSource(0), 10, 10))
+        told["n2"].append(world.tell("t", ProbeSource(0), 990, 0, node="n2"))
         world.settle()
     assert world.state.tasks["t"].status is TaskStatus.RUNNING
     world.services = SteadyStates()
@@ -166,7 +166,7 @@ def test_without_a_hypothesis_the_verdict_says_what_clients_saw(late: int) -> No
         if at_ms % 1000 == 0:
             faulty = [run for run in world.state.runs.values() if run.active_ms and at_ms > run.active_ms]
             failed = 20 if faulty and not any(0 < run.ended_ms < at_ms for run in faulty) else 0
-            world.tell("", CLIENTS, 20, failed, at_ms=at_ms)
+            world.tell("", ClientTrafficSource(), 20, failed, at_ms=at_ms)
         world.settle()
     result = world.result("t")
     assert (result.status, result.verdict) == ("completed", "observed")
@@ -182,8 +182,8 @@ def under_load(world: World, bad: int, *probes: ResolvedProbe) -> None:
     while "t" in world.state.tasks:
         world.now_ms += 500
         if world.now_ms % 1000 == 0:
-            for place in (CLIENTS, *range(len(probes))):
-                world.tell("t", place, 50, bad)
+            for source in (ClientTrafficSource(), *map(ProbeSource, range(len(probes)))):
+                world.tell("t", source, 50, bad)
         world.settle()
 
 
@@ -237,7 +237,7 @@ def test_a_request_that_ends_after_a_fault_counts_for_it(hang: range, end: str, 
         ended = waiting if second == 30 and end != "never" else 0
         waiting += 10 * (second in hang) - ended
         asked, oldest = 20 - 10 * (second in hang) + ended, second - hang[0] + 1 if waiting else 0.5
-        world.tell("t", 0, asked, ended * (end == "fail"), waiting=Waiting(waiting + 2, oldest))
+        world.tell("t", ProbeSource(0), asked, ended * (end == "fail"), waiting=Waiting(waiting + 2, oldest))
         world.settle()
     result = world.result("t")
     assert (result.verdict, told in result.reason) == (verdict, True), result.reason
@@ -265,6 +265,6 @@ def test_what_is_not_held_against_a_fault(name: str) -> None:
         world.now_ms += 1000
         second += any(run.active_ms for run in world.state.runs.values())
         asked, bad, waiting = _HARMLESS[name](second)
-        world.tell("t", 0, asked, bad, waiting=waiting)
+        world.tell("t", ProbeSource(0), asked, bad, waiting=waiting)
         world.settle()
     assert world.result("t").verdict == "passed"

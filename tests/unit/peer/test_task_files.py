@@ -10,7 +10,11 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from raftchaos.core.judging.readings import Reading, Sent
+from raftchaos.core.judging.readings import (
+    ProbeSource,
+    Reading,
+    Sent,
+)
 from raftchaos.core.measures.cells import LOAD, REQUEST, Cell
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.resolved import ResolvedLoad
@@ -39,7 +43,7 @@ class Kept:
     def run(self, task: str, **wanted: Any) -> None:
         """A task from its submit to its end."""
         self.world.accept(task, orchestration(steady_state=(probe(),), **wanted))
-        self.readings = (Sent(task, 0, Reading(self.world.now_ms, ((1, 1),), STATUS_503)),)
+        self.readings = (Sent(task, ProbeSource(0), Reading(self.world.now_ms, ((1, 1),), STATUS_503)),)
         self.files.take(Cell(1, counts={"type": {REQUEST: (50, 1)}}).encode())
         self.world.until(lambda: task in self.world.state.finished)
 
@@ -73,7 +77,7 @@ async def test_a_running_task_is_seen_so_far(tmp_path: Path) -> None:
     kept = Kept(tmp_path / "reports")
     kept.world.accept("t", orchestration(steady_state=(probe(),)))
     kept.world.until(lambda: any(run.active_ms for run in kept.world.state.runs.values()))
-    kept.readings = (Sent("t", 0, Reading(kept.world.now_ms, ((1, 1),), STATUS_503)),)
+    kept.readings = (Sent("t", ProbeSource(0), Reading(kept.world.now_ms, ((1, 1),), STATUS_503)),)
     kept.files.take(Cell(1, counts={"type": {REQUEST: (50, 1)}}).encode())
     record = await kept.files.so_far("t", kept.world.now_ms)
     assert record is not None

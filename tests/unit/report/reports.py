@@ -11,7 +11,11 @@ from msgspec.structs import replace
 
 from raftchaos.api.reports import put_together
 from raftchaos.core import history, reasons
-from raftchaos.core.judging.readings import Reading, Sent
+from raftchaos.core.judging.readings import (
+    ProbeSource,
+    Reading,
+    Sent,
+)
 from raftchaos.core.judging.verdict import conclude
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.core.progress import Progress
@@ -192,12 +196,12 @@ def _node(node: str, asked: AskedFor, ended_ms: int, broke: bool) -> TaskRecord:
     seconds = range(START_MS - 60_000, ended_ms, 1000)
     traffic = [_second(chance, at, broke) for at in seconds if node != "node-3"]
     readings = [
-        Sent(asked.task.id, 0, Reading(one.at_ms + 2000, ((one.requests, one.failed),)))
+        Sent(asked.task.id, ProbeSource(0), Reading(one.at_ms + 2000, ((one.requests, one.failed),)))
         for one in traffic
         if asked.task.orchestration.steady_state
     ]
     if node == "node-3" and asked.task.orchestration.steady_state:
-        readings += [Sent(asked.task.id, 1, one) for one in _answers(seconds, broke)]
+        readings += [Sent(asked.task.id, ProbeSource(1), one) for one in _answers(seconds, broke)]
     return record(node, "0.2.0", asked, ended_ms, readings, traffic)
 
 
