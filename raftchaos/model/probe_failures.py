@@ -26,7 +26,7 @@ from raftchaos.records.record import Count, Finite, Integer, Record
 MAX_TEXT_BYTES: Final = 200
 """The size limit of each text in a failure, and of the sentence that describes it."""
 MAX_FAILURE_BYTES: Final = 4 * MAX_TEXT_BYTES
-"""The size limit of an encoded failure: three texts, and room for its code and field names."""
+"""The size limit of an encoded failure: three texts, plus its code and field names."""
 MAX_EXCERPT_LENGTH: Final = 60
 """Characters of a response that a failure quotes: enough to recognize it, and short enough for one line."""
 _ELLIPSIS: Final = "…"

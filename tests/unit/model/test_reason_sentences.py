@@ -79,7 +79,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (SHORTAGE, SHORTAGE_TEXT),
     (observations.NoWriteConfirmed("orders"), "no write of 'orders' is confirmed yet"),
-    (observations.NoWriteConfirmed("orders", "n1", FAILURE), f"no write of 'orders' is confirmed on n1: {FAILURE}"),
+    (observations.NoWriteConfirmed("orders", "n1", STATUS_503), f"no write of 'orders' is confirmed on n1: {FAILURE}"),
     (steady_state.NodeAbsent("n2", "peerRestarted", 13_000), "the peer on n2 was restarted 13 s after the fault began"),
     (steady_state.NodeUnhealthy("n1", "its event loop is late", None), "n1 was not healthy (its event loop is late)"),
     (
@@ -222,7 +222,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         assertions.LedgerNotCompared("orders", "n1"),
         f"{LEDGER_DOUBT}: the book of n1 was not compared: the task ended before, or the book was lost",
     ),
-    (assertions.LedgerComparisonFailed("orders", "n1", FAILURE), f"{LEDGER_DOUBT}: {FAILURE} (n1)"),
+    (assertions.LedgerComparisonFailed("orders", "n1", STATUS_503), f"{LEDGER_DOUBT}: {FAILURE} (n1)"),
     (assertions.LedgerLost("orders"), f"{LEDGER_DOUBT}: a node that sent them was lost with its book"),
     (execution.StepFailed("one", "", "notRun", "skipped"), "the step 'one' not run: skipped"),
     (
