@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Literal
 
 from raftchaos.model.resolved import ResolvedProbe
-from tests.probe_results import FAILURE_BY_OUTCOME
+from tests.support.probe_results import FAILURE_BY_OUTCOME
 
 if TYPE_CHECKING:
     from tests.simulation.peer import PeerProcess

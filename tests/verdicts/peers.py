@@ -16,7 +16,7 @@ from raftchaos.core.measures.cells import Cell, Totals, Waiting, endpoint_of_loa
 from raftchaos.core.measures.health_spans import HealthReading
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
-from tests.probe_results import FAILURE_BY_OUTCOME
+from tests.support.probe_results import FAILURE_BY_OUTCOME
 from tests.verdicts.services import FINE, Answer, Caller, Calls, Life, Service
 from tests.verdicts.situations import LOAD
 

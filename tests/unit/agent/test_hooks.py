@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from raftchaos.agent.hooks import Hooks
 from raftchaos.core.commands import CallHooks, SubmitTask, encode
 from raftchaos.model.resolved import HookAt, ResolvedHook, ResolvedProbe
-from tests.probe_results import STATUS_503
+from tests.support.probe_results import STATUS_503
 from tests.unit.agent.lease_cluster import Cluster, Peer
 from tests.unit.agent.virtual_time import run_virtually
 from tests.unit.core.core_world import orchestration, probe

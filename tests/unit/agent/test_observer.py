@@ -31,7 +31,7 @@ from raftchaos.core.measures.health_spans import HealthReading
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.probe_failures import HealthScoreTooLow, UnexplainedAnomaly
 from raftchaos.model.resolved import Askers, Claim, ResolvedAssertion, ResolvedLoad, ResolvedProbe, TargetRule
-from tests.probe_results import FAILURE_BY_OUTCOME, STATUS_503
+from tests.support.probe_results import FAILURE_BY_OUTCOME, STATUS_503
 from tests.unit.agent.lease_cluster import Cluster, Peer
 from tests.unit.agent.virtual_time import run_virtually
 from tests.unit.core.core_world import BAD, GOOD, UNKNOWN, orchestration, probe

@@ -39,7 +39,7 @@ from raftchaos.model.resolved import (
 )
 from raftchaos.model.runs import ANY_NODE, Run, RunId, RunStatus
 from raftchaos.model.statuses import CoordinationMode
-from tests.probe_results import RESOLVER_DOWN, STATUS_503
+from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
 
 START_MS = 1_700_000_000_000
 GOOD, BAD, UNKNOWN = (1, 0), (1, 1), (0, 0)

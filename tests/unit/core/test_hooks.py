@@ -8,7 +8,7 @@ from raftchaos.core.commands import CallHooks, CancelTask, Halt, HookCalled, Pau
 from raftchaos.model.probe_failures import ResponseTimeout
 from raftchaos.model.resolved import Condition, HookAt, Phase, ResolvedHook
 from raftchaos.model.runs import RunStatus
-from tests.probe_results import STATUS_503
+from tests.support.probe_results import STATUS_503
 from tests.unit.core.core_checks import refused
 from tests.unit.core.core_world import BAD, World, orchestration, probe, step
 

@@ -26,7 +26,7 @@ from raftchaos.model.reasons.observations import (
     WrongAnswers,
 )
 from raftchaos.model.resolved import ResolvedProbe
-from tests.probe_results import STATUS_503
+from tests.support.probe_results import STATUS_503
 
 TRAFFIC = {"errorShareBelow": 0.01}
 

@@ -14,7 +14,7 @@ from raftchaos.model.reasons.sentences import describe, describe_explanation
 from raftchaos.model.statuses import ReasonCategory
 from raftchaos.model.weak_spots import Doubt, Passing
 from raftchaos.records.record import pack, unpack
-from tests.probe_results import STATUS_503
+from tests.support.probe_results import STATUS_503
 
 FAILURE = describe_failure(STATUS_503)
 WRONG = observations.WrongAnswers("shop", 20, 7, STATUS_503)

@@ -42,7 +42,7 @@ from raftchaos.model.runs import Run, RunId, RunStatus
 from raftchaos.model.statuses import CoordinationMode, ReasonCategory, TaskStatus
 from raftchaos.model.tasks import Task
 from raftchaos.records.record import pack
-from tests.probe_results import RESOLVER_DOWN, STATUS_503
+from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
 
 START_MS = 1_789_000_000_000
 """When the first fault began."""

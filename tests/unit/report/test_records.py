@@ -11,7 +11,7 @@ from raftchaos.model.load import LoadParameters
 from raftchaos.model.probe_failures import UnexpectedStatus
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.report.words import of_phase
-from tests.probe_results import RESOLVER_DOWN
+from tests.support.probe_results import RESOLVER_DOWN
 from tests.unit.report import reports
 from tests.unit.report.reports import START_MS
 
