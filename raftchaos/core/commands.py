@@ -17,7 +17,8 @@ from msgspec import Raw, Struct, field
 
 from raftchaos.core.callers import Caller
 from raftchaos.errors import RaftchaosError, UsageError
-from raftchaos.model.judged import BrokeIn, Judged, Under
+from raftchaos.model.judged import BrokeIn, Judged
+from raftchaos.model.probe_counts import Under
 from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import SteadyStateReason

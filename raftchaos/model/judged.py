@@ -7,24 +7,11 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos import limits
+from raftchaos.model.probe_counts import Under
 from raftchaos.model.reasons.assertions import AssertionReason
 from raftchaos.model.reasons.base import Abridged
 from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.records.record import Count, Finite, Record
-
-
-class Under(Record, frozen=True, array_like=True):
-    """What a probe has seen while faults were active."""
-
-    asked: Count = 0
-    """How many answers there were; of traffic, requests."""
-    bad: Count = 0
-    outage_ms: Count = 0
-    """How long nobody was served at a time, at most."""
-
-    def plus(self, other: Under) -> Under:
-        """Both together."""
-        return Under(self.asked + other.asked, self.bad + other.bad, max(self.outage_ms, other.outage_ms))
 
 
 class Times(Record, frozen=True, array_like=True):

@@ -14,7 +14,7 @@ from typing import Annotated, Any, Final
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.judged import Under
+from raftchaos.model.probe_counts import Under
 from raftchaos.records.record import Count, Finite, Record, Text
 
 RISK: Final = 0.05

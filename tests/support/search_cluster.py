@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from raftchaos.api.tasks_view import find_task
 from raftchaos.core import commands as c
+from raftchaos.core.judging.readings import ProbeSource
 from raftchaos.model.explained import verdict_words
 from raftchaos.model.loading import parse_submission
 from raftchaos.model.resolved import ResolvedOrchestration
@@ -52,7 +53,7 @@ class SearchCluster(World):
 
     def observe(self) -> None:
         if "t" in self.state.tasks and self.state.tasks["t"].orchestration.steady_state and not self.now_ms % 1000:
-            self.tell("t", 0, *self.others)
+            self.tell("t", ProbeSource(0), *self.others)
 
     def begin(self, experiment: ResolvedOrchestration | None = None) -> SearchCluster:
         """Submit the search as task `t` and let it run for ten seconds."""

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-import re
 import time
 from typing import NamedTuple
 
 from raftchaos.errors import InvalidDocument
+from raftchaos.model.reasons.base import BaseReason
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.sentences import describe_explanation
+from tests.support.reasons import reasons_of_type
 from tests.verdicts.drawing import drawn
 from tests.verdicts.oracle import Right, right
 from tests.verdicts.play import played
@@ -19,7 +22,7 @@ class Outcome(NamedTuple):
     seed: int
     right: Right
     verdict: str
-    reason: str
+    explanation: Explanation
     cpu: float = 0
     """Seconds."""
 
@@ -29,14 +32,20 @@ class Outcome(NamedTuple):
         return self.verdict not in self.right.verdicts
 
     @property
+    def reason(self) -> str:
+        """The explanation of the verdict in one line."""
+        return describe_explanation(self.explanation)
+
+    @property
     def kind(self) -> tuple[str, str, str]:
-        """What errors of one kind have in common: the reason counts without its names and numbers."""
-        return self.right.truth, self.verdict, re.sub(r"'[^']*'|[\d.:]+( UTC)?", "…", self.reason)[:60]
+        """The truth, the verdict and the codes within the main reason, which errors of one kind have in common."""
+        nested = reasons_of_type(self.explanation.reasons[:1], BaseReason)
+        return self.right.truth, self.verdict, " ".join(reason.code for reason in nested)
 
 
 def outcome_of(truth: Truth, seed: int = 0, cpu: float = 0) -> Outcome:
     """What the oracle says."""
-    return Outcome(seed, right(truth), truth.verdict, truth.reason, cpu)
+    return Outcome(seed, right(truth), truth.verdict, truth.explanation, cpu)
 
 
 def judged(seed: int, leader_killed: str = "") -> Outcome | None:

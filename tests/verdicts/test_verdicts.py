@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from raftchaos.model.reasons.observations import AnswersMissing
+from tests.support.reasons import about_seconds, reasons_of_type
 from tests.verdicts.known import BY_CHANCE, KNOWN, OPEN, OPEN_SEEDS
 from tests.verdicts.oracle import right
 from tests.verdicts.play import played
@@ -37,7 +39,8 @@ def test_known_by_its_seed(name: str) -> None:
 def test_an_outage_in_which_the_asking_node_is_lost_is_no_hiccup() -> None:
     found = judged(9607644)
     assert found is not None
-    assert "others are missing for 4 s" in found.reason
+    (missing,) = reasons_of_type(found.explanation, AnswersMissing)
+    assert (missing.gap_ms, missing.errors is not None) == (about_seconds(4), True)
 
 
 @pytest.mark.parametrize("first", range(1, 161, 40))

@@ -9,6 +9,10 @@ from typing import Any
 import pytest
 
 from raftchaos.errors import InvalidDocument
+from raftchaos.model.reasons.assertions import RetryAmplification
+from raftchaos.model.reasons.steady_state import AfterOneShotFault, FaultsSurvived
+from raftchaos.model.statuses import ReasonCategory
+from tests.support.reasons import assert_reason
 from tests.verdicts.known import HARMLESS, KILL
 from tests.verdicts.oracle import FAILED, INCONCLUSIVE, PASSED
 from tests.verdicts.play import played
@@ -112,19 +116,20 @@ def test_a_step_follows_a_kill_in_time_on_each_node() -> None:
 
 
 def test_an_answer_under_two_steps_is_counted_once() -> None:
-    assert "none of 60 answers" in played(Situation(steps=(LONG, LATER), together=True)).reason
+    truth = played(Situation(steps=(LONG, LATER), together=True))
+    assert_reason(truth.explanation, FaultsSurvived, is_traffic=False, total=60, wrong=0)
 
 
 def test_an_outage_after_steps_side_by_side_is_not_put_down_to_the_kill_among_them() -> None:
     steps = Step(), replace(KILL, proxy=UNUSED, delay=22)
     truth = played(Situation(Service(after=AWAY, after_lasts=10), steps=steps, together=True))
     assert truth.verdict == INCONCLUSIVE
-    assert "or it was recovering from a step that ended later" in truth.reason
+    assert_reason(truth.explanation, AfterOneShotFault, overlaps_later_step=True)
 
 
 def test_a_promise_of_throughput_knows_outages_and_counts_real_requests() -> None:
     fine = Written(clients=Clients(rate=20), probes=(Probe(LOAD),), expect={"requestsPerSecondAbove": 4})
-    assert "none of 580 requests" in played(fine).reason
+    assert_reason(played(fine).explanation, FaultsSurvived, is_traffic=True, total=580, wrong=0)
     assert played(replace(fine, service=Service(under=AWAY, begins=10, lasts=8))).verdict == FAILED
 
 
@@ -138,7 +143,8 @@ def test_retries_are_not_diluted_by_the_time_between_faults() -> None:
     asserted = [{"proxy": DB, "retryAmplificationBelow": 2}]
     retrying = Written(Service(under=AWAY), Clients(retries=2), (), breaker=1, assertions=asserted)
     truth = played(replace(retrying, steps=(Step(seconds=10, delay=30),), iterations=4))
-    assert truth.reason.startswith("assertion: 3 times as many requests")
+    assert truth.explanation.category is ReasonCategory.ASSERTION
+    assert_reason(truth.explanation, RetryAmplification, factor=pytest.approx(3, abs=0.05))
 
 
 @pytest.mark.parametrize(("expect", "verdict"), [({"status": 200}, PASSED), ({"errorShareBelow": 0.01}, FAILED)])

@@ -6,6 +6,8 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.sentences import describe_explanation
 from tests.verdicts.services import Answer
 from tests.verdicts.situations import LOAD, PROXY, Situation
 
@@ -53,7 +55,12 @@ class Truth:
     lost: bool = False
     """Whether a new leader could not hear all answers, because the peer that had them was gone."""
     verdict: str = ""
-    reason: str = ""
+    explanation: Explanation = field(default_factory=Explanation)
+
+    @property
+    def reason(self) -> str:
+        """The explanation of the verdict in one line."""
+        return describe_explanation(self.explanation)
 
     def seen(self, place: int) -> list[Answer]:
         """The answers that a probe could judge by."""

@@ -16,7 +16,8 @@ from raftchaos.core.progress import Progress
 from raftchaos.core.state import ClusterState
 from raftchaos.hints import InspectWith
 from raftchaos.model.events import EventType
-from raftchaos.model.judged import Judged, ProbeSeen, Under
+from raftchaos.model.judged import Judged, ProbeSeen
+from raftchaos.model.probe_counts import Under
 from raftchaos.model.probe_failure_messages import describe_failure
 from raftchaos.model.reasons.execution import CancelRequested, EndHookFailed
 from raftchaos.model.reasons.explanation import Explanation

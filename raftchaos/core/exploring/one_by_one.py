@@ -17,7 +17,7 @@ from raftchaos.core.commands import JudgeStep
 from raftchaos.core.judging.effects import shortfall
 from raftchaos.core.judging.verdict import touched
 from raftchaos.core.progress import Progress, SlotState
-from raftchaos.model.judged import Under
+from raftchaos.model.probe_counts import Under
 from raftchaos.model.runs import Run, RunStatus, Survival
 from raftchaos.model.tasks import Task
 from raftchaos.model.weak_spots import Arm, Cell, Ending, Faults, Findings, State, WeakSpot

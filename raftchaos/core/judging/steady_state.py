@@ -32,8 +32,9 @@ from raftchaos.core.judging.watching import ProbeWatch, watch_of
 from raftchaos.core.measures.response_times import response_times
 from raftchaos.core.progress import Progress
 from raftchaos.core.state import ClusterState
-from raftchaos.model.judged import Asserted, BrokeIn, Judged, ProbeSeen, Under
+from raftchaos.model.judged import Asserted, BrokeIn, Judged, ProbeSeen
 from raftchaos.model.nodes import NodeStatus
+from raftchaos.model.probe_counts import Under
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import Observation
 from raftchaos.model.reasons.steady_state import (

@@ -1,4 +1,4 @@
-"""Why a task has its verdict, as data.
+"""The reasons for the verdict of a task, as data.
 
 A *reason* is an immutable record with a stable `code` and the facts that support it, such as
 `OutageTooLong(errors, duration_ms)`. The code that judges an experiment returns reasons and never formats text. An

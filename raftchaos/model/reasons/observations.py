@@ -46,7 +46,7 @@ ErrorCount = WrongAnswers | FailedRequests | SlowRequests | LowThroughput
 """The evidence on which a finding about a probe rests."""
 
 
-# ---- Violations and doubts
+# ---- Violations and unclear results
 
 
 class TooManyErrors(BaseReason, frozen=True):

@@ -94,7 +94,7 @@ Interference = NodeAbsent | NodeUnhealthy | KubeletProbesHit | OtherTasksActive
 
 
 class DuringFaults(BaseReason, frozen=True):
-    """A violation or a doubt that arose while faults were active."""
+    """A violation or an unclear result that arose while faults were active."""
 
     exposures: tuple[Exposure, ...]
     observation: Observation | KubeletProbesHit
@@ -172,7 +172,7 @@ class FirstSeenHealthyLate(BaseReason, frozen=True):
 
 
 class AfterOneShotFault(BaseReason, frozen=True):
-    """A violation or a doubt that followed a one-shot fault, such as a killed process."""
+    """A violation or an unclear result that followed a one-shot fault, such as a killed process."""
 
     step: str
     observation: Observation

@@ -19,7 +19,7 @@ from raftchaos.errors import (
 )
 from raftchaos.model import judged
 from raftchaos.model.api.cluster import JoinBody, Quorum
-from raftchaos.model.api.tasks import BrokeIn
+from raftchaos.model.api.tasks import BrokeIn, ReasonView
 from raftchaos.model.runs import Survival
 from raftchaos.operator.status import Status
 from tests.unit.api.fake_peer import TERM, Document, Served, TaskDriver
@@ -234,6 +234,7 @@ async def test_cancel_pause_and_resume(served: Served, document: Document) -> No
     assert (await served.client.resume_task("t-1")).status == "pending"
     cancelled = await served.client.cancel("t-1", reason="enough")
     assert (cancelled.status, cancelled.final, cancelled.reason) == ("reverting", "cancelled", "enough")
+    assert cancelled.reasons == (ReasonView("cancelRequested", "enough", {"message": "enough"}),)
     with pytest.raises(NotFound):
         await served.client.cancel("t-2")
 

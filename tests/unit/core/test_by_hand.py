@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 from msgspec.structs import replace
 
@@ -21,16 +19,12 @@ from raftchaos.model.reasons.steady_state import (
     OtherTasksActive,
 )
 from raftchaos.model.resolved import Pod, ResolvedFault
+from tests.support.reasons import about_seconds
 from tests.support.search_cluster import SearchCluster, search_experiment
 from tests.unit.core.core_checks import active_run
 from tests.unit.core.core_world import START_MS, World, orchestration, step
 
 LOAD = ResolvedFault("cpu_load", {})
-
-
-def about_seconds(seconds: int) -> Any:
-    """Return a value that equals the milliseconds which round to these seconds."""
-    return pytest.approx(1000 * seconds, abs=500)
 
 
 def interference(world: World, task: str = "t", since: float = 0, until: float | None = None) -> Interference | None:

@@ -13,7 +13,10 @@ from raftchaos.core.judging.readings import (
 )
 from raftchaos.core.judging.steady_state import SteadyStates
 from raftchaos.core.planning.preview import preview
+from raftchaos.model.reasons.execution import BreakingPoint, ConditionNotEvaluated, NoConditionHeld
+from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.resolved import Condition, ResolvedOrchestration, ResolvedStep, Stage
+from raftchaos.model.statuses import ReasonCategory
 from tests.unit.core.core_world import BAD, GOOD, World, orchestration, probe, step
 
 MODES = ["parallel", "sequential", "leaderAssigned", "peerToPeer"]
@@ -129,8 +132,10 @@ def test_without_a_decision_nothing_is_injected(expression: str, found: str) -> 
     assert taken(world, orchestration("parallel", *either(expression, of=0), variables={"zone": 0})) == []
     result = world.result("t")
     assert (result.status, result.verdict) == ("failed", "inconclusive")
-    assert "it is unknown whether the step 'then' should run" in result.reason
-    assert found in result.reason
+    (reason,) = result.explanation.reasons
+    assert isinstance(reason, ConditionNotEvaluated)
+    assert reason.step == "then"
+    assert found in reason.error
 
 
 def test_a_task_that_has_left_out_all_steps_has_tried_nothing() -> None:
@@ -145,7 +150,7 @@ def test_if_no_condition_holds_nothing_is_proved() -> None:
     assert taken(world, orchestration("parallel", step("a", when=Condition(0, "false")), steady_state=(probe(),))) == []
     result = world.result("t")
     assert (result.status, result.verdict) == ("completed", "inconclusive")
-    assert "no condition held" in result.reason
+    assert result.explanation == Explanation.of(ReasonCategory.NO_EVIDENCE, NoConditionHeld())
 
 
 def test_a_service_must_be_healthy_also_after_a_step_that_was_left_out() -> None:
@@ -164,7 +169,9 @@ def test_all_stages_of_a_search_share_its_condition(expression: str) -> None:
     other = step("other", when=Condition(0, expression, holds=False))
     found = taken(world, orchestration("parallel", *stages, other, steady_state=(probe(),)))
     assert found == ([0, 2] if expression == "true" else [3])
-    assert world.result("t").reason.startswith("slow: survives latencyMs up to 70") is (expression == "true")
+    assert (BreakingPoint("slow", "latencyMs", survives=70) in world.result("t").explanation.reasons) is (
+        expression == "true"
+    )
 
 
 def test_a_preview_shows_both_and_their_conditions() -> None:

@@ -16,6 +16,7 @@ from raftchaos.core.invariants import check
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.errors import MachineUnusable, UsageError
 from raftchaos.model.events import Event, EventType
+from raftchaos.model.reasons.execution import SubmitterTokenRevoked
 from raftchaos.model.schedules import Schedule, When
 from raftchaos.records.record import to_plain
 from tests.unit.core.core_world import World, orchestration, step
@@ -144,7 +145,7 @@ def test_a_revoked_token_ends_what_it_has_begun_and_nothing_of_others(scheduled:
     assert do(world, c.RevokeToken("ci"), ROOT)["ok"]
     assert do(world, token(THREE))["ok"]  # of the same name
     ended = world.finish(task)
-    assert (ended.status, ended.reason) == ("cancelled", "the token of ci, who submitted it, was revoked")
+    assert (ended.status, ended.explanation.reasons) == ("cancelled", (SubmitterTokenRevoked("ci"),))
     assert world.finish("other").status == "completed"
 
 

@@ -9,8 +9,18 @@ from raftchaos.core import admission
 from raftchaos.core import commands as c
 from raftchaos.core.judging.readings import ClientTrafficSource
 from raftchaos.model.mandate import Mandate
+from raftchaos.model.reasons.execution import (
+    CancelRequested,
+    DeadlinePassed,
+    FaultTouchedNothing,
+    HaltRequested,
+    NeverApproved,
+    StepIncomplete,
+)
+from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.runs import RunStatus
 from raftchaos.model.schedules import Freeze
+from raftchaos.model.statuses import ReasonCategory
 from tests.unit.core.core_checks import active_run, refused
 from tests.unit.core.core_world import BAD, GOOD, World, orchestration, probe, step
 
@@ -23,7 +33,11 @@ def test_cancel_reverts_and_ends_without_a_verdict() -> None:
     assert world.must(c.CancelTask("t", "enough"))["status"] == "reverting"
     assert {run.status for run in world.state.runs_of("t")} == {RunStatus.REVERTING}
     result = world.finish("t")
-    assert (result.status, result.verdict, result.reason) == ("cancelled", "inconclusive", "enough")
+    assert (result.status, result.verdict, result.explanation.reasons) == (
+        "cancelled",
+        "inconclusive",
+        (CancelRequested("enough"),),
+    )
     assert world.must(c.CancelTask("t"))["status"] == "cancelled"
     refused(world.do(c.CancelTask("ghost")), "not-found")
 
@@ -119,7 +133,7 @@ def test_a_task_that_nobody_approves_ends_at_its_deadline() -> None:
     world.accept("t", orchestration(require_approval=True, deadline_seconds=60.0))
     result = world.finish("t")
     assert (result.status, result.verdict) == ("failed", "inconclusive")
-    assert result.reason == "deadline: it did not end within 60 s; it was not approved"
+    assert result.explanation == Explanation.of(ReasonCategory.DEADLINE, DeadlinePassed(60), NeverApproved())
     world.accept("u", orchestration(require_approval=True))
     world.must(c.CancelTask("u"))
     assert world.finish("u").status == "cancelled"
@@ -182,7 +196,7 @@ def test_a_halt_ends_everything_and_is_lifted_by_its_name_only() -> None:
     assert world.must(c.Halt("h1", "", "n2"))["existing"]
     world.settle()
     assert {world.result(task).status for task in ("a", "b")} == {"halted"}
-    assert world.result("a").reason == "halted: smoke"
+    assert world.result("a").explanation.reasons == (HaltRequested("smoke"),)
     result = world.must(c.Resume(["h1", "ghost"]))
     assert (result["lifted"], result["remaining"]) == (["h1"], ["h2"])
     assert world.state.halted
@@ -220,7 +234,7 @@ def test_a_fault_that_touched_nothing_proves_nothing() -> None:
     world.accept("t", orchestration())
     result = world.finish("t")
     assert (result.status, result.verdict) == ("completed", "inconclusive")
-    assert result.reason == "no evidence: latency of the step 'one' touched nothing"
+    assert result.explanation == Explanation.of(ReasonCategory.NO_EVIDENCE, FaultTouchedNothing("latency", "one"))
     assert world.state.completed == {"inconclusive/parallel": 1}
 
 
@@ -242,7 +256,8 @@ def test_a_step_that_was_cut_short_wherever_it_ran_proves_nothing() -> None:
     result = world.finish("t")
     assert result.nodes["n1"].touched > 0
     assert (result.status, result.verdict) == ("completed", "inconclusive")
-    assert result.reason == "no evidence: the step 'one' did not take place on n1: nodeDrained"
+    skipped = StepIncomplete("one", "n1", failed=False, run_reason="nodeDrained")
+    assert result.explanation == Explanation.of(ReasonCategory.NO_EVIDENCE, skipped)
 
 
 def test_a_pause_with_nothing_left_to_do_cuts_nothing_short() -> None:
@@ -264,5 +279,6 @@ def test_a_step_that_ran_nowhere_proves_nothing() -> None:
     world.must(c.DrainNode("n1", True))
     result = world.finish("t")
     assert (result.status, result.verdict) == ("completed", "inconclusive")
-    assert result.reason == "no evidence: the step 'two' did not take place on n1: nodeDrained"
+    skipped = StepIncomplete("two", "n1", failed=False, run_reason="nodeDrained")
+    assert result.explanation == Explanation.of(ReasonCategory.NO_EVIDENCE, skipped)
     assert result.runs[1].reason == "nodeDrained"

@@ -5,7 +5,11 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.core import commands as c
+from raftchaos.model.reasons.execution import StepFailed
+from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.resolved import SafetyLimits, TargetRule
+from raftchaos.model.statuses import NOT_REQUESTED, ReasonCategory
+from tests.support.reasons import assert_reason
 from tests.unit.core.core_world import World, orchestration, step
 
 
@@ -46,7 +50,7 @@ def test_parallel_passes_the_barrier_without_a_lost_node_and_fails() -> None:
         " 15.0 task failed inconclusive",
     ]
     assert (result.status, result.verdict) == ("failed", "inconclusive")
-    assert result.reason == "the step 'one' was lost on n2: nodeFailed"
+    assert result.explanation == Explanation.of(None, StepFailed("one", "n2", "lost", "nodeFailed"))
     assert result.nodes["n2"].outcome == "interrupted"
 
 
@@ -85,7 +89,9 @@ def test_a_fault_that_fails_ends_the_task_and_reverts_the_others() -> None:
         "  0.0 1/0/n3/1 interrupted n3 (stepFailed)",
         "  0.0 task failed inconclusive",
     ]
-    assert result.reason == "stepFailed: the step 'one' failed on n2: it cannot be injected"
+    assert result.explanation == Explanation.of(
+        ReasonCategory.STEP_FAILED, StepFailed("one", "n2", "failed", "it cannot be injected")
+    )
     assert [item.status for item in result.steps] == ["failed", "notReached"]
 
 
@@ -188,7 +194,9 @@ def test_leader_assigned_gives_up_after_its_retries() -> None:
     world.fail("n2")
     result = world.finish("t")
     assert result.status == "failed"
-    assert result.reason == "stepFailed: the step 'one' was lost on n2: nodeFailed"
+    assert result.explanation == Explanation.of(
+        ReasonCategory.STEP_FAILED, StepFailed("one", "n2", "lost", "nodeFailed")
+    )
     assert len(result.runs) == 2
 
 
@@ -208,7 +216,9 @@ def test_leader_assigned_ends_when_no_node_finds_a_target() -> None:
         node.blind = True
     world.accept("t", orchestration("leaderAssigned", step("one", 10)))
     result = world.finish("t", 5)
-    assert result.reason == "stepFailed: the step 'one' not run on n3: it found no target there"
+    assert result.explanation == Explanation.of(
+        ReasonCategory.STEP_FAILED, StepFailed("one", "n3", "notRun", "it found no target there")
+    )
     assert len(result.runs) == 3
 
 
@@ -219,7 +229,7 @@ def test_leader_assigned_without_any_node_is_skipped_in_time() -> None:
         world.fail(name)
     result = world.finish("t", 20)
     assert result.status == "failed"
-    assert "no peer requested it in time" in result.reason
+    assert_reason(result.explanation, StepFailed, run_reason=NOT_REQUESTED)
 
 
 def test_peer_to_peer_the_first_in_the_log_takes_it() -> None:
@@ -290,7 +300,7 @@ def test_a_paused_task_ends_at_its_deadline() -> None:
     world.must(c.PauseTask("t"))
     result = world.finish("t", 40)
     assert (result.status, result.verdict) == ("failed", "inconclusive")
-    assert result.reason.startswith("deadline: ")
+    assert result.explanation.category is ReasonCategory.DEADLINE
 
 
 def test_a_task_that_waits_for_the_limits_of_another_is_not_skipped() -> None:

@@ -20,8 +20,9 @@ from raftchaos.core.callers import Caller
 from raftchaos.core.interfaces import Entry
 from raftchaos.core.invariants import check
 from raftchaos.core.machine import ReplicatedState
-from raftchaos.model.judged import BrokeIn, Judged, Under
+from raftchaos.model.judged import BrokeIn, Judged
 from raftchaos.model.nodes import NodeStatus
+from raftchaos.model.probe_counts import Under
 from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import SteadyStateReason

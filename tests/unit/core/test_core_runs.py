@@ -8,8 +8,10 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.core import commands as c
+from raftchaos.model.reasons.execution import FaultNotReverted
 from raftchaos.model.resolved import ResolvedFault, SafetyLimits, TargetRule
 from tests.support.core_tasks import plan_first_run, start_run
+from tests.support.reasons import assert_reason
 from tests.unit.core.core_checks import active_run, refused
 from tests.unit.core.core_world import World, orchestration, step
 
@@ -193,7 +195,7 @@ def test_a_fault_that_cannot_be_taken_back_ends_its_task_and_goes_on_counting() 
     world.accept("t", orchestration("parallel", step("one", 5, continue_on_failure=True)))
     result = world.finish("t")
     assert result.status == "revertFailed"
-    assert "t/1/0/n1/1" in result.reason
+    assert_reason(result.explanation, FaultNotReverted, run="t/1/0/n1/1")
     assert [str(key) for key in world.state.unreverted] == ["t/1/0/n1/1"]
     again = plan_first_run(world, task="u")
     refused(start_run(world, again), "refused", "overlapping target")

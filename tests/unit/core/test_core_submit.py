@@ -11,6 +11,7 @@ from raftchaos.core.asking import askers
 from raftchaos.core.history import hash_of
 from raftchaos.core.interfaces import Entry
 from raftchaos.model.loading import load_documents, parse_submission
+from raftchaos.model.reasons.execution import NoNodeMatched
 from raftchaos.model.resolved import Askers, OnNoTargets, ResolvedFault, SafetyLimits, TargetRule
 from raftchaos.model.schedules import Schedule, When
 from raftchaos.model.templates import template
@@ -114,7 +115,7 @@ def test_a_selector_that_matches_nothing_fails_or_ends_at_once() -> None:
     result = world.submit("b", orchestration(targets=rule, on_no_targets=OnNoTargets.SKIP))
     assert (result["ok"], result["status"]) == (True, "completed")
     assert world.result("b").verdict == "inconclusive"
-    assert world.result("b").reason == "no node matched"
+    assert world.result("b").explanation.reasons == (NoNodeMatched(),)
 
 
 def test_a_parallel_task_that_can_never_fit_is_refused_with_the_numbers() -> None:

@@ -8,7 +8,12 @@ import pytest
 
 from raftchaos.core import admission
 from raftchaos.core.commands import PauseTask, ResumeTask
+from raftchaos.model.reasons.execution import RolloutPosition, StepFailed
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.steady_state import NotRecovered
 from raftchaos.model.resolved import ResolvedFault, ResolvedRollout, TargetRule
+from raftchaos.model.statuses import ReasonCategory
+from tests.support.reasons import assert_reason, codes
 from tests.unit.core.core_world import BAD, World, orchestration, probe, step
 
 ERRORS = (ResolvedFault("http_error", {"proxy": ["web"]}),)
@@ -59,7 +64,7 @@ def test_an_iteration_with_a_failure_is_the_last_one() -> None:
     world.accept("t", orchestration("parallel", step("one", 10), iterations=5))
     world.pass_time(14)
     world.fail("n2")
-    assert world.finish("t").reason == "the step 'one' was lost on n2: nodeFailed"
+    assert world.finish("t").explanation == Explanation.of(None, StepFailed("one", "n2", "lost", "nodeFailed"))
     assert not [line for line in world.lines if " 3/" in line]
 
 
@@ -137,7 +142,9 @@ def test_a_fault_that_fails_to_the_end_fails_its_task() -> None:
     world = World(2)
     world.nodes["n2"].fails.add(0)
     world.accept("t", orchestration("parallel", step("one", 30, retries=1, backoff_seconds=2.0)))
-    assert world.finish("t").reason == "stepFailed: the step 'one' failed on n2: it cannot be injected"
+    assert world.finish("t").explanation == Explanation.of(
+        ReasonCategory.STEP_FAILED, StepFailed("one", "n2", "failed", "it cannot be injected")
+    )
     assert len(world.timeline("failed")) == 2 + 1
 
 
@@ -190,7 +197,9 @@ def test_a_rollout_ends_at_the_stage_that_breaks_the_service() -> None:
     world.answers["answers"] = BAD
     result = world.finish("t")
     assert (result.status, result.verdict) == ("aborted", "failed")
-    assert "2xx); in stage 2 of 3 (2 nodes); it had not recovered 60 s after the last fault" in result.reason
+    assert codes(result.explanation) == ["duringFaults", "rolloutPosition", "notRecovered"]
+    assert_reason(result.explanation, RolloutPosition, stage=2, stages=3, nodes=2)
+    assert_reason(result.explanation, NotRecovered, limit_seconds=60)
     assert len(begun(world)) == 2
 
 
@@ -199,7 +208,7 @@ def test_a_service_that_breaks_after_a_stage_holds_the_next_one_back() -> None:
     world.accept("t", orchestration(steady_state=(probe(),), rollout=rollout(25, 100, hold=60)))
     world.pass_time(60)
     world.answers["answers"] = BAD
-    assert world.finish("t").reason.endswith("in stage 1 of 2 (1 node)")
+    assert world.finish("t").explanation.reasons[-1] == RolloutPosition(1, stages=2, nodes=1)
 
 
 def test_a_pause_does_not_count_as_time_in_which_the_service_was_well() -> None:
@@ -222,7 +231,8 @@ def test_a_lost_node_ends_a_rollout() -> None:
         world.pass_time(1)
     (lost,) = begun(world)["1"]
     world.fail(lost)
-    assert world.finish("t").reason == f"the step 'one' was lost on {lost}: nodeFailed; in stage 1 of 2 (1 node)"
+    failure = StepFailed("one", lost, "lost", "nodeFailed")
+    assert world.finish("t").explanation == Explanation.of(None, failure, RolloutPosition(1, stages=2, nodes=1))
 
 
 def test_a_rollout_goes_from_zone_to_zone() -> None:

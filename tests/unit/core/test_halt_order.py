@@ -5,6 +5,8 @@ from __future__ import annotations
 from raftchaos import limits
 from raftchaos.core import commands as c
 from raftchaos.core import reasons
+from raftchaos.model.reasons.execution import StepFailed
+from tests.support.reasons import assert_reason
 from tests.unit.core.core_world import World, orchestration, step
 
 
@@ -30,4 +32,4 @@ def test_without_one_the_step_was_lost() -> None:
     world = halted_on_its_node()
     ended = world.finish("t")
     assert ended.status == "failed"
-    assert "halt" in ended.reason
+    assert_reason(ended.explanation, StepFailed, outcome="lost", run_reason="halted")

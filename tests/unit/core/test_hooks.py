@@ -6,8 +6,11 @@ import pytest
 
 from raftchaos.core.commands import CallHooks, CancelTask, Halt, HookCalled, PauseTask, ResumeTask
 from raftchaos.model.probe_failures import ResponseTimeout
+from raftchaos.model.reasons.execution import EndHookFailed, StartHookFailed
+from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.resolved import Condition, HookAt, Phase, ResolvedHook
 from raftchaos.model.runs import RunStatus
+from raftchaos.model.statuses import ReasonCategory
 from tests.support.probe_results import STATUS_503
 from tests.unit.core.core_checks import refused
 from tests.unit.core.core_world import BAD, World, orchestration, probe, step
@@ -33,7 +36,7 @@ def test_the_first_fault_waits_for_the_hooks_of_the_start_and_the_end_for_those_
     world.must(HookCalled("t", 0, HookAt.END, STATUS_503))
     result = world.finish("t", 1)
     assert result.verdict == "observed"
-    assert result.reason == "the last hook 'mark' failed: found the status 503, expected 2xx"
+    assert result.explanation.reasons == (EndHookFailed("mark", STATUS_503),)
 
 
 def test_the_first_fault_waits_for_its_hooks_also_after_a_step_that_was_left_out() -> None:
@@ -70,7 +73,7 @@ def test_if_a_hook_of_the_start_fails_nothing_is_broken() -> None:
     world.must(HookCalled("t", 0, HookAt.END))
     result = world.finish("t", 1)
     assert (result.status, result.verdict, result.runs) == ("aborted", "inconclusive", ())
-    assert result.reason == "hook: 'warm' failed, so no fault was injected: no answer within 10 s"
+    assert result.explanation == Explanation.of(ReasonCategory.HOOK, StartHookFailed("warm", ResponseTimeout(10)))
 
 
 def test_a_task_is_not_paused_while_it_waits_for_its_last_hooks() -> None:

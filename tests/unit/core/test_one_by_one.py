@@ -11,13 +11,25 @@ import pytest
 
 from raftchaos.api.tasks_view import find_task
 from raftchaos.core import commands as c
+from raftchaos.core.judging.readings import ProbeSource
 from raftchaos.core.judging.steady_state import SteadyStates
 from raftchaos.core.planning.preview import preview
 from raftchaos.model.loading import parse_submission
 from raftchaos.model.one_by_one import price
+from raftchaos.model.reasons.base import NameSample
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.search import (
+    AllSetsHeld,
+    CandidatesTouchedNothing,
+    FailureBudgetSpent,
+    SearchOutOfTime,
+    SetsUndecided,
+    WeakSpotsFound,
+)
 from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.runs import RunStatus
 from raftchaos.report.weak_spots import in_lines, summary_of
+from tests.support.reasons import assert_reason
 from tests.unit.core.core_world import SimNode, World
 
 NODES = {"n1": ["shop"], "n2": ["a", "b"], "n3": ["b", "c"]}
@@ -62,7 +74,7 @@ class Shop(World):
             self.ill_ms = self.now_ms + 2000
         failed = 100 * (self.now_ms <= self.ill_ms)
         self.failed += failed
-        self.sent.append(self.tell("t", 0, 100, failed))
+        self.sent.append(self.tell("t", ProbeSource(0), 100, failed))
 
     def elect(self) -> None:
         """Another leader, who is told all readings again. The election has ended the lease of n2."""
@@ -73,9 +85,11 @@ class Shop(World):
         self.must(self.registration("n2", proxies=NODES["n2"]))
         self.services.hear(self.now_ms, self.state, "n1", self.sent)
 
-    def ending(self) -> str:
+    def ending(self, verdict: str) -> Explanation:
+        """Finish the task, assert its verdict, and return its explanation."""
         ended = self.finish("t")
-        return f"{ended.verdict}: {ended.reason}"
+        assert ended.verdict == verdict, ended.reason
+        return ended.explanation
 
     def found(self) -> list[str]:
         view = find_task(self.state, "t", self.now_ms)
@@ -96,7 +110,7 @@ def test_it_finds_the_least_that_breaks_a_service_whenever_the_leader_is_lost(se
     shop = Shop(*weak, wanted=search({"atOnce": 3}))
     shop.pass_time(chance.randrange(10, 35))
     shop.elect()
-    assert shop.ending().startswith("failed: ")
+    shop.ending("failed")
     needed = [one for one in every if not any(set(spot) < set(one) for spot in weak)]
     assert list(shop.tried) == needed
     assert shop.found() == [one for one in needed if one in weak]
@@ -104,7 +118,7 @@ def test_it_finds_the_least_that_breaks_a_service_whenever_the_leader_is_lost(se
 
 def test_its_report_has_the_counts_of_each_arm() -> None:
     shop = Shop("bc", wanted=search({"known": [["a.down"]]}))
-    assert ": b down + c down; of " in shop.ending()
+    assert_reason(shop.ending("failed"), WeakSpotsFound, count=1, smallest=("b down", "c down"))
     assert list(shop.tried) == ["b", "c", "bc"]
     view = find_task(shop.state, "t", shop.now_ms)
     assert [run.node for run in view.steps[1].runs] == ["n3"], "only that node has the proxy c"
@@ -116,29 +130,27 @@ def test_its_report_has_the_counts_of_each_arm() -> None:
 
 
 def test_it_passes_if_each_set_has_held() -> None:
-    assert "6 of 6 sets held" in (line := Shop().ending())
-    assert line.startswith("passed")
+    assert_reason(Shop().ending("passed"), AllSetsHeld, held=6, total=6, unit="sets")
 
 
 def test_a_fault_that_touches_nothing_has_not_held() -> None:
     shop = Shop(wanted=search({"proxies": ["a", "c"]}))
     for node in shop.nodes.values():
         node.touched = 0
-    assert "but a down, c down touched nothing" in (line := shop.ending())
-    assert line.startswith("inconclusive")
+    assert_reason(shop.ending("inconclusive"), CandidatesTouchedNothing, faults=NameSample.of(["a down", "c down"]))
     assert list(shop.tried) == ["a", "c"]
 
 
 def test_a_service_that_breaks_under_a_fault_that_touched_nothing_has_no_weak_spot_there() -> None:
     shop = Shop("a", wanted=search({"proxies": ["a"]}))
     shop.nodes["n2"].touched = 0
-    assert shop.ending().startswith("inconclusive")
+    shop.ending("inconclusive")
     assert not shop.found()
 
 
 def test_it_ends_amid_a_set_when_too_many_requests_have_failed() -> None:
     shop = Shop("a", "b", wanted=search(failedRequestsAtMost=250))
-    assert "raise `failedRequestsAtMost`" in shop.ending()
+    assert_reason(shop.ending("inconclusive"), FailureBudgetSpent)
     assert list(shop.tried) == ["a"]
     assert shop.failed <= 250 + 100 + 200, "one second more, and what the shop needs to recover"
 
@@ -150,7 +162,8 @@ def test_the_deadline_is_a_normal_end() -> None:
     shop = Shop(wanted=wanted)
     shop.pass_time(11)
     assert not shop.under()
-    assert "4 of 4 sets undecided, such as a down: the deadline came first" in shop.ending(), "a has not had its time"
+    deadline = SearchOutOfTime(samples_customers=False)
+    assert_reason(shop.ending("inconclusive"), SetsUndecided, count=4, total=4, example=("a down",), obstacle=deadline)
     assert shop.result("t").status == "completed"
 
 

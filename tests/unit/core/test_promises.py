@@ -27,6 +27,7 @@ from raftchaos.model.reasons.observations import (
 )
 from raftchaos.model.resolved import ResolvedProbe
 from tests.support.probe_results import STATUS_503
+from tests.support.reasons import about_seconds
 
 TRAFFIC = {"errorShareBelow": 0.01}
 
@@ -34,11 +35,6 @@ TRAFFIC = {"errorShareBelow": 0.01}
 def wrong(count: int, *, of: int) -> WrongAnswers:
     """Return the counts of a probe that got so many wrong answers."""
     return WrongAnswers("shop", of, count, STATUS_503)
-
-
-def about_seconds(seconds: int) -> Any:
-    """Return a value that equals the milliseconds which round to these seconds at two significant digits."""
-    return pytest.approx(1000 * seconds, abs=50 if seconds < 10 else 500)
 
 
 def of_traffic(expect: dict[str, Any], seconds: Iterable[tuple[int, int]], hiccup: int = 5) -> Promise:

@@ -8,9 +8,11 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.core import admission, reasons
 from raftchaos.core.commands import ReplacePods, RunFinished
+from raftchaos.model.reasons.execution import BreakingPoint, StepFailed
 from raftchaos.model.resolved import SafetyLimits, Stage
 from raftchaos.model.runs import RunStatus
 from tests.support.core_tasks import pod_step
+from tests.support.reasons import assert_reason
 from tests.unit.core.core_checks import refused
 from tests.unit.core.core_world import BAD, GOOD, World, orchestration, probe, step
 
@@ -113,7 +115,7 @@ def test_what_was_lost_is_not_forgotten_because_pods_are_replaced() -> None:
     world.fail("n2")
     world.must(RunFinished("t/1/0/n1/1", "n1", 1, "succeeded", "", [{"touched": 1}]))
     replace_all(world, "n1", "n3")
-    assert "was lost on n2" in world.finish("t").reason
+    assert_reason(world.finish("t").explanation, StepFailed, outcome="lost", node="n2")
 
 
 def test_pods_under_a_fault_stay_those_of_their_run() -> None:
@@ -169,7 +171,7 @@ def test_a_service_that_breaks_together_with_its_pod_has_not_borne_the_stage() -
     world.answers["answers"] = BAD
     world.pass_time(7)
     world.answers["answers"] = GOOD
-    assert world.finish("t").reason.startswith("slow: breaks at latencyMs 100 already")
+    assert world.finish("t").explanation.reasons[0] == BreakingPoint("slow", "latencyMs", breaks=100)
 
 
 def test_a_node_gets_no_more_pods_than_may_have_faults_at_once() -> None:
@@ -201,7 +203,7 @@ def test_pods_that_never_have_a_run_fail_their_step() -> None:
         world.pass_time(1)
         if "t" in world.state.tasks and world.state.runs_of("t")[-1].ended:
             replace_all(world, "n1")
-    assert reasons.NOBODY_ASKED in world.result("t").reason
+    assert_reason(world.result("t").explanation, StepFailed, run_reason=reasons.NOBODY_ASKED)
     assert len(world.timeline("planned")) == 1 + limits.REPLACEMENTS
 
 

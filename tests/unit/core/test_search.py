@@ -5,6 +5,9 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.core.judging.search import Found, following, found, most
+from raftchaos.model.reasons.execution import BreakingPoint
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.steady_state import FaultsSurvived, MultiStepExposure
 from raftchaos.model.resolved import Stage
 from raftchaos.model.runs import RunStatus, Survival
 from tests.unit.core.core_world import BAD, GOOD, UNKNOWN, World, orchestration, probe, step
@@ -52,9 +55,17 @@ def test_a_breach_ends_the_stage_and_not_the_task() -> None:
     assert stages(world, 100.0) == [f"1/{place}/n1/1 active n1" for place in (0, 2, 6, 4, 3)]
     result = world.result("t")
     assert (result.status, result.verdict) == ("completed", "passed")
-    assert result.reason == (
-        "slow: survives latencyMs 80, breaks at 100; under 5 faults for 42 s, 24 of 81 answers of 'answers' were wrong"
-        "; the longest outage lasted 5.8 s"
+    summary = FaultsSurvived(
+        MultiStepExposure(5, pytest.approx(42_000, abs=500)),
+        "answers",
+        is_traffic=False,
+        total=81,
+        wrong=24,
+        longest_outage_ms=pytest.approx(5800, abs=51),
+        tolerated_outage_seconds=5,
+    )
+    assert result.explanation == Explanation.of(
+        None, BreakingPoint("slow", "latencyMs", survives=80, breaks=100), summary
     )
     broke = [run for run in result.runs if run.reason == "broke"]
     assert {run.id.step for run in broke} == {4, 6}
@@ -71,7 +82,7 @@ def test_a_stage_that_has_broken_the_service_is_not_tried_again_where_its_fault_
         active = any(run.status is RunStatus.ACTIVE for run in world.state.runs.values())
         world.answers["answers"] = BAD if active else GOOD
         world.pass_time(0.5)
-    assert world.result("t").reason.startswith("slow: breaks at latencyMs 50 already")
+    assert world.result("t").explanation.reasons[0] == BreakingPoint("slow", "latencyMs", breaks=50)
     assert [line.split()[1] for line in world.timeline("failed") if "n2" in line] == ["1/0/n2/1"]
 
 
@@ -92,7 +103,7 @@ def test_a_stage_that_breaks_the_service_in_its_last_seconds_is_not_survived(del
             well_ms = world.now_ms + 2000
         world.answers["answers"] = BAD if world.now_ms < well_ms else GOOD
         world.pass_time(0.5)
-    assert world.result("t").reason.startswith("slow: survives latencyMs 60, breaks at 70")
+    assert world.result("t").explanation.reasons[0] == BreakingPoint("slow", "latencyMs", survives=60, breaks=70)
 
 
 def test_a_service_that_bears_nothing_has_failed() -> None:
@@ -100,13 +111,13 @@ def test_a_service_that_bears_nothing_has_failed() -> None:
     stages(world, 10.0)
     result = world.result("t")
     assert (result.status, result.verdict) == ("completed", "failed")
-    assert result.reason.startswith("slow: breaks at latencyMs 50 already")
+    assert result.explanation.reasons[0] == BreakingPoint("slow", "latencyMs", breaks=50)
 
 
 def test_a_service_that_bears_everything_passes() -> None:
     world = World()
     stages(world, 1000.0)
-    assert world.result("t").reason.startswith("slow: survives latencyMs up to 140")
+    assert world.result("t").explanation.reasons[0] == BreakingPoint("slow", "latencyMs", survives=140)
 
 
 def test_a_stage_in_which_nobody_can_ask_says_nothing_about_the_service() -> None:
@@ -148,4 +159,4 @@ def test_a_stage_that_touched_nothing_does_not_matter_if_a_stronger_one_was_surv
     world = World()
     world.nodes["n1"].untouched.add(0)
     stages(world, 100.0)
-    assert world.result("t").reason.startswith("slow: survives latencyMs 80, breaks at 100")
+    assert world.result("t").explanation.reasons[0] == BreakingPoint("slow", "latencyMs", survives=80, breaks=100)

@@ -16,7 +16,31 @@ from raftchaos.core.exploring.nodes import may_deal
 from raftchaos.core.exploring.writing import is_due
 from raftchaos.core.history import FinishedTask
 from raftchaos.model.events import EventType
+from raftchaos.model.reasons.base import BaseReason, NameSample
+from raftchaos.model.reasons.search import (
+    AllSetsHeld,
+    BystandersSuffered,
+    EndpointsLeftOut,
+    EntryIdle,
+    EntryLost,
+    FailureBudgetSpent,
+    FindingsFull,
+    MoreWeakSpotsPossible,
+    NoFaultReachedRequests,
+    NotTriedTogether,
+    ProxiesNotReached,
+    ProxyLeftSearch,
+    RareEndpointsDominate,
+    SearchOutOfTime,
+    SearchUnfinished,
+    SetInDoubt,
+    SetsUndecided,
+    TrafficSurveyed,
+    WeakSpotsFound,
+)
+from raftchaos.model.reasons.steady_state import SearchExposure
 from raftchaos.model.weak_spots import Arm, Cell, Doubt, Ending, Findings, Passing, Reach, State, WeakSpot
+from tests.support.reasons import assert_reason
 from tests.support.search_cluster import (
     FAULT_SETS,
     HELD_CELLS,
@@ -78,62 +102,136 @@ def passing(found: Passing) -> tuple[Reach, ...]:
     return REACHED_PROXIES[0], replace(REACHED_PROXIES[1], passing=found)
 
 
+def at_mail(problem: Passing) -> dict[str, Any]:
+    """Return the facts of a problem with the header at the proxy `mail` alone."""
+    return {"passing": problem, "header": "baggage", "proxies": NameSample.of(["mail"]), "arrives_nowhere": False}
+
+
 @pytest.mark.parametrize(
-    ("explore", "changes", "verdict", "words"),
+    ("explore", "changes", "verdict", "reason_type", "facts"),
     [
-        ({}, {}, "passed", "no weak spot in 11 min: 8 of 8 faults and pairs held; of 16 500 requests"),
-        ({}, {"cells": with_cell((0, 2), State.NEVER_TOGETHER)}, "passed", "7 of 8 faults and pairs held, 1 never"),
-        ({}, {"cells": with_cell((0,), State.NEVER_TOGETHER)}, "passed", "held, 1 not reached without another fault"),
-        ({}, {"unsearched": ("POST /buy",), "unsearched_share": 0.01}, "passed", "to be searched: POST /buy"),
-        ({}, {"unsearched_share": 0.4}, "inconclusive", "40 % of the requests went to endpoints too rare"),
-        ({"atOnce": 1}, {"cells": HELD_CELLS[:4]}, "passed", "4 of 4 faults held"),
-        ({"known": [["stock.down"]]}, {"cells": (*HELD_CELLS[1:4], *HELD_CELLS[6:])}, "passed", "no new weak spot"),
-        ({"everybody": ["mail"]}, {"reach": passing(Passing.NOT_HTTP)}, "passed", "8 of 8"),
-        ({"everybody": ["stock", "mail"]}, {"cells": HELD_CELLS[:4]}, "passed", "not tried together: stock, mail"),
-        ({}, {"cells": with_cell((2,), State.UNDECIDED, Doubt.NO_EFFECT)}, "inconclusive", "as they were"),
-        ({}, {"reach": passing(Passing.DROPPED)[1:]}, "inconclusive", "check that shop is the proxy in front"),
-        ({"atOnce": 3}, {"ending": Ending.NONE}, "inconclusive", "it was not finished: the deadline"),
-        ({}, {"ending": Ending.BUDGET}, "inconclusive", "it was not finished"),
-        ({}, {"ending": Ending.FULL}, "inconclusive", "it was not finished: the log has no room"),
-        ({"atOnce": 3}, {"ending": Ending.NONE, "weak_spots": (spot(0),)}, "failed", "may be more, as it was not fin"),
-        ({}, {"cells": (), "ending": Ending.NONE, "weak_spots": (spot(0),)}, "failed", "undecided, such as stock slow"),
+        ({}, {}, "passed", AllSetsHeld, {"held": 8, "total": 8, "has_known_weak_spots": False}),
+        (
+            {},
+            {"cells": with_cell((0, 2), State.NEVER_TOGETHER)},
+            "passed",
+            AllSetsHeld,
+            {"held": 7, "unused_combinations": 1},
+        ),
+        ({}, {"cells": with_cell((0,), State.NEVER_TOGETHER)}, "passed", AllSetsHeld, {"unreached_faults": 1}),
+        (
+            {},
+            {"unsearched": ("POST /buy",), "unsearched_share": 0.01},
+            "passed",
+            EndpointsLeftOut,
+            {"endpoints": ("POST /buy",)},
+        ),
+        ({}, {"unsearched_share": 0.4}, "inconclusive", RareEndpointsDominate, {"share": 0.4}),
+        ({"atOnce": 1}, {"cells": HELD_CELLS[:4]}, "passed", AllSetsHeld, {"held": 4, "total": 4, "unit": "faults"}),
+        (
+            {"known": [["stock.down"]]},
+            {"cells": (*HELD_CELLS[1:4], *HELD_CELLS[6:])},
+            "passed",
+            AllSetsHeld,
+            {"has_known_weak_spots": True},
+        ),
+        ({"everybody": ["mail"]}, {"reach": passing(Passing.NOT_HTTP)}, "passed", AllSetsHeld, {"held": 8, "total": 8}),
+        (
+            {"everybody": ["stock", "mail"]},
+            {"cells": HELD_CELLS[:4]},
+            "passed",
+            NotTriedTogether,
+            {"faults": NameSample.of(["stock", "mail"])},
+        ),
+        (
+            {},
+            {"cells": with_cell((2,), State.UNDECIDED, Doubt.NO_EFFECT)},
+            "inconclusive",
+            SetInDoubt,
+            {"doubt": Doubt.NO_EFFECT},
+        ),
+        (
+            {},
+            {"reach": passing(Passing.DROPPED)[1:]},
+            "inconclusive",
+            ProxiesNotReached,
+            {"passing": Passing.DROPPED, "entry": "shop", "arrives_nowhere": True},
+        ),
+        ({"atOnce": 3}, {"ending": Ending.NONE}, "inconclusive", SearchUnfinished, {"obstacle": SearchOutOfTime()}),
+        ({}, {"ending": Ending.BUDGET}, "inconclusive", SearchUnfinished, {}),
+        ({}, {"ending": Ending.FULL}, "inconclusive", SearchUnfinished, {"obstacle": FindingsFull()}),
+        (
+            {"atOnce": 3},
+            {"ending": Ending.NONE, "weak_spots": (spot(0),)},
+            "failed",
+            MoreWeakSpotsPossible,
+            {"gaps": (SearchUnfinished(SearchOutOfTime()),)},
+        ),
+        (
+            {},
+            {"cells": (), "ending": Ending.NONE, "weak_spots": (spot(0),)},
+            "failed",
+            SetsUndecided,
+            {"example": ("stock slow",)},
+        ),
         (
             {},
             {"cells": tuple(Cell(one, State.NEVER_TOGETHER, 0, 0) for one in FAULT_SETS)},
             "inconclusive",
-            "no fault has",
+            NoFaultReachedRequests,
+            {},
         ),
-        ({}, {"cells": (), "reach": (), "ending": Ending.NONE}, "inconclusive", "but 8 of 8 faults and pairs are"),
+        (
+            {},
+            {"cells": (), "reach": (), "ending": Ending.NONE},
+            "inconclusive",
+            SetsUndecided,
+            {"count": 8, "total": 8, "unit": "faultsAndPairs"},
+        ),
         (
             {},
             {"cells": HELD_CELLS[:-1]},
             "inconclusive",
-            "1 of 8 faults and pairs is undecided, stock slow + mail slow",
+            SetsUndecided,
+            {"count": 1, "total": 8, "example": ("stock slow", "mail slow")},
         ),
-        ({}, {"cells": with_cell((2,), State.UNDECIDED, Doubt.ERROR_TEXT)}, "inconclusive", "`errorTexts`"),
-        ({}, {"cells": with_cell((2,), State.UNDECIDED, Doubt.RARE)}, "inconclusive", "too few requests"),
-        ({}, {"cells": (), "ending": Ending.BUDGET}, "inconclusive", "`failedRequestsAtMost`"),
-        ({}, {"cells": (), "ending": Ending.NONE}, "inconclusive", "the deadline came first"),
-        ({}, {"reach": passing(Passing.DROPPED)}, "inconclusive", "baggage does not arrive at mail"),
-        ({}, {"reach": passing(Passing.REWRITTEN)}, "inconclusive", "rewritten on the way to mail"),
-        ({}, {"reach": passing(Passing.SOMETIMES)}, "inconclusive", "only some requests"),
-        ({}, {"reach": passing(Passing.NOT_HTTP)}, "inconclusive", "`everybody`"),
-        ({}, {"reach": REACHED_PROXIES[:1]}, "inconclusive", "no request used mail"),
-        ({"lookOnly": True}, {"cells": (), "ending": Ending.LOOKED}, "observed", "without any fault"),
+        (
+            {},
+            {"cells": with_cell((2,), State.UNDECIDED, Doubt.ERROR_TEXT)},
+            "inconclusive",
+            SetInDoubt,
+            {"doubt": Doubt.ERROR_TEXT},
+        ),
+        (
+            {},
+            {"cells": with_cell((2,), State.UNDECIDED, Doubt.RARE)},
+            "inconclusive",
+            SetInDoubt,
+            {"doubt": Doubt.RARE},
+        ),
+        ({}, {"cells": (), "ending": Ending.BUDGET}, "inconclusive", FailureBudgetSpent, {}),
+        ({}, {"cells": (), "ending": Ending.NONE}, "inconclusive", SearchOutOfTime, {}),
+        ({}, {"reach": passing(Passing.DROPPED)}, "inconclusive", ProxiesNotReached, at_mail(Passing.DROPPED)),
+        ({}, {"reach": passing(Passing.REWRITTEN)}, "inconclusive", ProxiesNotReached, at_mail(Passing.REWRITTEN)),
+        ({}, {"reach": passing(Passing.SOMETIMES)}, "inconclusive", ProxiesNotReached, at_mail(Passing.SOMETIMES)),
+        ({}, {"reach": passing(Passing.NOT_HTTP)}, "inconclusive", ProxiesNotReached, at_mail(Passing.NOT_HTTP)),
+        ({}, {"reach": REACHED_PROXIES[:1]}, "inconclusive", ProxiesNotReached, at_mail(Passing.UNUSED)),
+        ({"lookOnly": True}, {"cells": (), "ending": Ending.LOOKED}, "observed", TrafficSurveyed, {}),
         (
             {"lookOnly": True},
             {"requests": 0, "ending": Ending.NONE},
             "inconclusive",
-            "no request came to the proxy shop",
+            EntryIdle,
+            {"proxy": "shop"},
         ),
     ],
 )
 def test_it_passes_only_with_an_answer_for_everything(
-    explore: dict[str, Any], changes: dict[str, Any], verdict: str, words: str
+    explore: dict[str, Any], changes: dict[str, Any], verdict: str, reason_type: type[BaseReason], facts: dict[str, Any]
 ) -> None:
-    status, line = SearchCluster().begin(search_experiment(explore)).find(**changes).ending()
-    assert (status, line.partition(":")[0]) == ("completed", verdict), line
-    assert words in line
+    result = SearchCluster().begin(search_experiment(explore)).find(**changes).finish("t")
+    assert (result.status, result.verdict) == ("completed", verdict), result.reason
+    assert_reason(result.explanation, reason_type, **facts)
 
 
 def test_few_other_customers_are_no_reason_to_doubt() -> None:
@@ -152,8 +250,8 @@ def test_if_all_take_part_nobody_misses_the_others() -> None:
     assert shop.find().ending()[1].startswith("passed")
 
 
-@pytest.mark.parametrize(("over", "words"), [(False, "while"), (True, "after")])
-def test_it_fails_if_the_others_suffer_and_names_what_everybody_had(over: bool, words: str) -> None:
+@pytest.mark.parametrize("over", [False, True])
+def test_it_fails_if_the_others_suffer_and_names_what_everybody_had(over: bool) -> None:
     shop = (
         SearchCluster()
         .begin(search_experiment({"everybody": ["mail"]}))
@@ -167,8 +265,10 @@ def test_it_fails_if_the_others_suffer_and_names_what_everybody_had(over: bool, 
     shop.find(shop.state.tasks["t"].searched.findings, turn=None).others = 100, 0
     status, line = shop.ending()
     assert status == "aborted"
-    assert line.startswith(f"failed: those who had drawn no fault suffered {words} everybody had mail down: after sear")
-    assert "1 weak spot in 11 min: stock down" in line
+    assert line.startswith("failed")
+    assert_reason(shop.result("t").explanation, BystandersSuffered, global_fault="mail down", global_fault_ended=over)
+    assert_reason(shop.result("t").explanation, SearchExposure)
+    assert_reason(shop.result("t").explanation, WeakSpotsFound, count=1, smallest=("stock down",))
 
 
 def test_a_lost_node_does_not_end_it_and_takes_part_again() -> None:
@@ -193,7 +293,7 @@ def test_a_proxy_whose_node_is_lost_is_waited_for_and_not_believed_to_be_unused(
     assert dealt == [False, True]
     line = shop.find(cells=with_cell((0, 2), State.NEVER_TOGETHER)).ending()[1]
     assert line.startswith("inconclusive")
-    assert "no node with the proxy mail took part until the end" in line
+    assert_reason(shop.result("t").explanation, ProxyLeftSearch, proxy="mail")
 
 
 def test_it_ends_when_no_entry_is_left() -> None:
@@ -204,7 +304,7 @@ def test_it_ends_when_no_entry_is_left() -> None:
     status, line = shop.ending()
     assert (status, shop.result("t").ended_ms - shop.result("t").started_ms < 150_000) == ("completed", True)
     assert line.startswith("inconclusive")
-    assert "no node with the entry is left, the last loss was n1" in line
+    assert_reason(shop.result("t").explanation, EntryLost, node="n1")
 
 
 def test_it_continues_after_a_pause() -> None:
@@ -228,7 +328,7 @@ def test_findings_are_kept_however_it_ends(command: c.Command, status: str) -> N
     ended, line = shop.ending()
     assert (ended, shop.result("t").findings.weak_spots) == (status, (spot(0),))
     assert line.startswith("failed")
-    assert "1 weak spot in 11 min: stock down" in line
+    assert_reason(shop.result("t").explanation, WeakSpotsFound, count=1, smallest=("stock down",))
 
 
 def test_findings_that_do_not_fit_the_search_or_its_room_are_refused() -> None:

@@ -13,6 +13,27 @@ from raftchaos.core.judging.readings import ClientTrafficSource, Sent
 from raftchaos.core.judging.recovery import WATCHED
 from raftchaos.core.judging.steady_state import SteadyStates
 from raftchaos.model.judged import BrokeIn
+from raftchaos.model.reasons.base import BaseReason, NameSample
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.observations import (
+    NoAnswerInTime,
+    NoGoodAnswer,
+    NoNodeCanProbe,
+    OutageTooLong,
+    ProbeCouldNotRun,
+    ProbeNotReported,
+    WrongAnswers,
+)
+from raftchaos.model.reasons.steady_state import (
+    Confounded,
+    DuringFaults,
+    ErrorsOutsideFaults,
+    FaultsSurvived,
+    NotRecovered,
+    OtherTasksActive,
+    ProxyFaultExposure,
+    RecoveredLate,
+)
 from raftchaos.model.resolved import (
     Claim,
     Phase,
@@ -22,7 +43,9 @@ from raftchaos.model.resolved import (
     TargetRule,
 )
 from raftchaos.model.runs import RunStatus
-from raftchaos.model.statuses import TaskStatus
+from raftchaos.model.statuses import ReasonCategory, TaskStatus
+from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
+from tests.support.reasons import about_seconds, assert_reason, codes, reasons_of_type, slowed
 from tests.unit.core.core_world import BAD, GOOD, START_MS, UNKNOWN, World, orchestration, probe, step
 
 
@@ -56,7 +79,7 @@ def test_a_service_that_bears_its_fault_passes_once_it_was_watched_for_a_while_b
     assert world.now_ms - START_MS >= 7000, "half of a service may be dead, so that every second answer is good"
     result = world.finish("t")
     assert (result.status, result.verdict) == ("completed", "passed")
-    assert result.reason == "while web was slowed for 10 s, none of 19 answers of 'answers' were wrong"
+    assert result.explanation == Explanation.of(None, FaultsSurvived(slowed("web", 10), "answers", False, 19, 0, 0, 5))
     assert result.judged.recovered_ms == 0
     assert result.ended_ms - START_MS == pytest.approx((7.5 + 10 + WATCHED) * 1000, abs=1000)
     (seen,) = result.judged.probes
@@ -79,7 +102,7 @@ def test_a_fault_that_comes_and_goes_counts_while_it_is_active() -> None:
     world = World()
     comes_and_goes = {"proxy": ["web"], "pulse": {"activeSeconds": 5.0, "dormantSeconds": 5.0}}
     watched(world, steps=(step("flapping", 20.0, faults=(ResolvedFault("latency", comes_and_goes),)),))
-    assert world.finish("t").reason.startswith("while web was slowed for 10 s, none of ")
+    assert_reason(world.finish("t").explanation, FaultsSurvived, exposure=slowed("web", 10), wrong=0)
 
 
 def test_of_steps_side_by_side_all_that_were_active_are_named() -> None:
@@ -88,27 +111,30 @@ def test_of_steps_side_by_side_all_that_were_active_are_named() -> None:
     steps = step("harmless", 30.0), step("gone", 12.0, delay_before_seconds=8.0, faults=(errors,))
     watched(world, steps=steps, steps_in_parallel=True)
     play(world, lambda _: BAD if len(active(world)) > 1 else GOOD)
-    told = "steadyState: while web was slowed for 14 s and while web answered with errors for 6 s, 'answers' had no"
-    assert world.result("t").reason.startswith(told)
+    failing = ProxyFaultExposure("http_error", NameSample.of(["web"]), about_seconds(6))
+    assert world.result("t").explanation.category is ReasonCategory.STEADY_STATE
+    assert_reason(world.result("t").explanation, DuringFaults, exposures=(slowed("web", 14), failing))
+    assert_reason(world.result("t").explanation, OutageTooLong)
 
 
 @pytest.mark.parametrize(
-    ("answer", "reason"),
+    ("answer", "explanation"),
     [
         (
             BAD,
-            "notWell: 'answers' had no good answer for 5.5 s: "
-            "12 of 12 answers were wrong (found the status 503, expected 2xx)",
+            Explanation.of(
+                ReasonCategory.NOT_WELL, OutageTooLong(WrongAnswers("answers", 12, 12, STATUS_503), about_seconds(5.5))
+            ),
         ),
-        (UNKNOWN, "unknown: 'answers' on n2: its name cannot be looked up: no name server, 3 times in a row"),
+        (UNKNOWN, Explanation.of(ReasonCategory.UNKNOWN, ProbeCouldNotRun("answers", "n2", 3, RESOLVER_DOWN))),
     ],
 )
-def test_nothing_is_broken_in_a_service_that_is_not_well(answer: tuple[int, int], reason: str) -> None:
+def test_nothing_is_broken_in_a_service_that_is_not_well(answer: tuple[int, int], explanation: Explanation) -> None:
     world = World()
     world.answers["answers"] = answer
     world.accept("t", orchestration("parallel", steady_state=(probe(),)))
     result = world.finish("t", 10)
-    assert (result.status, result.verdict, result.reason) == ("aborted", "inconclusive", reason)
+    assert (result.status, result.verdict, result.explanation) == ("aborted", "inconclusive", explanation)
     assert not result.runs, "no fault was active"
 
 
@@ -118,7 +144,7 @@ def test_a_service_that_fails_now_and_then_is_not_well() -> None:
     while "t" in world.state.tasks:
         world.answers["answers"] = BAD if world.now_ms % 1000 else GOOD
         world.pass_time(0.5)
-    assert world.result("t").reason.startswith("notWell: ")
+    assert world.result("t").explanation.category is ReasonCategory.NOT_WELL
 
 
 def test_a_breach_reverts_all_faults_at_once_and_the_service_is_watched_until_it_is_well() -> None:
@@ -134,9 +160,11 @@ def test_a_breach_reverts_all_faults_at_once_and_the_service_is_watched_until_it
     world.answers["answers"] = GOOD
     result = world.finish("t")
     assert (result.status, result.verdict) == ("aborted", "failed")
-    told = "'answers' had no good answer for 5.8 s: 12 of 12 answers were wrong (found the status 503, expected 2xx)"
-    later = "from the first fault to the end 'answers' found 20 of 41 wrong, and its longest outage lasted 10 s"
-    assert result.reason == f"steadyState: while web was slowed for 6 s, {told}; {later}"
+    outage = OutageTooLong(WrongAnswers("answers", 12, 12, STATUS_503), about_seconds(5.8))
+    later = ErrorsOutsideFaults("answers", total=41, wrong=20, longest_outage_ms=about_seconds(10))
+    assert result.explanation == Explanation.of(
+        ReasonCategory.STEADY_STATE, DuringFaults((slowed("web", 6),), outage), later
+    )
     assert result.judged.recovered_ms == pytest.approx(4500, abs=500)
 
 
@@ -163,18 +191,19 @@ def test_answers_between_two_faults_do_not_hide_those_under_them() -> None:
 @pytest.mark.parametrize(
     ("seconds", "wrong", "reason"),
     [
-        (1.0, 9.0, "a longer step would show"),
-        (4.5, 9.0, "a longer step would show"),
-        (10.0, 0.0, "'answers' had no answer in time"),
+        (1.0, 9.0, NoGoodAnswer),
+        (4.5, 9.0, NoGoodAnswer),
+        (10.0, 0.0, NoAnswerInTime),
     ],
 )
-def test_what_nobody_saw_well_enough_is_no_pass(seconds: float, wrong: float, reason: str) -> None:
+def test_what_nobody_saw_well_enough_is_no_pass(seconds: float, wrong: float, reason: type[BaseReason]) -> None:
     world = World()
     watched(world, steps=(step("short", seconds),))
     play(world, lambda at: BAD if at < wrong else UNKNOWN)
     result = world.result("t")
     assert result.verdict == "inconclusive"
-    assert reason in result.reason or result.reason.startswith("unknown: 'answers' on n2")
+    if not any(reasons_of_type(result.explanation, reason)):
+        assert_reason(result.explanation, ProbeCouldNotRun, probe="answers", node="n2")
 
 
 def test_a_service_that_stays_sick_is_not_said_to_have_recovered() -> None:
@@ -182,11 +211,7 @@ def test_a_service_that_stays_sick_is_not_said_to_have_recovered() -> None:
     watched(world, probe(during=(Phase.BEFORE, Phase.AFTER)), recover_within_seconds=20.0)
     play(world, lambda _: GOOD, after=BAD)
     result = world.result("t")
-    assert (result.verdict, "; while " in result.reason, "service recovered" in result.reason) == (
-        "failed",
-        True,
-        False,
-    )
+    assert (result.verdict, codes(result.explanation)) == ("failed", ["notRecovered", "notCheckedDuringFaults"])
 
 
 def test_a_service_that_stays_sick_has_failed() -> None:
@@ -195,9 +220,9 @@ def test_a_service_that_stays_sick_has_failed() -> None:
     play(world, lambda _: GOOD, after=BAD)
     result = world.result("t")
     assert (result.status, result.verdict) == ("completed", "failed")
-    assert result.reason.startswith(
-        "steadyState: it had not recovered 20 s after the last fault: 'answers' had no good answer for "
-    )
+    assert result.explanation.category is ReasonCategory.STEADY_STATE
+    assert_reason(result.explanation, NotRecovered, limit_seconds=20)
+    assert_reason(result.explanation, OutageTooLong)
     assert result.judged.recovered_ms is None
 
 
@@ -212,14 +237,15 @@ def test_a_service_that_fails_again_afterwards_is_found() -> None:
     world.answers["answers"] = GOOD
     result = world.finish("t")
     assert result.verdict == "failed"
-    assert "recovered only" in result.reason
+    assert_reason(result.explanation, RecoveredLate, limit_seconds=5)
 
 
 def test_of_two_probes_that_disagree_the_bad_one_counts() -> None:
     world = World()
     watched(world, probe("first"), probe("second"))
     world.answers["second"] = BAD
-    assert "'second' had no good answer" in world.finish("t").reason
+    (outage, *_) = reasons_of_type(world.finish("t").explanation, OutageTooLong)
+    assert outage.errors.probe == "second"
 
 
 def test_a_probe_is_asked_only_in_its_phases() -> None:
@@ -247,7 +273,10 @@ def test_silence_under_the_faults_is_no_pass() -> None:
         world.now_ms += 500
         world.settle()
     result = world.finish("t")
-    assert (result.verdict, result.reason) == ("inconclusive", "unknown: 'answers': n2 has not reported it for 9 s")
+    assert result.verdict == "inconclusive"
+    assert result.explanation == Explanation.of(
+        ReasonCategory.UNKNOWN, ProbeNotReported("answers", "n2", pytest.approx(9, abs=0.5))
+    )
 
 
 def test_a_probe_whose_only_node_is_lost_under_the_faults_is_no_pass() -> None:
@@ -257,7 +286,7 @@ def test_a_probe_whose_only_node_is_lost_under_the_faults_is_no_pass() -> None:
     world.fail("n1")
     result = world.finish("t")
     assert result.verdict == "inconclusive"
-    assert result.reason == "unknown: 'answers': no active node can ask it"
+    assert result.explanation == Explanation.of(ReasonCategory.UNKNOWN, NoNodeCanProbe("answers"))
 
 
 def test_who_asks_only_before_the_faults_has_asked_nothing_about_them() -> None:
@@ -276,7 +305,7 @@ def test_a_task_that_waits_for_others_is_not_blamed_for_their_faults() -> None:
     world.answers["answers"] = BAD
     result = world.finish("t", 10)
     assert (result.status, result.verdict) == ("aborted", "inconclusive")
-    assert result.reason.startswith("notWell: ")
+    assert result.explanation.category is ReasonCategory.NOT_WELL
 
 
 def test_the_time_to_recover_does_not_depend_on_who_asks() -> None:
@@ -299,7 +328,7 @@ def test_a_verdict_says_which_other_tasks_had_faults_at_that_time() -> None:
     world.answers["answers"] = BAD
     result = world.finish("t")
     assert result.verdict == "inconclusive"
-    assert result.reason.endswith("; faults of 'other' were active then, or just before")
+    assert_reason(result.explanation, Confounded, interference=OtherTasksActive(NameSample.of(["other"])))
 
 
 def remembered(world: World) -> list[Sent]:

@@ -12,8 +12,13 @@ from raftchaos.core.judging.readings import ClientTrafficSource, ProbeSource, Se
 from raftchaos.core.judging.steady_state import SteadyStates
 from raftchaos.core.measures.cells import Waiting
 from raftchaos.model.load import LoadParameters
+from raftchaos.model.reasons.base import BaseReason
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.observations import FailedRequests, NoGoodAnswer, OutageMaybeTooLong, OutageTooLong
+from raftchaos.model.reasons.steady_state import ClientsAllFailed, DuringFaults, FaultsSurvived
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
-from raftchaos.model.statuses import TaskStatus
+from raftchaos.model.statuses import ReasonCategory, TaskStatus
+from tests.support.reasons import assert_reason, slowed
 from tests.unit.core.core_world import World, orchestration, step
 
 OF_LOAD = ResolvedProbe("served", "traffic", {"load": "shoppers"}, {"errorShareBelow": 0.01})
@@ -76,44 +81,30 @@ def play(world: World, seconds: float, under: Callable[[int], tuple[int, int, bo
 @pytest.mark.parametrize(
     ("outage", "verdict", "reason"),
     [
-        (0, "passed", "while web was slowed for 12 s, none of 220 requests of 'clients' were wrong"),
-        (
-            4,
-            "passed",
-            "while web was slowed for 12 s, 80 of 220 requests of 'clients' were wrong; the longest outage lasted",
-        ),
-        (
-            6,
-            "inconclusive",
-            "unknown: while web was slowed for 12 s, 'clients' had no good answer for 5 s to 6 s, the limit",
-        ),
-        (
-            10,
-            "failed",
-            "steadyState: while web was slowed for 11 s, 'clients' had no good answer for 8.5 s: 160 of 180 requests",
-        ),
+        (0, "passed", FaultsSurvived(slowed("web", 12), "clients", True, 220, 0, 0, 5)),
+        (4, "passed", FaultsSurvived(slowed("web", 12), "clients", True, 220, 80, pytest.approx(4000, abs=1000), 5)),
+        (6, "inconclusive", DuringFaults((slowed("web", 12),), OutageMaybeTooLong("clients", 5000, 6000, 5000))),
+        (10, "failed", DuringFaults((slowed("web", 11),), OutageTooLong(FailedRequests("clients", 180, 160), 8500))),
     ],
 )
 def test_an_outage_breaks_the_service_if_it_is_clearly_longer_than_tolerated(
-    outage: int, verdict: str, reason: str
+    outage: int, verdict: str, reason: BaseReason
 ) -> None:
     result = play(World(), 12.0, lambda second: (20, 20 if 2 <= second < 2 + outage else 0, False))
-    assert (result.verdict, result.reason[: len(reason)]) == (verdict, reason)
+    assert (result.verdict, result.explanation.reasons[0]) == (verdict, reason)
 
 
 def test_an_outage_begins_when_nobody_is_answered_and_not_when_the_first_client_gives_up() -> None:
     """Its clients wait for 5 s, and the outage lasts for 8 s: 3 s with failures, which alone would be tolerated."""
     result = play(World(), 12.0, lambda at: (0 if 2 <= at < 7 else 5, 5 if 7 <= at < 10 else 0, 2 <= at < 7))
-    assert (result.verdict, "had no good answer for" in result.reason) == ("failed", True)
+    assert result.verdict == "failed"
+    assert_reason(result.explanation, OutageTooLong)
 
 
 def test_a_fault_under_which_every_request_fails_is_no_pass_however_short_it_is() -> None:
     result = play(World(), 4.5, lambda at: (20, 20 * (at <= 5), False))
-    assert (result.verdict, result.reason) == (
-        "inconclusive",
-        "unknown: while web was slowed for 5 s, 100 of 100 requests of 'clients' failed; "
-        "a longer step would show whether that lasts",
-    )
+    doubt = DuringFaults((slowed("web", 5),), NoGoodAnswer(FailedRequests("clients", 100, 100)))
+    assert (result.verdict, result.explanation) == ("inconclusive", Explanation.of(ReasonCategory.UNKNOWN, doubt))
 
 
 @pytest.mark.parametrize("new_leader", [False, True])
@@ -170,7 +161,7 @@ def test_without_a_hypothesis_the_verdict_says_what_clients_saw(late: int) -> No
         world.settle()
     result = world.result("t")
     assert (result.status, result.verdict) == ("completed", "observed")
-    assert result.reason == "in 5 of 5 s every request failed"
+    assert result.explanation.reasons == (ClientsAllFailed(5, total_seconds=5),)
 
 
 # ---- loads
@@ -192,7 +183,8 @@ def test_nothing_is_broken_before_a_load_has_told_how_the_service_does() -> None
     world = World()
     under_load(world, 50, OF_LOAD)
     result = world.result("t")
-    assert (result.verdict, "requests of 'served' failed" in result.reason) == ("inconclusive", True)
+    assert result.verdict == "inconclusive"
+    assert_reason(result.explanation, FailedRequests, probe="served")
     assert not result.started_ms
     world = World()
     under_load(world, 0, OF_LOAD)
@@ -202,7 +194,8 @@ def test_nothing_is_broken_before_a_load_has_told_how_the_service_does() -> None
 def test_what_a_load_saw_is_what_clients_saw() -> None:
     world = World()
     under_load(world, 50)
-    assert (world.result("t").verdict, world.result("t").reason) == ("observed", "in 10 of 10 s every request failed")
+    assert world.result("t").verdict == "observed"
+    assert world.result("t").explanation.reasons == (ClientsAllFailed(10, total_seconds=10),)
 
 
 def test_a_task_may_be_paused_for_long_before_its_load_has_told_anything() -> None:
@@ -218,15 +211,15 @@ def test_a_task_may_be_paused_for_long_before_its_load_has_told_anything() -> No
 
 
 @pytest.mark.parametrize(
-    ("hang", "end", "verdict", "told"),
+    ("hang", "end", "verdict", "failed"),
     [
-        (range(20), "fail", "failed", "200 of 390 requests of 'clients' failed"),
-        (range(20), "never", "failed", "200 of 390 requests of 'clients' failed"),
-        (range(20), "succeed", "passed", "none of "),
-        (range(17, 20), "fail", "passed", "30 of "),
+        (range(20), "fail", "failed", 200),
+        (range(20), "never", "failed", 200),
+        (range(20), "succeed", "passed", 0),
+        (range(17, 20), "fail", "passed", 30),
     ],
 )
-def test_a_request_that_ends_after_a_fault_counts_for_it(hang: range, end: str, verdict: str, told: str) -> None:
+def test_a_request_that_ends_after_a_fault_counts_for_it(hang: range, end: str, verdict: str, failed: int) -> None:
     """Half of the requests hang in these seconds of a fault, for ten seconds beyond its end. Two always wait."""
     world = World()
     world.accept("t", orchestration("parallel", step("one", 20.0), steady_state=(of_clients(0.05),)))
@@ -240,7 +233,11 @@ def test_a_request_that_ends_after_a_fault_counts_for_it(hang: range, end: str, 
         world.tell("t", ProbeSource(0), asked, ended * (end == "fail"), waiting=Waiting(waiting + 2, oldest))
         world.settle()
     result = world.result("t")
-    assert (result.verdict, told in result.reason) == (verdict, True), result.reason
+    assert result.verdict == verdict
+    if verdict == "failed":
+        assert_reason(result.explanation, FailedRequests, probe="clients", total=390, failed=failed)
+    else:
+        assert_reason(result.explanation, FaultsSurvived, wrong=failed)
 
 
 def test_a_second_in_which_requests_only_wait_is_no_request() -> None:

@@ -297,6 +297,15 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         search.SearchUnfinished(search.SearchOutOfTime(samples_customers=False)),
         "it was not finished: the deadline came first: raise `deadlineSeconds`",
     ),
+    (
+        search.ProxiesNotReached(DB, Passing.DROPPED, "baggage", "shop", False),
+        "the header baggage does not arrive at db: let services pass it on, or use `everybody`",
+    ),
+    (
+        search.ProxiesNotReached(DB, Passing.DROPPED, "baggage", "shop", True),
+        "the header `baggage` arrives at no proxy: check that shop is the proxy in front of the service "
+        "(`explore.entry`), and let each service copy the header into its own requests",
+    ),
     (NO_FAULT, NO_FAULT_TEXT),
     (
         search.RareEndpointsDominate(0.3, ("GET /a",)),
