@@ -45,7 +45,8 @@ class MessageCounter:
                 position += len(taken)
                 if len(self._head) < _PREFIX:
                     break
-                self._left, self._head = int.from_bytes(self._head[1:], "big"), b""
+                self._left = int.from_bytes(self._head[1:], "big")
+                self._head = b""
             here = min(self._left, len(data) - position)
             position += here
             self._left -= here
@@ -113,7 +114,8 @@ class Call:
     def __init__(self, stream: int, number: int, fields: Fields, now: float) -> None:
         known = dict(reversed(fields))
         headers = tuple((bytes(name), bytes(value)) for name, value in fields if not name.startswith(b":"))
-        method, target = known.get(b":method", b"").decode("latin-1"), bytes(known.get(b":path", b""))
+        method = known.get(b":method", b"").decode("latin-1")
+        target = bytes(known.get(b":path", b""))
         self.stream = stream
         self.number = number
         """Position of the call on its connection, from 0."""

@@ -76,10 +76,13 @@ class Conversation(Tracker):
         if self._followed is not None:
             self._followed.release(direction, now, out)
             return
-        part, exchange = self._requests.part, None
+        part = self._requests.part
+        exchange = None
         if direction == DOWNSTREAM:
-            part, exchange = self._responses.part, self._exchanges[0] if self._exchanges else None
-        known, self._released[direction] = self._released[direction], len(part)
+            part = self._responses.part
+            exchange = self._exchanges[0] if self._exchanges else None
+        known = self._released[direction]
+        self._released[direction] = len(part)
         self._pipes.emit(direction, exchange, part[known:], now, out)
 
     # ---- from the client
@@ -116,7 +119,8 @@ class Conversation(Tracker):
         return True
 
     def _request_piece(self, piece: Piece, now: float, out: list[Command]) -> None:
-        exchange, data = piece.exchange, piece.data
+        exchange = piece.exchange
+        data = piece.data
         known = min(self._released[UPSTREAM], len(data))
         self._released[UPSTREAM] -= known
         if piece.kind == RAW:
@@ -186,7 +190,8 @@ class Conversation(Tracker):
         if self._followed is not None:
             self._followed.settle(now, out)
             self.owed = self._followed.held
-        exchanges, pipes = self._exchanges, self._pipes
+        exchanges = self._exchanges
+        pipes = self._pipes
         while exchanges and exchanges[0].answer is not None and not self.closing:
             exchange = exchanges[0]
             if pipes.ended[DOWNSTREAM]:
@@ -262,7 +267,8 @@ class Conversation(Tracker):
         self._release_unwatched(now, out)
 
     def _response_piece(self, piece: Piece, now: float, out: list[Command]) -> None:
-        exchange, data = piece.exchange, piece.data
+        exchange = piece.exchange
+        data = piece.data
         if self.kind:
             self._raw(DOWNSTREAM, data, now, out)
             return

@@ -37,7 +37,8 @@ class Head:
 
     def remove(self, name: bytes) -> bool:
         """Remove a header. Returns whether it was there."""
-        wanted, before = name.lower(), len(self._lines)
+        wanted = name.lower()
+        before = len(self._lines)
         self._lines = [line for line in self._lines if line[0] != wanted]
         return len(self._lines) < before
 

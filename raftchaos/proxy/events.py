@@ -25,7 +25,8 @@ class Events:
 
     def take(self, data: bytes) -> int:
         """How many bytes of the next piece belong to these events."""
-        text, at = self._before + data, 0
+        text = self._before + data
+        at = 0
         while self._left:
             end = _EMPTY_LINE.search(text, at)
             if end is None:
@@ -33,5 +34,6 @@ class Events:
                 return len(data)
             self._left -= 1
             at = end.end()
-        known, self._before = len(self._before), b""
+        known = len(self._before)
+        self._before = b""
         return max(0, at - known)

@@ -55,7 +55,8 @@ class Framed(Followed):
         return [(direction, piece.data)]
 
     def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
-        known, wanted = self._toxics, [toxic for toxic in toxics if toxic.frames]
+        known = self._toxics
+        wanted = [toxic for toxic in toxics if toxic.frames]
         self._toxics = [toxic for toxic in known if toxic.gone and toxic.midway] + wanted
         for toxic in wanted:
             if toxic not in known:
@@ -71,7 +72,8 @@ class Framed(Followed):
 
     def release(self, direction: int, now: float, out: list[Command]) -> None:
         part = self._readers[direction].part
-        known, self._released[direction] = self._released[direction], len(part)
+        known = self._released[direction]
+        self._released[direction] = len(part)
         self._pipes.emit(direction, None, part[known:], now, out)
 
 

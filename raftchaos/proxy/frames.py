@@ -15,7 +15,9 @@ _FIN: Final = 0x80
 _COMPRESSED: Final = 0x40  # permessage-deflate (RFC 7692) marks the first frame of a message with it
 _MASKED: Final = 0x80
 _CONTROL: Final = 8
-_SHORT, _LONG = 126, 127  # these mean that the length follows in two or eight bytes
+# these mean that the length follows in two or eight bytes
+_SHORT = 126
+_LONG = 127
 
 
 class FramePiece(NamedTuple):
@@ -55,7 +57,8 @@ class FrameReader:
     def feed(self, data: bytes) -> Iterator[FramePiece]:
         """The pieces of `data`."""
         if self.part:
-            data, self.part = self.part + data, b""
+            data = self.part + data
+            self.part = b""
         position = 0
         while position < len(data):
             if self._left:
@@ -80,7 +83,8 @@ class FrameReader:
 
     def _begin(self, data: bytes, position: int) -> bool:
         first = data[position]
-        opcode, opens = first & 0x0F, False
+        opcode = first & 0x0F
+        opens = False
         self._final = bool(first & _FIN)
         if opcode >= _CONTROL:
             self._message = -1

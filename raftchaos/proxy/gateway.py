@@ -19,7 +19,9 @@ _OF_ONE_HOP: Final = frozenset(
 )
 """Headers that HTTP/2 does without (RFC 9113, 8.2.2)."""
 _ACK: Final = 0x1
-_PUSH, _WINDOW = 2, 4  # settings
+# settings
+_PUSH = 2
+_WINDOW = 4
 _FIRST_WINDOW: Final = 65_535
 _OUR_WINDOW: Final = 1024 * 1024
 _HELD: Final = 2 * limits.PROXY_DELAYED
@@ -31,9 +33,11 @@ class Gateway(asyncio.Protocol):
     """The protocol of a socket with HTTP/2, and the transport of a side that speaks HTTP/1.1: one call at a time."""
 
     def __init__(self, side: asyncio.Protocol, transport: asyncio.Transport) -> None:
-        self._side, self._transport = side, transport
+        self._side = side
+        self._transport = transport
         self._client = h11.Connection(h11.SERVER)
-        self._frames, self._blocks = http2.FrameReader(), http2.BlockReader()
+        self._frames = http2.FrameReader()
+        self._blocks = http2.BlockReader()
         self._stream = -1
         self._initial = _FIRST_WINDOW
         self._windows = {0: _FIRST_WINDOW}  # bytes that we may send, on the connection and on the open stream
@@ -123,7 +127,8 @@ class Gateway(asyncio.Protocol):
     # ---- responses
 
     def data_received(self, data: bytes) -> None:
-        out, broken = bytearray(), False
+        out = bytearray()
+        broken = False
         try:
             for frame in self._frames.feed(data):
                 out += self._take(frame)

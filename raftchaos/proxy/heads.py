@@ -152,7 +152,8 @@ def _framing(head: bytes, lower: bytes) -> tuple[bool, int | None]:
             value = lower[start + 8 : end]
             if value.isdigit() and lower[end + 2] not in b" \t" and len(value) <= _DIGITS:  # as nearly all do
                 return False, int(value)
-    lengths, codings = _LENGTH.findall(head), _CODING.findall(head)
+    lengths = _LENGTH.findall(head)
+    codings = _CODING.findall(head)
     if len(_FRAMING.findall(head)) != len(lengths) + len(codings) or len(codings) > 1 or len(set(lengths)) > 1:
         raise Unclear("a length that readers could take differently")
     return bool(codings), int(lengths[0]) if lengths else None
@@ -231,7 +232,9 @@ def _parse_response(head: bytes) -> ResponseHead:
         lower = _IDENTITY.sub(b"", lower)  # old services say so that there is no coding
     chunked, length = _framing(lower, lower)
     if chunked and (length is not None or found[1] == b"1.0"):
-        plain, length = False, None  # chunks take precedence over a length (RFC 9112, 6.3)
+        # chunks take precedence over a length (RFC 9112, 6.3)
+        plain = False
+        length = None
     return ResponseHead(int(found[2]), head, chunked, length, plain)
 
 

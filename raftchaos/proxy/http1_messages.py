@@ -166,7 +166,8 @@ class RequestReader:
         """The pieces of `data`; at most one incomplete head stays in `part`."""
         position = 0
         if self.part and self.body is None:
-            data, self.part = self.part + data, b""
+            data = self.part + data
+            self.part = b""
         while position < len(data):
             if self.waiting:
                 self.part += data[position:]
@@ -218,7 +219,8 @@ class RequestReader:
             return None, position
         end = found.end()
         text = data[position:end]
-        doubt, self._doubt = self._doubt, None
+        doubt = self._doubt
+        self._doubt = None
         if doubt is not None and not doubt.status and doubt.answer is None:
             raise UnclearLines("more after a head whose end the service may not have seen")
         head = parse_request(text)
@@ -295,7 +297,8 @@ class ResponseReader:
         """The pieces of `data`; at most one incomplete head stays in `part`."""
         position = 0
         if self.part:
-            data, self.part = self.part + data, b""
+            data = self.part + data
+            self.part = b""
         while position < len(data):
             if self.broken or self.switched:
                 yield Piece(RAW, None, data[position:], False)

@@ -20,7 +20,9 @@ _HTTP2_TABLE: Final = 64 * 1024  # bytes of header fields that the ends of a con
 
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS, PUSH_PROMISE, PING, GOAWAY, WINDOW_UPDATE, _CONTINUATION = range(10)
-INTERNAL_ERROR, REFUSED_STREAM, CANCEL = 2, 7, 8
+INTERNAL_ERROR = 2
+REFUSED_STREAM = 7
+CANCEL = 8
 END_STREAM: Final = 0x1
 _END_HEADERS: Final = 0x4
 _PADDED: Final = 0x8
@@ -96,7 +98,8 @@ class FrameReader:
 
     def feed(self, data: bytes) -> Iterator[Frame]:
         """The frames of `data`, once each, in order. Raises NotHttp2."""
-        self._buffer, self._at = self.part + data, 0
+        self._buffer = self.part + data
+        self._at = 0
         while self._at < len(self._buffer) and (frame := self._next()) is not None:
             self._at += len(frame.raw)
             yield frame
@@ -106,11 +109,14 @@ class FrameReader:
             return self._more(self._data, 0)
         if self._preface:
             return self._begin()
-        data, at = self._buffer, self._at
+        data = self._buffer
+        at = self._at
         if len(data) - at < _HEAD:
             return None
         size = int.from_bytes(data[at : at + 3], "big")
-        kind, flags, stream = data[at + 3], data[at + 4], struct.unpack_from(">I", data, at + 5)[0] & 0x7FFFFFFF
+        kind = data[at + 3]
+        flags = data[at + 4]
+        stream = struct.unpack_from(">I", data, at + 5)[0] & 0x7FFFFFFF
         if kind == DATA:
             return self._data_begins(size, flags, stream)
         if size > limits.HTTP_HEAD or kind in (PUSH_PROMISE, _CONTINUATION):
@@ -132,11 +138,13 @@ class FrameReader:
         return Frame(PRIORITY, 0, 0, b"", start)
 
     def _data_begins(self, size: int, flags: int, stream: int) -> Frame | None:
-        head, padding = _HEAD, 0
+        head = _HEAD
+        padding = 0
         if flags & _PADDED:
             if len(self._buffer) - self._at <= _HEAD:
                 return None
-            head, padding = _HEAD + 1, self._buffer[self._at + _HEAD]
+            head = _HEAD + 1
+            padding = self._buffer[self._at + _HEAD]
             if padding >= size:
                 raise NotHttp2("more padding than frame")
         self._data = _DataFrame(flags, stream, size + _HEAD - head, padding)
@@ -156,7 +164,8 @@ class FrameReader:
 
     def _headers(self, flags: int, stream: int, end: int) -> Frame | None:
         """A header block: the frame that ends here, and its continuations, between which nothing may come."""
-        data, begin = self._buffer, self._at
+        data = self._buffer
+        begin = self._at
         block = _fragment(data[begin + _HEAD : end], flags)
         done = bool(flags & _END_HEADERS)
         for _ in range(_HTTP2_CONTINUATIONS):
@@ -180,7 +189,8 @@ def _fragment(payload: bytes, flags: int) -> bytes:
     """The part of a header block in a HEADERS frame (RFC 9113, 6.2)."""
     begin = padding = 0
     if flags & _PADDED:
-        begin, padding = 1, payload[0] if payload else 0
+        begin = 1
+        padding = payload[0] if payload else 0
     if flags & _PRIORITIZED:
         begin += 5
     if begin + padding > len(payload):
@@ -240,7 +250,8 @@ class Way:
         if not self.busy:
             self.out += self.later
             self.later = []
-        data, self.out = b"".join(self.out), []
+        data = b"".join(self.out)
+        self.out = []
         return data
 
 
@@ -267,10 +278,12 @@ def headers_frame(stream: int, fields: Iterable[tuple[bytes, bytes]], *, end: bo
     encoder.header_table_size = 0
     block = encoder.encode(fields, huffman=False)
     flags = END_STREAM if end else 0
-    first, rest = block[:_SMALLEST_LIMIT], block[_SMALLEST_LIMIT:]
+    first = block[:_SMALLEST_LIMIT]
+    rest = block[_SMALLEST_LIMIT:]
     out = frame(HEADERS, flags | (0 if rest else _END_HEADERS), stream, first)
     while rest:
-        first, rest = rest[:_SMALLEST_LIMIT], rest[_SMALLEST_LIMIT:]
+        first = rest[:_SMALLEST_LIMIT]
+        rest = rest[_SMALLEST_LIMIT:]
         out += frame(_CONTINUATION, 0 if rest else _END_HEADERS, stream, first)
     return out
 

@@ -26,9 +26,11 @@ class InnerTls:
 
     def __init__(self, context: ssl.SSLContext | None, remark: Callable[[str, str], None]) -> None:
         """Without a `context` TLS is refused. `remark` gets the protocol and `tls_ended` or `tls_refused`."""
-        self._context, self._remark = context, remark
+        self._context = context
+        self._remark = remark
         self._tls: ssl.SSLObject | None = None
-        self._in, self._out = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._in = ssl.MemoryBIO()
+        self._out = ssl.MemoryBIO()
         self._refused: set[bytes] = set()
         self._heard = self._said = b""  # the beginning of a message of the client, and of the server
         self._ask: Callable[[], bytes] | None = self._first  # takes from `_heard` what the server gets; None: all of it
@@ -79,12 +81,15 @@ class InnerTls:
         """What was heard, and all that follows, is TLS."""
         self._remark(protocol, "tls_ended")
         self._tls = context.wrap_bio(self._in, self._out, server_side=True)
-        data, self._heard = self._heard, b""
+        data = self._heard
+        self._heard = b""
         return self.from_client(data)
 
     def _rest(self) -> bytes:
         """From now on the server gets what the client says."""
-        data, self._heard, self._ask = self._heard, b"", None
+        data = self._heard
+        self._heard = b""
+        self._ask = None
         return data
 
     # ---- PostgreSQL: the client asks first, and the server answers with one letter
@@ -94,7 +99,8 @@ class InnerTls:
             if (asked := self._heard[:8]) not in (_ASKS, _ASKS_GSS) or asked in self._refused:
                 break
             self._refused.add(asked)
-            self._heard, self._say = self._heard[8:], None
+            self._heard = self._heard[8:]
+            self._say = None
             if asked == _ASKS and self._context is not None:
                 self._out.write(b"S")
                 self._ask = None
@@ -111,7 +117,8 @@ class InnerTls:
         greets = _GREETS.startswith(said[2:5])
         if greets and len(said) < max(5, 4 + int.from_bytes(said[:2], "little")):
             return b""
-        self._said, self._say = b"", None
+        self._said = b""
+        self._say = None
         place = said.find(b"\0", 5) + 15  # behind the version, the id of the connection, eight bytes of salt and a zero
         if not greets or not 15 < place < len(said):
             return said
@@ -123,12 +130,15 @@ class InnerTls:
         return said[:place] + bytes([offer]) + said[place + 1 :]
 
     def _choice(self) -> bytes:
-        heard, size = self._heard, 4 + int.from_bytes(self._heard[:3], "little")
+        heard = self._heard
+        size = 4 + int.from_bytes(self._heard[:3], "little")
         if len(heard) < max(6, size):
             return b""
         if not heard[5] & _TLS or self._context is None:
             return self._rest()
-        self._heard, self._ask, self._say = heard[size:], self._login, self._answer
+        self._heard = heard[size:]
+        self._ask = self._login
+        self._say = self._answer
         return self._begin("mysql", self._context)
 
     def _login(self) -> bytes:
@@ -149,7 +159,10 @@ class InnerTls:
             packet[3] = (packet[3] + 1) % 256
             found += packet
             if bytes(packet[4:5]) in (b"\0", b"\xff"):  # it is accepted, or refused
-                found, self._said, self._say, self._ask = found + self._said, b"", None, self._rest
+                found = found + self._said
+                self._said = b""
+                self._say = None
+                self._ask = self._rest
         return found
 
 
@@ -165,7 +178,8 @@ class Layer(asyncio.Protocol):
     """The protocol of the client's socket."""
 
     def __init__(self, side: Side, inner: InnerTls) -> None:
-        self._side, self._inner = side, inner
+        self._side = side
+        self._inner = inner
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -200,7 +214,8 @@ class _Inside:
     """The transport of the client's side."""
 
     def __init__(self, transport: asyncio.Transport, inner: InnerTls) -> None:
-        self._transport, self._inner = transport, inner
+        self._transport = transport
+        self._inner = inner
 
     def write(self, data: bytes) -> None:
         """The client gets this."""

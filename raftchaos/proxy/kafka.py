@@ -73,7 +73,8 @@ class _Requests:
     __slots__ = ("frames", "part")
 
     def __init__(self, frames: Frames) -> None:
-        self.frames, self.part = frames, b""
+        self.frames = frames
+        self.part = b""
 
     def feed(self, data: bytes) -> Iterator[Piece]:
         self.part = b""
@@ -161,7 +162,8 @@ class Kafka(Spoken):
         asked, frame = request
         if asked is None:
             return None
-        change, amends = Change(frame), []
+        change = Change(frame)
+        amends = []
         for toxic in self._wanting(asked.key):
             try:
                 if asked.api is None or self._frames.left:
@@ -202,7 +204,8 @@ class Kafka(Spoken):
     def say(self, data: bytes, now: float, out: list[Command]) -> None:
         for piece, first in self._answers.feed(data):
             due = self._due_of(piece) if first else None
-            known, self._told = self._told, 0
+            known = self._told
+            self._told = 0
             said = piece[known:] if due is None or known else self._amended(due, piece, now)
             self._hear(piece, first=first, amended=said)
             self.pass_on(DOWNSTREAM, said + self._own(now), now, out, length=len(piece) - known)

@@ -54,7 +54,8 @@ class KafkaRewriter(Rewriter):
         answers = self._answers
         if answers is None:
             return data
-        out, unread = [], answers.part + data
+        out = []
+        unread = answers.part + data
         seen = 0
         try:
             for piece, first in answers.feed(data):

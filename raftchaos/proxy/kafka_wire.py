@@ -49,7 +49,10 @@ class Cursor:
     __slots__ = ("_elements", "at", "data", "flexible", "version")
 
     def __init__(self, data: bytes, at: int, version: int, flexible: bool) -> None:
-        self.data, self.at, self.version, self.flexible = data, at, version, flexible
+        self.data = data
+        self.at = at
+        self.version = version
+        self.flexible = flexible
         self._elements = 0
 
     def read(self, layout: Layout) -> Fields:
@@ -159,7 +162,9 @@ class Frames:
 
     def feed(self, data: bytes) -> Iterator[tuple[bytes, bool]]:
         """Each piece, and whether it is the first of its frame; `left` is 0 at the last. Raises Unreadable."""
-        data, self.part, at = self.part + data, b"", 0
+        data = self.part + data
+        self.part = b""
+        at = 0
         while at < len(data):
             first = not self.left
             if first:

@@ -136,7 +136,8 @@ class Http2(Followed):
 
     def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
         self._now = now
-        known, self._toxics = self._toxics, [toxic for toxic in toxics if toxic.calls]
+        known = self._toxics
+        self._toxics = [toxic for toxic in toxics if toxic.calls]
         for call in list(self._calls.values()):
             if call.touch is not None and call.touch.gone:
                 call.touch = None
@@ -174,7 +175,8 @@ class Http2(Followed):
                 if not way.busy and way.later:
                     way.out.append(way.taken())
         except NotHttp2:
-            self.broken, self.lost = True, self._touched
+            self.broken = True
+            self.lost = self._touched
             way.out.append((left + way.reader.part)[way.released :])
             self._ways[1 - direction].out.append(self._unsent(1 - direction))
         self._send(now, out)
@@ -184,7 +186,8 @@ class Http2(Followed):
     ) -> None:
         """Send on what the toxics leave of a frame."""
         way = self._ways[direction]
-        known, way.released = way.released, 0
+        known = way.released
+        way.released = 0
         if known or way.raw or not frame.stream or (call is None and not self._touched):
             # the other end has seen a part of a frame that began before the fault
             way.out.append(frame.raw[known:])
@@ -243,9 +246,11 @@ class Http2(Followed):
             way.put(frame.raw)
 
     def _data(self, direction: int, frame: Frame, call: Call, ends: list[int], now: float) -> None:
-        way, touch = self._ways[direction], call.touch
+        way = self._ways[direction]
+        touch = call.touch
         active = touch is not None and direction in touch.directions and call.is_grpc
-        payload, cut = frame.payload, False
+        payload = frame.payload
+        cut = False
         if touch is not None and active and touch.after:
             cut = call.passed + len(ends) >= touch.after
             if cut:
@@ -278,7 +283,8 @@ class Http2(Followed):
     def _finish(self, call: Call, touch: Touch) -> None:
         """Answer a call, or cut it: whatever still arrives for it is dropped."""
         self._touched = True
-        down, up = self._ways[DOWNSTREAM], self._ways[UPSTREAM]
+        down = self._ways[DOWNSTREAM]
+        up = self._ways[UPSTREAM]
         if touch.trailers is None:
             down.put(http2.reset_frame(call.stream, http2.INTERNAL_ERROR))
         else:
@@ -308,7 +314,8 @@ class Http2(Followed):
     def _hold(self, call: Call, direction: int, data: bytes, frame: Frame, ended: int, now: float) -> None:
         """Send `data` in place of `frame` once it is due; `ended` messages end with that frame."""
         self._touched = True
-        touch, at = call.touch, now
+        touch = call.touch
+        at = now
         if touch is not None and call.counters is not None and _delays(touch, direction):
             count = call.counters[direction].count
             number = count - ended if frame.kind == http2.DATA and frame.payload else max(0, count - 1)
@@ -383,7 +390,8 @@ class Http2(Followed):
     def _unsent(self, direction: int) -> bytes:
         """Takes what is held of an incomplete frame, and counts it as relayed."""
         way = self._ways[direction]
-        part, known = way.reader.part, way.released
+        part = way.reader.part
+        known = way.released
         way.released = len(part)
         return part[known:]
 

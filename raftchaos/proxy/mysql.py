@@ -16,8 +16,14 @@ from raftchaos.proxy.statement_names import name_of
 
 _TEXT: Final = 4 * 1024  # bytes that are read of a command: the beginning of a statement
 _STATEMENTS: Final = 1_000  # prepared ones whose text is known; then the oldest is forgotten
-_TLS, _COMPRESS, _ZSTD = 0x800, 0x20, 1 << 26  # capabilities that a client asks for
-_QUERY, _PREPARE, _EXECUTE, _CLOSE = 0x03, 0x16, 0x17, 0x19
+# capabilities that a client asks for
+_TLS = 0x800
+_COMPRESS = 0x20
+_ZSTD = 1 << 26
+_QUERY = 0x03
+_PREPARE = 0x16
+_EXECUTE = 0x17
+_CLOSE = 0x19
 _ROLLBACK: Final = b"\x09\0\0\0\x03ROLLBACK"
 
 
@@ -40,9 +46,12 @@ class PacketReader:
         """Bytes of the present packet that are still to come."""
 
     def feed(self, data: bytes) -> Iterator[Piece]:
-        data, self.part, at = self.part + data, b"", 0
+        data = self.part + data
+        self.part = b""
+        at = 0
         while at < len(data):
-            begin, packet = at, None
+            begin = at
+            packet = None
             if not self.left:
                 size = 4 + int.from_bytes(data[at : at + 3], "little")
                 if len(data) < at + min(size, 4 + _TEXT):
@@ -84,7 +93,8 @@ class MySql(Spoken):
 
     def overhear(self, direction: int, data: bytes) -> None:
         if direction == UPSTREAM:
-            reader, size = self._packets, len(data) - 4
+            reader = self._packets
+            size = len(data) - 4
             whole = size < _TEXT and data[:5] == (size & 0xFFFF).to_bytes(4, "little") + b"\3"  # a usual query
             if whole and self._greeted and not (reader.left or reader.part):
                 self.timed.asked(name_of(data[5:], mysql=True))
@@ -99,7 +109,8 @@ class MySql(Spoken):
 
     def _prepared(self, data: bytes) -> None:
         """The server answers whether it has prepared a statement, and under which id."""
-        text, self._prepares = self._prepares, None
+        text = self._prepares
+        self._prepares = None
         if text is not None and len(data) >= 9 and data[4] == 0:
             self._statements[data[5:9]] = text
             if len(self._statements) > _STATEMENTS:
@@ -145,9 +156,11 @@ class MySql(Spoken):
     def say(self, data: bytes, now: float, out: list[Command]) -> None:
         # A login fails only once it has succeeded: a server bans hosts that leave too many unfinished.
         if self._logs_in and data[4:5] == b"\0" and (error := self.refused("")) is not None:
-            self._instead, self.ending = error[:3] + data[3:4] + error[4:], Ending.CLOSE
+            self._instead = error[:3] + data[3:4] + error[4:]
+            self.ending = Ending.CLOSE
         self.overhear(DOWNSTREAM, data)
-        instead, self._instead = self._instead, None
+        instead = self._instead
+        self._instead = None
         self.pass_on(DOWNSTREAM, data if instead is None else instead, now, out, length=len(data))
 
 

@@ -39,7 +39,8 @@ class _Choice(asyncio.Protocol):
     """Hands a connection on as its handshake says. One that `demands` a protocol closes it if there is none."""
 
     def __init__(self, side: Callable[[], asyncio.Protocol], *, demands: bool) -> None:
-        self._side, self._demands = side, demands
+        self._side = side
+        self._demands = demands
         self.agreed = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:

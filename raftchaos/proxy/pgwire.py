@@ -47,7 +47,9 @@ class AskedReader:
         before them is open; else None. A third of the time of `feed`."""
         if self._starts or self.left or self.part:
             return None
-        at, size, found = 0, len(data), []
+        at = 0
+        size = len(data)
+        found = []
         while at + 5 <= size:
             end = at + 1 + int.from_bytes(data[at + 1 : at + 5], "big")
             if data[at] not in b"DEHd":
@@ -57,9 +59,12 @@ class AskedReader:
 
     def feed(self, data: bytes) -> Iterator[Piece]:
         """Raises Unreadable."""
-        data, self.part, at = self.part + data, b"", 0
+        data = self.part + data
+        self.part = b""
+        at = 0
         while at < len(data):
-            begin, message = at, None
+            begin = at
+            message = None
             if not self.left:
                 head = 4 if self._starts else 5
                 kind = b"" if self._starts else data[at : at + 1]
@@ -104,7 +109,8 @@ class SaidReader:
 
     def feed(self, data: bytes) -> Iterator[SaidPiece]:
         """Raises Unreadable."""
-        data, self.part = self.part + data, b""
+        data = self.part + data
+        self.part = b""
         begin = at = 0
         while at < len(data):
             is_error = False

@@ -54,7 +54,8 @@ class Redis(Spoken):
     protocol: ClassVar[str] = "redis"
 
     def __init__(self, pipes: Pipes) -> None:
-        self._commands, self._answers = CommandReader(), AnswerReader()
+        self._commands = CommandReader()
+        self._answers = AnswerReader()
         super().__init__(pipes, self._commands)
         self._due: deque[int | Own] = deque()  # what the client still gets: so many answers of the server, or ours
         self._spoilt: bool | None = None  # in a transaction: whether a command of it was refused; None: in none
@@ -92,7 +93,8 @@ class Redis(Spoken):
 
     def exchange(self, request: RedisCommand, now: float, out: list[Command]) -> bytes | None:
         if request.name == "exec" and (aborted := self._aborted()):
-            self._spoilt, self._queued = None, []
+            self._spoilt = None
+            self._queued = []
             self._due.append(Own(aborted, instead=True))
             self.timed.asked("EXEC")
             return _DISCARD
@@ -120,14 +122,17 @@ class Redis(Spoken):
             raise Unreadable
         if not ends:
             return b""
-        whole, self._held = self._held, b""
+        whole = self._held
+        self._held = b""
         return own.amend(whole)
 
     def settled(self, now: float, out: list[Command]) -> None:
         self.pipes.emit(DOWNSTREAM, None, b"".join(self._own()), now, out)
 
     def say(self, data: bytes, now: float, out: list[Command]) -> None:
-        said, length = [], 0  # together, as they came
+        # together, as they came
+        said = []
+        length = 0
         try:
             for piece in self._answers.feed(data):
                 due = self._due[0] if self._due else 0
@@ -160,7 +165,8 @@ class Redis(Spoken):
         if name == "multi":
             self._spoilt = False
         elif name in _ENDS:
-            self._spoilt, self._queued = None, []
+            self._spoilt = None
+            self._queued = []
         elif self._spoilt is not None and not self.toxics and len(self._queued) < _QUEUED:
             self._queued.append(RedisCommand(name[:33], request.argument[:1024]))
         if name:

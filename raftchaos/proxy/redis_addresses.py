@@ -178,7 +178,8 @@ class RedisRewriter(Rewriter):
                 if piece.request is not None:
                     self._take(piece.request)
         except Unreadable:
-            self._commands, self._counted = None, False
+            self._commands = None
+            self._counted = False
             self.complain("a client sent what cannot be read as commands of Redis: it may learn true addresses")
 
     def _take(self, command: RedisCommand) -> None:
@@ -196,7 +197,8 @@ class RedisRewriter(Rewriter):
         if not self._questions and data[:1] != b"-" and answers.single(data):
             self._answered += 1
             return data
-        out, seen = [], 0
+        out = []
+        seen = 0
         try:
             for piece in answers.feed(data):
                 seen += len(piece.data)

@@ -55,10 +55,12 @@ class CommandReader:
 
     def feed(self, data: bytes) -> Iterator[Piece]:
         """Raises Unreadable."""
-        data, self.part = self.part + data, b""
+        data = self.part + data
+        self.part = b""
         at = 0
         while at < len(data):
-            begin, command = at, None
+            begin = at
+            command = None
             if not (self._left or self.skip):
                 found = self._begin(data, at)
                 if found is None:
@@ -81,7 +83,8 @@ class CommandReader:
         if data[at : at + 1] != b"*":  # as people type it
             words = data[at:end].split()[:_WORDS]
             return end + 1, _command(words)
-        count, at = _number(data[at + 1 : end]), end + 1
+        count = _number(data[at + 1 : end])
+        at = end + 1
         words = []
         for _ in range(min(count, _WORDS)):
             end = data.find(b"\n", at)
@@ -89,7 +92,8 @@ class CommandReader:
                 return None
             if data[at : at + 1] != b"$":
                 raise Unreadable
-            size, at = _number(data[at + 1 : end]), end + 1
+            size = _number(data[at + 1 : end])
+            at = end + 1
             if size > _LINE:
                 raise Unreadable
             if len(data) < at + size + 2:
@@ -108,7 +112,8 @@ class CommandReader:
                     return at, False
                 if data[at : at + 1] != b"$":
                     raise Unreadable
-                self.skip, at = _number(data[at + 1 : end]) + 2, end + 1
+                self.skip = _number(data[at + 1 : end]) + 2
+                at = end + 1
                 self._left -= 1
             taken = min(self.skip, len(data) - at)
             self.skip -= taken
@@ -154,7 +159,8 @@ class AnswerReader:
     def feed(self, data: bytes) -> Iterator[AnswerPiece]:
         """Raises Unreadable."""
         begin = len(self._line)
-        data, at = self._line + data, 0
+        data = self._line + data
+        at = 0
         while at < len(data):
             if self.skip:
                 taken = min(self.skip, len(data) - at)
@@ -181,7 +187,9 @@ class AnswerReader:
         """A value begins with this line."""
         kind = data[at : at + 1]
         if not self._left:
-            self._left, self._pushed, self._failed = 1, kind == b">", kind in b"-!"
+            self._left = 1
+            self._pushed = kind == b">"
+            self._failed = kind in b"-!"
         self._left -= 1
         if kind in _SHORT:
             return

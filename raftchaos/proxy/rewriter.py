@@ -16,7 +16,8 @@ class Rewriter(ABC):
 
     def __init__(self, move: Move, complain: Callable[[str], None]) -> None:
         """`complain` gets a sentence for whatever cannot be rewritten."""
-        self.move, self.complain = move, complain
+        self.move = move
+        self.complain = complain
         self.held = bytearray()
         """What the server has said of an answer that may have addresses, until it is complete."""
 

@@ -13,7 +13,9 @@ _POSTGRESQL: Final = bytes.fromhex("0000000804d2162f")
 """Its clients ask whether the service speaks TLS, before they greet it."""
 
 
-_NAME, _PROTOCOLS = 0, 16  # extensions
+# extensions
+_NAME = 0
+_PROTOCOLS = 16
 _VARYING: Final = frozenset({21, 35, 41, 42, *range(0x0A0A, 0x10000, 0x1010)})
 """Extensions that one program sends only at times: padding, those that resume a session, and the random numbers of
 RFC 8701, which also stand among its ciphers."""
@@ -36,7 +38,9 @@ def server_name(said: bytes) -> str | None:
 
 def hello_in(said: bytes) -> Hello | None:
     """The greeting of a client, by all that it has said so far; None: the next bytes will tell."""
-    said, message, at = said.removeprefix(_POSTGRESQL), bytearray(), 0
+    said = said.removeprefix(_POSTGRESQL)
+    message = bytearray()
+    at = 0
     while at < len(said) and _BEGINS.startswith(said[at : at + 2]):  # a message may be spread over records
         end = at + 5 + _number(said, at + 3)
         message += said[at + 5 : end]
@@ -54,7 +58,8 @@ def _read(hello: bytes) -> Hello:
     """See RFC 8446, 4.1.2, and RFC 6066, 3. Raises IndexError if it ends early."""
     at = 34  # behind its version and its random bytes
     at += 1 + hello[at]  # a session to resume
-    first, at = at + 2, at + 2 + _number(hello, at)
+    first = at + 2
+    at = at + 2 + _number(hello, at)
     ciphers = hello[first:at]
     at += 1 + hello[at]  # compressions
     at += 2  # how long its extensions are

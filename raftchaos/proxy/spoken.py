@@ -136,7 +136,8 @@ class Spoken(Followed, ABC):
         try:
             self.overhear(direction, data)
         except Unreadable as error:
-            self.broken, self.unread = True, error.count
+            self.broken = True
+            self.unread = error.count
 
     def follow_requests(self, data: bytes) -> None:
         """Let the server take them. Raises Unreadable."""
@@ -194,5 +195,6 @@ class Spoken(Followed, ABC):
     def release(self, direction: int, now: float, out: list[Command]) -> None:
         if direction == UPSTREAM and not self._swallows:
             part = self._requests.part
-            known, self._released = self._released, len(part)
+            known = self._released
+            self._released = len(part)
             self.pipes.emit(UPSTREAM, None, part[known:], now, out)

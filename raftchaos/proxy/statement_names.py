@@ -44,7 +44,9 @@ def name_of(statement: bytes, *, mysql: bool = False) -> str:
 
 @lru_cache(maxsize=512)
 def _name(statement: bytes, mysql: bool) -> str:
-    verb, depth, before = b"", 0, b""
+    verb = b""
+    depth = 0
+    before = b""
     for place, found in enumerate(_TOKEN.finditer(_UNREAD[mysql].sub(b" ", statement))):
         word = found[0].lower()
         if verb and not depth and not before and word not in _MODIFIERS:  # the table is due
@@ -59,7 +61,8 @@ def _name(statement: bytes, mysql: bool) -> str:
         elif verb:
             before = b"" if word == before else before
         elif word in _OF_TABLES:
-            verb, before = word, _OF_TABLES[word]
+            verb = word
+            before = _OF_TABLES[word]
         elif not place and word != b"with":
             return word.decode() if word in _VERBS else REST
     return verb.decode() or REST

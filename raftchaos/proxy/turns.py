@@ -67,12 +67,14 @@ class Turns:
         if not self._since or len(data) >= _MUCH or _UNANSWERED.search(self._said):
             if not self._said:
                 self._once = self._once or _BROKER.match(data) is not None
-            self._since, self._said = now, data[:_MUCH]
+            self._since = now
+            self._said = data[:_MUCH]
 
     def answers(self, data: bytes, now: float) -> bool:
         """The service says something. Returns whether what comes next counts, too."""
         if self._since:
-            seconds, self._since = now - self._since, 0.0
+            seconds = now - self._since
+            self._since = 0.0
             if seconds < _PATIENTLY or not _UNANSWERED.search(self._said):
                 self._counts.exchanged(self._protocol, seconds, failed=_unavailable(data))
             return not self._once
