@@ -1,6 +1,7 @@
-"""Messages that faults change on their way: heads as lines, bodies as the data in them, whatever their framing. Pure.
+"""Editing of HTTP/1.1 messages in transit.
 
-Once begun, editing lasts to the end of the message: its new head has told the reader what to expect.
+Edits see a head as a list of lines, and a body as its content without the transfer coding. Once editing has begun, it
+continues to the end of the message, because the edited head has told the recipient which framing to expect.
 """
 
 from __future__ import annotations
@@ -11,102 +12,105 @@ from raftchaos.proxy.commands import Ending
 from raftchaos.proxy.http1 import Body, ChunkedBody
 
 NAME_HEADER = b"Raftchaos-Fault"
-"""Names the fault that was injected, where the experiment asks for it."""
+"""The header field that names the injected fault, if the experiment asks for it."""
 _LAST_CHUNK = b"0\r\n\r\n"
 
 
 class Head:
-    """The head of a message as lines that may be changed."""
+    """The start line and header fields of a message, in editable form. Field names are case-insensitive."""
 
     __slots__ = ("_lines", "start")
 
     def __init__(self, raw: bytes) -> None:
         self.start, *lines = raw[:-4].split(b"\r\n")
-        self._lines: list[tuple[bytes, bytes]] = []  # (name in lower case, the whole line)
+        self._lines: list[tuple[bytes, bytes]] = []  # Pairs of lowercase name and complete line.
         for line in lines:
-            if line[:1] in b" \t" and self._lines:  # a continued line (obsolete, but some send it)
-                name, before = self._lines.pop()
-                self._lines.append((name, before + b"\r\n" + line))
+            if line[:1] in b" \t" and self._lines:  # Line folding is obsolete, but still occurs.
+                name, previous_line = self._lines.pop()
+                self._lines.append((name, previous_line + b"\r\n" + line))
             else:
                 self._lines.append((line.partition(b":")[0].strip().lower(), line))
 
     def values(self, name: bytes) -> list[bytes]:
-        """The values of a header."""
-        wanted = name.lower()
-        return [line.partition(b":")[2].strip() for key, line in self._lines if key == wanted]
+        """Return the values of all fields with this name."""
+        lower_name = name.lower()
+        return [line.partition(b":")[2].strip() for key, line in self._lines if key == lower_name]
 
     def remove(self, name: bytes) -> bool:
-        """Remove a header. Returns whether it was there."""
-        wanted = name.lower()
-        before = len(self._lines)
-        self._lines = [line for line in self._lines if line[0] != wanted]
-        return len(self._lines) < before
+        """Remove all fields with this name, and return whether there were any."""
+        lower_name = name.lower()
+        previous_count = len(self._lines)
+        self._lines = [line for line in self._lines if line[0] != lower_name]
+        return len(self._lines) < previous_count
 
     def set(self, name: bytes, value: bytes) -> None:
-        """Set a header to this value alone."""
+        """Replace all fields with this name by a single one."""
         self.remove(name)
         self.add(name, value)
 
     def add(self, name: bytes, value: bytes) -> None:
-        """Add one more line."""
+        """Append a field, keeping any others with the same name."""
         self._lines.append((name.lower(), name + b": " + value))
 
     @property
     def chunked(self) -> bool:
-        """Whether the body comes in chunks."""
+        """Whether the body uses the chunked transfer coding."""
         return any(
             value.rpartition(b",")[2].strip().lower() == b"chunked" for value in self.values(b"Transfer-Encoding")
         )
 
     @property
     def length(self) -> int | None:
-        """The length of the body from the head, in bytes; None if it has none."""
-        found = self.values(b"Content-Length")
-        return int(found[0].partition(b",")[0]) if found and not self.chunked else None  # some send it twice: `2, 2`
+        """The Content-Length in bytes, or None if it is absent or the body is chunked."""
+        lengths = self.values(b"Content-Length")
+        if not lengths or self.chunked:
+            return None
+        # Some senders repeat the value, as in "2, 2".
+        return int(lengths[0].partition(b",")[0])
 
     def set_length(self, length: int) -> None:
-        """Set the length of the body, in bytes."""
+        """Frame the body by a Content-Length of `length` bytes instead of by chunks."""
         self.remove(b"Transfer-Encoding")
         self.remove(b"Trailer")
         self.set(b"Content-Length", b"%d" % length)
 
     def encode(self) -> bytes:
-        """As bytes, blank line included."""
+        """Serialize the head, including its final empty line."""
         return b"\r\n".join([self.start, *(line for _, line in self._lines), b"", b""])
 
 
 class Edit:
-    """What one fault does to one message. Subclasses override what they need."""
+    """The changes that one fault makes to one message. Subclasses override the hooks that they need."""
 
     reads_body = False
-    """It has a `body`; else the body passes as it came, its framing too."""
+    """Whether the body hooks are needed. If no edit needs them, the body and its framing pass unchanged."""
 
     def __init__(self) -> None:
         self.ending: Ending | None = None
-        """Set by `begin` or `body`: nothing more of this message follows, and so the connection ends."""
+        """Set by `body_prefix` or `edit_body` to truncate the message and close the connection in this way."""
 
     def head(self, head: Head) -> None:
-        """Change the head."""
+        """Change the head in place."""
 
     def begin(self) -> bytes:
-        """Data to send before the received body."""
+        """Return content to send before the received body."""
         return b""
 
     def body(self, data: bytes) -> bytes:
-        """What to send in place of this data of the body."""
+        """Return the content to send in place of this part of the body."""
         return data
 
     def end(self) -> None:
-        """All of the body has come."""
+        """Handle the end of the received body."""
 
 
 class EditedMessage:
-    """One message on its way through the edits of several faults."""
+    """Applies the edits of several faults to one message, and frames the result as the edited head specifies."""
 
     __slots__ = ("_edits", "_head", "_in", "_over", "_spans", "ending")
 
     def __init__(self, edits: Sequence[Edit], body: Body | None) -> None:
-        """`body` finds the end of the received body; None if there is none. It is used up here."""
+        """Create an editor that takes ownership of `body`, the parser for the received body if there is one."""
         self._edits = edits
         self._in = body if any(edit.reads_body for edit in self._edits) else None
         self._spans: list[tuple[int, int]] = []
@@ -115,16 +119,16 @@ class EditedMessage:
         self._head = Head(b"\r\n\r\n")
         self._over = False
         self.ending: Ending | None = None
-        """The connection ends so, after what has come out."""
+        """If set, the connection must be closed in this way after the output so far."""
 
     @property
     def midway(self) -> bool:
-        """The message is sent with another framing than it is received with, and has not ended yet."""
+        """Whether the body is being reframed and has not ended yet."""
         return self._in is not None and not self._in.done
 
-    def start(self, raw: bytes) -> bytes:
-        """The head to send on, and the part of the body that can follow at once."""
-        self._head = Head(raw)
+    def start(self, raw_head: bytes) -> bytes:
+        """Return the edited head, followed by any part of the body that can be sent immediately."""
+        self._head = Head(raw_head)
         for edit in self._edits:
             edit.head(self._head)
         if self._in is None:
@@ -134,26 +138,27 @@ class EditedMessage:
             data = edit.begin() + (edit.body(data) if data else b"")
         return self._head.encode() + self._framed(data)
 
-    def feed(self, data: bytes, end: bool) -> bytes:
-        """More of the body as received; returns what to send on. `end`: that was all."""
-        if self._in is None or self._in.done:  # empty lines may follow a request
+    def feed(self, data: bytes, is_last: bool) -> bytes:
+        """Consume raw bytes of the body, and return the bytes to send. `is_last` marks the end of the body."""
+        if self._in is None or self._in.done:  # Empty lines may follow a request.
             return data
         if self._over:
             return b""
         self._in.take(data, 0)
         if isinstance(self._in, ChunkedBody):
-            data = b"".join(data[a:b] for a, b in self._spans)
+            data = b"".join(data[start:stop] for start, stop in self._spans)
             self._spans.clear()
         for edit in self._edits:
             data = edit.body(data) if data else b""
-            if end:
+            if is_last:
                 edit.end()
-        out = self._framed(data)
-        if end and self._head.chunked and self.ending is None:
-            out += _LAST_CHUNK
-        return out
+        output = self._framed(data)
+        if is_last and self._head.chunked and self.ending is None:
+            output += _LAST_CHUNK
+        return output
 
     def _framed(self, data: bytes) -> bytes:
+        """Adopt any close that an edit has requested, and wrap the content in a chunk if the head calls for it."""
         for edit in self._edits:
             if edit.ending is not None:
                 self.ending = edit.ending

@@ -1,4 +1,4 @@
-"""Finds the ends of server-sent events (https://html.spec.whatwg.org/multipage/server-sent-events.html). Pure."""
+"""Event boundaries in server-sent events (https://html.spec.whatwg.org/multipage/server-sent-events.html)."""
 
 from __future__ import annotations
 
@@ -10,30 +10,30 @@ _LONGEST: Final = 4
 
 
 class Events:
-    """The first events of a stream, which comes in pieces."""
+    """Finds the end of the first `count` events in a stream that arrives incrementally."""
 
     __slots__ = ("_before", "_left")
 
     def __init__(self, count: int) -> None:
         self._left = count
-        self._before = b""  # the end of the last piece, where an empty line may have begun
+        self._before = b""  # The end of the previous data, where a separator may have begun.
 
     @property
     def over(self) -> bool:
-        """Whether all of them have ended."""
+        """Whether all `count` events have ended."""
         return not self._left
 
     def take(self, data: bytes) -> int:
-        """How many bytes of the next piece belong to these events."""
+        """Return how many leading bytes of `data` belong to the first `count` events."""
         text = self._before + data
-        at = 0
+        position = 0
         while self._left:
-            end = _EMPTY_LINE.search(text, at)
-            if end is None:
-                self._before = text[at:][1 - _LONGEST :]
+            separator = _EMPTY_LINE.search(text, position)
+            if separator is None:
+                self._before = text[position:][1 - _LONGEST :]
                 return len(data)
             self._left -= 1
-            at = end.end()
-        known = len(self._before)
+            position = separator.end()
+        tail_length = len(self._before)
         self._before = b""
-        return max(0, at - known)
+        return max(0, position - tail_length)

@@ -1,4 +1,4 @@
-"""The base of what follows connections in other protocols than HTTP/1.1, and lets toxics touch their messages."""
+"""The base class of protocol filters, which parse a protocol other than HTTP/1.1 so that toxics can act on it."""
 
 from __future__ import annotations
 
@@ -10,58 +10,65 @@ from raftchaos.proxy.toxic import Toxic
 
 
 class Followed:
-    """Both directions of one connection. The hooks do nothing here."""
+    """The parser and state of both directions of one connection. All hooks do nothing by default.
+
+    The engine passes data to `observe` while no toxic is active, and to `on_data` otherwise. Methods with an `out`
+    parameter append commands for the runtime to that list.
+    """
 
     __slots__ = ()
 
     broken = False
-    """It can be followed no further: from here on it is plain bytes."""
+    """Whether parsing has failed. The rest of the connection is then relayed as opaque bytes."""
     lost = False
-    """It can be followed no further, and plain bytes would not be understood: it must end."""
+    """Whether parsing has failed after a fault changed the stream, so that opaque relaying would corrupt it."""
     ending: Ending | None = None
-    """The connection ends so, after what was sent."""
+    """If set, the connection is closed in this way after the data that was already sent."""
     held = 0
-    """How many frames wait for their instant."""
+    """The number of frames that are being delayed."""
 
     def follow(self, direction: int, data: bytes, now: float) -> None:
-        """Data that is relayed as it is."""
+        """Parse data that the caller relays unchanged."""
 
     def data(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
-        """Data that toxics may touch."""
+        """Parse data, let the toxics act on it, and send the result."""
 
     def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
-        """These toxics act from now on."""
+        """Replace the set of active toxics."""
 
     def untouched(self, direction: int) -> int:
-        """How many bytes of this direction may pass unseen, as long as no toxic acts."""
+        """Return how many bytes in this direction may bypass the filter while no toxic is active."""
         return 0
 
     def passed(self, direction: int, count: int) -> None:
-        """`count` of them have."""
+        """Record that `count` bytes have bypassed the filter."""
 
-    def waits_since(self, *, left: bool) -> float:
-        """Since when the oldest completely sent request has had no answer; NEVER if none waits. If the client has
-        `left`, incomplete ones count too."""
+    def waits_since(self, *, client_closed: bool) -> float:
+        """Return the time since which the oldest complete request has been waiting, or `NEVER` if none is.
+
+        Args:
+            client_closed: Whether the client has closed its direction. Incomplete requests then count as well.
+        """
         return NEVER
 
     def drop(self) -> None:
-        """The connection is over."""
+        """Finish the bookkeeping of a connection that has closed."""
 
     @property
     def unfinished(self) -> bool:
-        """Whether `follow` is not enough, even without toxics."""
+        """Whether data must go through `on_data` even without toxics, to finish what a fault began."""
         return False
 
     def release(self, direction: int, now: float, out: list[Command]) -> None:
-        """The direction ends: relay what is held of something incomplete."""
+        """Send the buffered bytes of an incomplete message, for example because the direction is closing."""
 
     def settle(self, now: float, out: list[Command]) -> None:
-        """Relay what is due."""
+        """Send the delayed data that is due."""
 
     def next(self) -> float:
-        """When the next data is due."""
+        """Return the time at which the next delayed data is due, or `NEVER`."""
         return NEVER
 
     def full(self, direction: int) -> bool:
-        """Whether too much waits in this direction."""
+        """Return whether so much data is queued in this direction that reading should pause."""
         return False

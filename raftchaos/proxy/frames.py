@@ -1,7 +1,7 @@
-"""WebSocket frames (RFC 6455, 5): where they begin and end, to which message they belong, and close frames.
+"""A parser for WebSocket frames (RFC 6455, 5), and an encoder for Close frames.
 
-Reads only their heads, so that a connection can be followed cheaply from its first byte; payloads stay unchanged,
-masked or not.
+The parser reads only frame headers, to find the boundaries of frames and messages. It never unmasks a payload, which
+makes it cheap enough to run on every connection from the first byte.
 """
 
 from __future__ import annotations
@@ -12,50 +12,54 @@ from typing import Final, NamedTuple
 
 CLOSE: Final = 8
 _FIN: Final = 0x80
-_COMPRESSED: Final = 0x40  # permessage-deflate (RFC 7692) marks the first frame of a message with it
+_COMPRESSED: Final = 0x40  # RSV1, which permessage-deflate (RFC 7692) sets on the first frame of a message.
 _MASKED: Final = 0x80
 _CONTROL: Final = 8
-# these mean that the length follows in two or eight bytes
+_OPCODE_BITS: Final = 0x0F
+_LENGTH_BITS: Final = 0x7F
+_BASE_HEADER_BYTES: Final = 2
+_MASKING_KEY_BYTES: Final = 4
+# These values of the length field mean that an extended payload length follows.
 _SHORT = 126
 _LONG = 127
 
 
 class FramePiece(NamedTuple):
-    """A part of a frame; its first one holds the whole head."""
+    """Consecutive bytes of one frame. The first slice of a frame contains its entire header."""
 
     data: bytes
     head: int
-    """This many bytes of `data` are the head of a frame."""
+    """The number of leading bytes of `data` that are the frame's header."""
     message: int
-    """Position of its message in its direction, from 0; -1: a control frame."""
+    """The position of the message in its direction, starting at 0, or -1 for a control frame."""
     opens: bool
-    """A message begins here."""
+    """Whether a message starts with this slice."""
     closes: bool
-    """The message ends with this."""
+    """Whether the message ends with this slice."""
     compressed: bool
-    """The message is compressed in the context of those before it."""
+    """Whether the message is compressed, and may therefore depend on earlier messages."""
 
 
 class FrameReader:
-    """Cuts one direction into frames. Bytes come out once, in order; an incomplete head waits in `part`."""
+    """Splits one direction into frame slices. An incomplete header stays in `buffer`."""
 
     __slots__ = ("_compressed", "_count", "_final", "_left", "_message", "part")
 
     def __init__(self) -> None:
         self.part = b""
-        self._left = 0  # bytes of the present frame still missing
-        self._count = 0  # messages
-        self._message = -1  # of the present frame
-        self._final = False  # the present frame is the last one of its message
+        self._left = 0  # The missing bytes of the current frame.
+        self._count = 0
+        self._message = -1
+        self._final = False
         self._compressed = False
 
     @property
     def between(self) -> bool:
-        """Whether one frame has ended and no other has begun."""
+        """Whether the last frame has ended and the next one has not started."""
         return not self.part and self._left == 0
 
     def feed(self, data: bytes) -> Iterator[FramePiece]:
-        """The pieces of `data`."""
+        """Yield the slices of `data` in order."""
         if self.part:
             data = self.part + data
             self.part = b""
@@ -64,56 +68,64 @@ class FrameReader:
             if self._left:
                 end = min(len(data), position + self._left)
                 self._left -= end - position
-                yield self._piece(data[position:end], 0, opens=False)
+                yield self._piece(data[position:end], 0, starts_message=False)
                 position = end
                 continue
-            size = _head_size(data, position)
-            if size is None or len(data) - position < size:
+            header_size = _head_size(data, position)
+            if header_size is None or len(data) - position < header_size:
                 self.part = data[position:]
                 return
-            opens = self._begin(data, position)
-            end = min(len(data), position + size + self._left)
-            self._left -= end - position - size
-            yield self._piece(data[position:end], size, opens=opens)
+            starts_message = self._begin(data, position)
+            end = min(len(data), position + header_size + self._left)
+            self._left -= end - position - header_size
+            yield self._piece(data[position:end], header_size, starts_message=starts_message)
             position = end
 
-    def _piece(self, data: bytes, head: int, *, opens: bool) -> FramePiece:
-        closes = self._final and self._left == 0 and self._message >= 0
-        return FramePiece(data, head, self._message, opens, closes, self._compressed)
+    def _piece(self, data: bytes, header_size: int, *, starts_message: bool) -> FramePiece:
+        ends_message = self._final and self._left == 0 and self._message >= 0
+        return FramePiece(data, header_size, self._message, starts_message, ends_message, self._compressed)
 
     def _begin(self, data: bytes, position: int) -> bool:
-        first = data[position]
-        opcode = first & 0x0F
-        opens = False
-        self._final = bool(first & _FIN)
+        """Parse a complete frame header, and return whether the frame starts a message."""
+        first_byte = data[position]
+        opcode = first_byte & _OPCODE_BITS
+        starts_message = False
+        self._final = bool(first_byte & _FIN)
         if opcode >= _CONTROL:
             self._message = -1
         else:
-            opens = opcode != 0
-            self._count += opens
+            starts_message = opcode != 0  # Opcode 0 marks a continuation frame.
+            if starts_message:
+                self._count += 1
+                self._compressed = bool(first_byte & _COMPRESSED)
             self._message = self._count - 1
-            if opens:
-                self._compressed = bool(first & _COMPRESSED)
-        length = data[position + 1] & 0x7F
+        length = data[position + 1] & _LENGTH_BITS
         if length == _SHORT:
             (length,) = struct.unpack_from(">H", data, position + 2)
         elif length == _LONG:
             (length,) = struct.unpack_from(">Q", data, position + 2)
         self._left = length
-        return opens
+        return starts_message
 
 
 def _head_size(data: bytes, position: int) -> int | None:
-    """The size of the head that begins here; None if that is not known yet."""
-    if len(data) - position < 2:
+    """Return the size of the frame header at `position`, or None if too little of it has arrived."""
+    if len(data) - position < _BASE_HEADER_BYTES:
         return None
-    second = data[position + 1]
-    length = second & 0x7F
-    return 2 + (2 if length == _SHORT else 8 if length == _LONG else 0) + (4 if second & _MASKED else 0)
+    second_byte = data[position + 1]
+    length = second_byte & _LENGTH_BITS
+    size = _BASE_HEADER_BYTES
+    if length == _SHORT:
+        size += 2
+    elif length == _LONG:
+        size += 8
+    if second_byte & _MASKED:
+        size += _MASKING_KEY_BYTES
+    return size
 
 
 def close_frame(code: int, mask: bytes = b"") -> bytes:
-    """A close frame with this code; a client's is masked with four bytes."""
+    """Return a Close frame with this status code. A frame sent as the client needs a four-byte `mask`."""
     payload = struct.pack(">H", code)
     if not mask:
         return bytes([_FIN | CLOSE, len(payload)]) + payload

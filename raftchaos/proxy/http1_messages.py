@@ -1,7 +1,8 @@
-"""Cuts the two byte streams of an HTTP/1.1 connection into messages and pairs responses with requests.
+"""HTTP/1.1 message framing: split both streams into messages, and pair responses with requests (RFC 9112).
 
-Every byte that goes in comes out once, in order, as part of a piece, except a head that is incomplete: it waits in the
-reader's `part`. Once a stream turns out not to be HTTP, the rest comes out as RAW.
+The readers yield *fragments*. Every input byte appears in exactly one fragment, in order, except that an incomplete
+head stays in the reader's `buffer`. Once a stream turns out not to be HTTP, the rest of it is yielded as `RAW`
+fragments.
 """
 
 from __future__ import annotations
@@ -34,27 +35,27 @@ BODY: Final = "body"
 RAW: Final = "raw"
 _VERSION: Final = b"HTTP/1."
 OTHER: Final = "unfollowed_other"
-"""The count of requests that come after something that is no HTTP, and are not followed any more."""
+"""The name of the counter for requests that are not parsed because they follow data that is not HTTP."""
 _NO_CHUNKS: Final = b"0\r\n\r\n"
 
 
 class Watcher:
-    """Learns what becomes of one request. The hooks do nothing here."""
+    """Receives the outcome of one request. All hooks do nothing by default."""
 
     __slots__ = ()
 
     apart: ClassVar[bool] = False
-    """The request counts in no cell."""
+    """Whether the request is left out of the proxy's traffic statistics."""
 
     def hear(self, exchange: Exchange, data: bytes) -> None:
-        """Bytes of its response over HTTP/1.1; the first of the final one have all of its head."""
+        """Receive HTTP/1.1 response bytes. The first call for the final response includes its entire head."""
 
     def ended(self, status: int, seconds: float) -> None:
-        """Its client has got a whole response after so long; status 0: it never will, or had given up."""
+        """Receive the status and duration. Status 0 means that the client got no full response, or gave up."""
 
 
 class Exchange:
-    """One request and its response."""
+    """A request, its response, and the state that faults keep about them."""
 
     __slots__ = (
         "answer",
@@ -76,86 +77,97 @@ class Exchange:
 
     def __init__(self, number: int, head: RequestHead) -> None:
         self.began: float
-        """The instant at which its head was complete."""
+        """The time at which the request's head was complete."""
         self.sampled: bool | None
-        """Whether the sample of a fault has taken it in; None if no fault with a sample has looked at it. Set with
-        `began`."""
+        """Whether a fault's sample includes the request, or None if no sampling fault saw it. Set with `started_at`."""
         self.number = number
-        """Position of the request on its connection, from 0."""
+        """The position of the request on its connection, starting at 0."""
         self.head = head
         self.complete = False
-        """The whole request has been read."""
+        """Whether the entire request has been read."""
         self.answer: bytes | None = None
-        """What a fault answers in place of the service, which then never sees the request."""
+        """The response that a fault sends instead of the server, which then never sees the request."""
         self.answer_at = 0.0
-        """Not before this instant; 0: at once."""
+        """The earliest time at which to send the local reply, or 0 for immediately."""
         self.answered_by: object = None
-        """The toxic whose answer it is."""
+        """The toxic that produced the local reply."""
         self.continued = False
-        """The client was told to send the body of a request that will be answered here."""
+        """Whether the proxy has sent `100 Continue` for a request that gets a local reply."""
         self.response: ResponseHead | None = None
         """The head of the final response, once it is complete."""
         self.status = 0
-        """The status that the client is told, once that is known."""
+        """The status that the client receives, or 0 while it is unknown."""
         self.touched = False
-        """A fault answers, changes or delays it."""
+        """Whether a fault replies to, changes or delays the exchange."""
         self.edited: list[EditedMessage | None] | None = None
-        """By direction: the message as faults change it."""
+        """For each direction, the editor that applies the faults' changes to the message."""
         self.watcher: Watcher | None = None
         self.drawn: object = None
-        """The toxic of the fault which its ticket names for this proxy."""
+        """The toxic of the fault that the request's trial token selects for this proxy."""
 
 
 class Piece(NamedTuple):
-    """A part of a message. The first of a request, and of a final response, is its whole HEAD; all others are BODY."""
+    """Consecutive bytes of one message.
+
+    The first fragment of a request or of a final response has the kind `HEAD` and contains the entire head. All other
+    HTTP fragments have the kind `BODY`.
+    """
 
     kind: str
     exchange: Exchange | None
     data: bytes
     end: bool
-    """The message ends with this piece."""
+    """Whether this is the last fragment of its message."""
 
 
 class RequestReader:
-    """Cuts what a client sends into requests."""
+    """Splits a client's byte stream into requests."""
 
     __slots__ = ("_doubt", "_expects", "_seen", "body", "broken", "count", "current", "part", "waiting", "why")
 
     def __init__(self) -> None:
-        self._doubt: Exchange | None = None  # only its response shows whether the service sees its end where we do
-        self._expects = False  # the client waits for `100 Continue` before it sends the body
-        self._seen = 0  # how much of `part` is known to hold no end of a head
+        # A request with bare LFs. Only its response proves that the server saw it end where the proxy did.
+        self._doubt: Exchange | None = None
+        self._expects = False  # Whether the client waits for `100 Continue` before it sends the body.
+        self._seen = 0  # The length of the prefix of `buffer` that is known not to contain the end of a head.
         self.count = 0
         self.part = b""
-        """Bytes of a head that is not complete, or, while `waiting`, of what follows."""
+        """An incomplete head or, while the reader is paused, all data after the current request."""
         self.body: Body | None = None
         self.current: Exchange | None = None
         self.waiting = False
-        """What follows a request waits for its response: it asked for another protocol, so that only the response says
-        what that is; or a fault answers it later.
+        """Whether parsing is suspended until the current request has its response.
+
+        This happens after an upgrade request, since its response determines the protocol of the following bytes, and
+        after a request whose local reply is delayed.
         """
         self.broken = False
-        """Not HTTP, or no longer."""
+        """Whether the stream has turned out not to be HTTP."""
         self.why = ""
-        """The count of requests that come later, and are not followed any more."""
+        """The name of the counter for the requests that are no longer parsed."""
 
     @property
     def passes(self) -> bool:
-        """Whether all that follows is for the service: a request has asked it for another protocol."""
+        """Whether the reader is paused by an upgrade request, so that all following data is meant for the server."""
         return self.waiting and self.current is not None and self.current.answer is None
 
     @property
     def rests(self) -> bool:
-        """Whether the next byte begins a request."""
+        """Whether the next byte starts a request."""
         return not (self.part or self.body is not None or self.waiting or self.broken)
 
-    def single(self, data: bytes, *, bodies: bool = True) -> Exchange | None:
-        """The exchange that `data` begins, if it is exactly one whole request: the quick way for most. `bodies`: also
-        if it has one."""
+    def single(self, data: bytes, *, allow_body: bool = True) -> Exchange | None:
+        """Return a new exchange if `data` is exactly one simple request. This shortcut handles most requests.
+
+        If the result is None, nothing was consumed and the caller must use `feed`.
+
+        Args:
+            allow_body: Whether to accept a request that has a body.
+        """
         if self.part or self.body is not None or self.waiting or self.broken or self._doubt is not None:
             return None
         head = usual_request(data)
-        if head is None or len(head.fields) + head.length != len(data) or (head.length and not bodies):
+        if head is None or len(head.fields) + head.length != len(data) or (head.length and not allow_body):
             return None
         self.current = exchange = Exchange(self.count, head)
         self.count += 1
@@ -163,7 +175,7 @@ class RequestReader:
         return exchange
 
     def feed(self, data: bytes) -> Iterator[Piece]:
-        """The pieces of `data`; at most one incomplete head stays in `part`."""
+        """Yield the fragments of `data`, and keep any incomplete head in `buffer`."""
         position = 0
         if self.part and self.body is None:
             data = self.part + data
@@ -176,16 +188,17 @@ class RequestReader:
                 yield Piece(RAW, None, data[position:], False)
                 return
             try:
-                piece, position = self._body(data, position) if self.body is not None else self._head(data, position)
+                fragment, position = self._body(data, position) if self.body is not None else self._head(data, position)
             except NotHttp as error:
                 self.broken = True
                 self.why = error.why or (OTHER if self.count else "")
                 continue
-            if piece is None:
+            if fragment is None:
                 self.part = data[position:]
+                # The last three bytes may be the start of the empty line that ends the head.
                 self._seen = max(0, len(self.part) - 3)
                 return
-            yield piece
+            yield fragment
 
     def _body(self, data: bytes, position: int) -> tuple[Piece, int]:
         assert self.body is not None
@@ -204,26 +217,27 @@ class RequestReader:
         start = position
         while position < len(data) and data[position] in b"\r\n":
             position += 1
-        if position > start:  # empty lines between requests belong to no request
+        if position > start:  # Empty lines between requests belong to neither request.
             return Piece(BODY, self.current, data[start:position], False), position
+        # A PROXY protocol header can only precede the first request.
         if not self.count and data[position] in b"P\0" and (end := end_of_sender(data, position)) > position:
             self._seen = 0
             return (None, position) if end > len(data) else (Piece(BODY, None, data[position:end], False), end)
-        found = HEAD_END.search(data, position + self._seen)
+        head_end = HEAD_END.search(data, position + self._seen)
         self._seen = 0
-        if found is None:
+        if head_end is None:
             if not may_begin_request(data[position:]):
                 raise NotHttp("no request")
             if len(data) - position > limits.PROXY_BUFFER:
                 raise TooLong("no end of a head")
             return None, position
-        end = found.end()
-        text = data[position:end]
-        doubt = self._doubt
+        end = head_end.end()
+        raw_head = data[position:end]
+        unconfirmed = self._doubt
         self._doubt = None
-        if doubt is not None and not doubt.status and doubt.answer is None:
+        if unconfirmed is not None and not unconfirmed.status and unconfirmed.answer is None:
             raise UnclearLines("more after a head whose end the service may not have seen")
-        head = parse_request(text)
+        head = parse_request(raw_head)
         if not head.plain and len(data) - end > head.length:
             raise UnclearLines("more after a head whose end the service may not see")
         self.current = exchange = Exchange(self.count, head)
@@ -234,7 +248,7 @@ class RequestReader:
         self._expects = head.expect_continue and end == len(data)
         if self.body is None:
             self._finish(exchange)
-        return Piece(HEAD, exchange, text, exchange.complete), end
+        return Piece(HEAD, exchange, raw_head, exchange.complete), end
 
     def _finish(self, exchange: Exchange) -> None:
         self.body = None
@@ -243,35 +257,37 @@ class RequestReader:
 
 
 class ResponseReader:
-    """Cuts what a service sends into responses to the exchanges of `queue`, oldest first.
+    """Splits a server's byte stream into the responses to the exchanges in `queue`, oldest first.
 
-    The caller takes an exchange off the queue when its response ends, before it asks for the next piece.
+    When a response ends, the caller must remove its exchange from the queue before it takes the next fragment.
     """
 
     __slots__ = ("_empty", "body", "broken", "part", "queue", "switched", "why")
 
     def __init__(self, queue: deque[Exchange]) -> None:
         self.queue = queue
-        self._empty = False  # a response without a body announced chunks: some services still send the last one
+        # Some servers send the last chunk even for a response that announces chunks but cannot have a body.
+        self._empty = False
         self.part = b""
-        """Bytes of a head that is not complete."""
+        """The bytes of an incomplete head."""
         self.body: Body | None = None
         self.broken = False
-        """Not HTTP, or nobody asked for it; nothing is known of the stream from here on."""
+        """Whether the server has sent something that is not HTTP, or a response without a request."""
         self.switched = False
-        """The connection speaks another protocol from here on."""
+        """Whether the connection has switched to another protocol."""
         self.why = ""
-        """The count of requests that come later, and are not followed any more."""
+        """The name of the counter for the requests that are no longer parsed."""
 
     @property
     def rests(self) -> bool:
-        """Whether the next byte begins a response."""
+        """Whether the next byte starts a response."""
         return not (self.part or self.body is not None or self.broken or self.switched or self._empty)
 
     def single(self, data: bytes) -> bool:
-        """True if `data` is exactly one whole response, or lies within a body of known length; the quick way for most.
+        """Consume `data` if it is exactly one simple response or lies within a fixed-length body.
 
-        The caller then takes the oldest exchange off the queue if `body` is None.
+        This shortcut handles most responses. If it returns True and `body` is None, the response has ended and the
+        caller must remove the oldest exchange from the queue. If it returns False, the caller must use `feed`.
         """
         body = self.body
         if body is not None:
@@ -285,7 +301,7 @@ class ResponseReader:
         if self.part or not self.queue or self.broken or self.switched:
             return False
         oldest = self.queue[0]
-        if oldest.head.method in ("HEAD", "CONNECT"):  # the length says nothing of the extent of a body
+        if oldest.head.method in ("HEAD", "CONNECT"):  # Content-Length does not frame these responses.
             return False
         status = whole_response(data)
         if status:
@@ -294,7 +310,7 @@ class ResponseReader:
         return status > 0
 
     def feed(self, data: bytes) -> Iterator[Piece]:
-        """The pieces of `data`; at most one incomplete head stays in `part`."""
+        """Yield the fragments of `data`, and keep any incomplete head in `buffer`."""
         position = 0
         if self.part:
             data = self.part + data
@@ -303,25 +319,25 @@ class ResponseReader:
             if self.broken or self.switched:
                 yield Piece(RAW, None, data[position:], False)
                 return
-            gap = self._gap(data, position) if self.body is None else position
-            if gap > position:
-                yield Piece(BODY, None, data[position:gap], False)
-                position = gap
+            padding_end = self._gap(data, position) if self.body is None else position
+            if padding_end > position:
+                yield Piece(BODY, None, data[position:padding_end], False)
+                position = padding_end
                 continue
             if not self.queue or self.queue[0].answer is not None:
                 self.broken = True
                 self.why = OTHER
                 continue
             try:
-                piece, position = self._body(data, position) if self.body is not None else self._head(data, position)
+                fragment, position = self._body(data, position) if self.body is not None else self._head(data, position)
             except NotHttp as error:
                 self.broken = True
                 self.why = error.why or OTHER
                 continue
-            if piece is None:
+            if fragment is None:
                 self.part = data[position:]
                 return
-            yield piece
+            yield fragment
 
     def _body(self, data: bytes, position: int) -> tuple[Piece, int]:
         assert self.body is not None
@@ -332,7 +348,7 @@ class ResponseReader:
         return Piece(BODY, self.queue[0], data if end - position == len(data) else data[position:end], done), end
 
     def _gap(self, data: bytes, position: int) -> int:
-        """The offset of the next response; what is before it belongs to none."""
+        """Return the offset of the next response, skipping empty lines and a stray last chunk."""
         if self._empty:
             self._empty = False
             if data.startswith(_NO_CHUNKS, position):
@@ -342,28 +358,28 @@ class ResponseReader:
         return position
 
     def _head(self, data: bytes, position: int) -> tuple[Piece | None, int]:
-        found = HEAD_END.search(data, position)
-        if found is None:
+        head_end = HEAD_END.search(data, position)
+        if head_end is None:
             if not _VERSION.startswith(data[position : position + len(_VERSION)]):
                 raise NotHttp("no response")
             if len(data) - position > limits.PROXY_BUFFER:
                 raise TooLong("no end of a head")
             return None, position
-        text = data[position : found.end()]
-        return self._begin(parse_response(text), text), found.end()
+        raw_head = data[position : head_end.end()]
+        return self._begin(parse_response(raw_head), raw_head), head_end.end()
 
-    def _begin(self, head: ResponseHead, text: bytes) -> Piece:
-        """Take a complete head."""
+    def _begin(self, head: ResponseHead, raw_head: bytes) -> Piece:
+        """Apply a complete head to the oldest exchange, and return its fragment."""
         exchange = self.queue[0]
         method = exchange.head.method
         if head.status == 101 or (method == "CONNECT" and 200 <= head.status < 300):
             self.switched = True
             exchange.status = head.status
-            return Piece(BODY, exchange, text, True)
+            return Piece(BODY, exchange, raw_head, True)
         if head.status < 200:
-            return Piece(BODY, exchange, text, False)  # an interim response; the final one follows
+            return Piece(BODY, exchange, raw_head, False)  # An interim response precedes the final one.
         exchange.response = head
         exchange.status = head.status
         self.body = response_body(head, method)
         self._empty = self.body is None and head.chunked
-        return Piece(HEAD, exchange, text, self.body is None)
+        return Piece(HEAD, exchange, raw_head, self.body is None)

@@ -1,6 +1,7 @@
-"""TLS that begins within a protocol, as in PostgreSQL and MySQL: the proxy ends it, or refuses it.
+"""Termination or refusal of TLS that is negotiated inside PostgreSQL's or MySQL's protocol, as with STARTTLS.
 
-This is a layer at the client's socket. The relay and the server see a connection on which nobody has asked for TLS.
+This layer sits directly on the client's socket. The rest of the proxy and the server see a connection on which TLS was
+never requested. See "SSL Session Encryption" in PostgreSQL's protocol documentation, and "Connection Phase" in MySQL's.
 """
 
 from __future__ import annotations
@@ -14,30 +15,56 @@ from typing import Any, Final, cast
 from raftchaos import limits
 from raftchaos.proxy.sides import Side
 
-_ASKS: Final = b"\0\0\0\x08\x04\xd2\x16\x2f"  # PostgreSQL: SSLRequest
+_ASKS: Final = b"\0\0\0\x08\x04\xd2\x16\x2f"
 _ASKS_GSS: Final = b"\0\0\0\x08\x04\xd2\x16\x30"
-_TLS: Final = 0x08  # MySQL: CLIENT_SSL, in the second byte of capabilities
-_GREETS: Final = b"\0\0\x0a"  # MySQL: the rest of a short length, the number 0, and the version of the protocol
-_LOGIN: Final = 64 * 1024  # bytes of a packet of a login
+_POSTGRESQL_REQUEST_BYTES: Final = 8
+
+_TLS: Final = 0x08
+"""The CLIENT_SSL flag within the second byte of MySQL's capability flags."""
+_GREETS: Final = b"\0\0\x0a"
+"""Bytes 2 to 4 of the initial handshake: the high byte of its length, sequence ID 0 and protocol version 10."""
+_MYSQL_SERVER_FLAG_OFFSET: Final = 15
+"""The distance from the NUL that ends the server's version to the byte with CLIENT_SSL.
+
+In between are the connection ID, eight bytes of salt, a filler and the first byte of the capability flags.
+"""
+_MYSQL_HEADER_BYTES: Final = 4
+_MYSQL_SEQUENCE_ID_INDEX: Final = 3
+_MYSQL_CLIENT_FLAG_INDEX: Final = 5
+"""The index of the byte with CLIENT_SSL in the client's SSLRequest and HandshakeResponse packets."""
+_LOGIN: Final = 64 * 1024
 
 
 class InnerTls:
-    """Both directions of one connection, without sockets."""
+    """The sans-I/O state of the TLS negotiation and encryption on one connection."""
 
-    def __init__(self, context: ssl.SSLContext | None, remark: Callable[[str, str], None]) -> None:
-        """Without a `context` TLS is refused. `remark` gets the protocol and `tls_ended` or `tls_refused`."""
+    def __init__(self, context: ssl.SSLContext | None, add_protocol_note: Callable[[str, str], None]) -> None:
+        """Create the session for a new connection.
+
+        Args:
+            context: The server context with which to terminate TLS, or None to refuse TLS.
+            add_protocol_note: Called with the protocol's name and either `tls_ended` or `tls_refused`.
+        """
         self._context = context
-        self._remark = remark
+        self._remark = add_protocol_note
         self._tls: ssl.SSLObject | None = None
         self._in = ssl.MemoryBIO()
         self._out = ssl.MemoryBIO()
         self._refused: set[bytes] = set()
-        self._heard = self._said = b""  # the beginning of a message of the client, and of the server
-        self._ask: Callable[[], bytes] | None = self._first  # takes from `_heard` what the server gets; None: all of it
+        self._heard = b""
+        self._said = b""
+        # Each handler consumes its buffer and returns the bytes to forward. None means that data passes unchanged.
+        self._ask: Callable[[], bytes] | None = self._first
         self._say: Callable[[], bytes] | None = self._greeting
 
     def from_client(self, data: bytes) -> bytes:
-        """What the server gets for this; `pending` has what the client gets. Raises ssl.SSLError."""
+        """Consume data from the client, and return the plaintext for the server.
+
+        Afterward, `take_client_output` returns any reply to the client.
+
+        Raises:
+            ssl.SSLError: TLS has failed, or the login is too long.
+        """
         if self._tls is not None:
             self._in.write(data)
             data = self._decrypted(self._tls)
@@ -49,7 +76,11 @@ class InnerTls:
         return self._ask()
 
     def from_server(self, data: bytes) -> bytes:
-        """What the client gets for this. Raises ssl.SSLError."""
+        """Consume plaintext from the server, and return the bytes for the client.
+
+        Raises:
+            ssl.SSLError: TLS has failed, or the login is too long.
+        """
         if self._say is not None:
             self._said += data
             data = self._say()
@@ -60,25 +91,25 @@ class InnerTls:
         return self.pending()
 
     def pending(self) -> bytes:
-        """What the client is still to get."""
+        """Remove and return the bytes that are waiting to be sent to the client."""
         return self._out.read()
 
     def goodbye(self) -> bytes:
-        """What tells the client that nothing was cut off."""
+        """Return the TLS close_notify alert, which tells the client that the data was not truncated."""
         if self._tls is not None:
-            with contextlib.suppress(ssl.SSLError):  # it would wait for the client's
+            with contextlib.suppress(ssl.SSLError):  # Do not wait for the client's own close_notify.
                 self._tls.unwrap()
         return self.pending()
 
     def _decrypted(self, tls: ssl.SSLObject) -> bytes:
-        found = []
+        chunks = []
         with contextlib.suppress(ssl.SSLWantReadError, ssl.SSLZeroReturnError):
             while data := tls.read(limits.PROXY_BUFFER):
-                found.append(data)
-        return b"".join(found)
+                chunks.append(data)
+        return b"".join(chunks)
 
     def _begin(self, protocol: str, context: ssl.SSLContext) -> bytes:
-        """What was heard, and all that follows, is TLS."""
+        """Treat the buffered and all further client data as TLS, and return any plaintext for the server."""
         self._remark(protocol, "tls_ended")
         self._tls = context.wrap_bio(self._in, self._out, server_side=True)
         data = self._heard
@@ -86,100 +117,113 @@ class InnerTls:
         return self.from_client(data)
 
     def _rest(self) -> bytes:
-        """From now on the server gets what the client says."""
+        """Stop inspecting the client's data, and return what is buffered."""
         data = self._heard
         self._heard = b""
         self._ask = None
         return data
 
-    # ---- PostgreSQL: the client asks first, and the server answers with one letter
+    # ---- PostgreSQL: the client requests encryption, and the server responds with S or N.
 
     def _first(self) -> bytes:
-        for _ in range(2):  # a client asks for each kind of encryption once
-            if (asked := self._heard[:8]) not in (_ASKS, _ASKS_GSS) or asked in self._refused:
+        """Respond to SSLRequest and GSSENCRequest, and let any other first message through."""
+        for _ in range(2):  # A client requests each of the two kinds of encryption at most once.
+            request = self._heard[:_POSTGRESQL_REQUEST_BYTES]
+            if request not in (_ASKS, _ASKS_GSS) or request in self._refused:
                 break
-            self._refused.add(asked)
-            self._heard = self._heard[8:]
+            self._refused.add(request)
+            self._heard = self._heard[_POSTGRESQL_REQUEST_BYTES:]
             self._say = None
-            if asked == _ASKS and self._context is not None:
+            if request == _ASKS and self._context is not None:
                 self._out.write(b"S")
                 self._ask = None
                 return self._begin("postgresql", self._context)
             self._out.write(b"N")
-            if asked == _ASKS:
+            if request == _ASKS:
                 self._remark("postgresql", "tls_refused")
-        return b"" if _ASKS[:7].startswith(self._heard) else self._rest()
+        # The two requests differ only in their last byte.
+        may_become_request = _ASKS[:-1].startswith(self._heard)
+        return b"" if may_become_request else self._rest()
 
-    # ---- MySQL: the server offers it, and the client takes that with a packet of its own, which the server never sees
+    # ---- MySQL: the server offers TLS, and the client accepts with an SSLRequest, which the server never sees.
 
     def _greeting(self) -> bytes:
-        said = self._said
-        greets = _GREETS.startswith(said[2:5])
-        if greets and len(said) < max(5, 4 + int.from_bytes(said[:2], "little")):
+        """Set or clear CLIENT_SSL in the server's initial handshake, and let any other first message through."""
+        data = self._said
+        is_handshake = _GREETS.startswith(data[2:5])
+        if is_handshake and len(data) < max(5, _MYSQL_HEADER_BYTES + int.from_bytes(data[:2], "little")):
             return b""
         self._said = b""
         self._say = None
-        place = said.find(b"\0", 5) + 15  # behind the version, the id of the connection, eight bytes of salt and a zero
-        if not greets or not 15 < place < len(said):
-            return said
+        flag_index = data.find(b"\0", 5) + _MYSQL_SERVER_FLAG_OFFSET
+        if not is_handshake or not _MYSQL_SERVER_FLAG_OFFSET < flag_index < len(data):
+            return data
         if self._context is not None:
             self._ask = self._choice
-        elif said[place] & _TLS:
+        elif data[flag_index] & _TLS:
             self._remark("mysql", "tls_refused")
-        offer = said[place] & ~_TLS if self._context is None else said[place] | _TLS
-        return said[:place] + bytes([offer]) + said[place + 1 :]
+        flags = data[flag_index] & ~_TLS if self._context is None else data[flag_index] | _TLS
+        return data[:flag_index] + bytes([flags]) + data[flag_index + 1 :]
 
     def _choice(self) -> bytes:
-        heard = self._heard
-        size = 4 + int.from_bytes(self._heard[:3], "little")
-        if len(heard) < max(6, size):
+        """Start TLS if the client's first packet is an SSLRequest, and let it through otherwise."""
+        data = self._heard
+        size = _MYSQL_HEADER_BYTES + int.from_bytes(data[:3], "little")
+        if len(data) < max(_MYSQL_CLIENT_FLAG_INDEX + 1, size):
             return b""
-        if not heard[5] & _TLS or self._context is None:
+        if not data[_MYSQL_CLIENT_FLAG_INDEX] & _TLS or self._context is None:
             return self._rest()
-        self._heard = heard[size:]
+        self._heard = data[size:]
         self._ask = self._login
         self._say = self._answer
         return self._begin("mysql", self._context)
 
     def _login(self) -> bytes:
-        """Until the login is over, the client counts one packet more than the server."""
-        found = b""
+        """Decrement the sequence IDs of the client's login packets, since the server never saw the SSLRequest."""
+        output = b""
         while (packet := _packet(self._heard)) is not None:
             self._heard = self._heard[len(packet) :]
-            packet[3] = (packet[3] - 1) % 256
-            if packet[3] == 1 and len(packet) > 5:
-                packet[5] &= ~_TLS
-            found += packet
-        return found
+            packet[_MYSQL_SEQUENCE_ID_INDEX] = (packet[_MYSQL_SEQUENCE_ID_INDEX] - 1) % 256
+            is_handshake_response = packet[_MYSQL_SEQUENCE_ID_INDEX] == 1
+            if is_handshake_response and len(packet) > _MYSQL_CLIENT_FLAG_INDEX:
+                packet[_MYSQL_CLIENT_FLAG_INDEX] &= ~_TLS
+            output += packet
+        return output
 
     def _answer(self) -> bytes:
-        found = b""
+        """Increment the sequence IDs of the server's packets until the login is complete."""
+        output = b""
         while self._say is not None and (packet := _packet(self._said)) is not None:
             self._said = self._said[len(packet) :]
-            packet[3] = (packet[3] + 1) % 256
-            found += packet
-            if bytes(packet[4:5]) in (b"\0", b"\xff"):  # it is accepted, or refused
-                found = found + self._said
+            packet[_MYSQL_SEQUENCE_ID_INDEX] = (packet[_MYSQL_SEQUENCE_ID_INDEX] + 1) % 256
+            output += packet
+            packet_type = bytes(packet[_MYSQL_HEADER_BYTES : _MYSQL_HEADER_BYTES + 1])
+            if packet_type in (b"\0", b"\xff"):  # An OK or ERR packet ends the login.
+                output += self._said
                 self._said = b""
                 self._say = None
                 self._ask = self._rest
-        return found
+        return output
 
 
 def _packet(data: bytes) -> bytearray | None:
-    """The first packet of MySQL, if it is complete. Raises ssl.SSLError for one that no login has."""
-    size = 4 + int.from_bytes(data[:3], "little")
+    """Return the first MySQL packet in `data`, or None if it is incomplete.
+
+    Raises:
+        ssl.SSLError: The packet is too large to be part of a login.
+    """
+    size = _MYSQL_HEADER_BYTES + int.from_bytes(data[:3], "little")
     if size > _LOGIN:
         raise ssl.SSLError("the login is too long")
     return bytearray(data[:size]) if len(data) >= size else None
 
 
 class Layer(asyncio.Protocol):
-    """The protocol of the client's socket."""
+    """The asyncio protocol of the client's socket, which passes plaintext on to the client's endpoint."""
 
-    def __init__(self, side: Side, inner: InnerTls) -> None:
-        self._side = side
-        self._inner = inner
+    def __init__(self, endpoint: Side, session: InnerTls) -> None:
+        self._side = endpoint
+        self._inner = session
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -192,8 +236,8 @@ class Layer(asyncio.Protocol):
         except ssl.SSLError:
             self._inside.close()
             return
-        if pending := self._inner.pending():
-            self._transport.write(pending)
+        if reply := self._inner.pending():
+            self._transport.write(reply)
         if data:
             self._side.data_received(data)
 
@@ -211,31 +255,31 @@ class Layer(asyncio.Protocol):
 
 
 class _Inside:
-    """The transport of the client's side."""
+    """The transport through which the client's endpoint writes plaintext."""
 
-    def __init__(self, transport: asyncio.Transport, inner: InnerTls) -> None:
+    def __init__(self, transport: asyncio.Transport, session: InnerTls) -> None:
         self._transport = transport
-        self._inner = inner
+        self._inner = session
 
     def write(self, data: bytes) -> None:
-        """The client gets this."""
+        """Send data to the client, encrypted if TLS has started."""
         try:
             self._transport.write(self._inner.from_server(data))
-        except ssl.SSLError:  # such as a server that speaks before the handshake is over
+        except ssl.SSLError:  # For example, the server sent data before the TLS handshake was complete.
             self._transport.abort()
 
     def close(self) -> None:
-        """After what was written."""
+        """Send close_notify, and close the socket once its buffer is flushed."""
         if not self._transport.is_closing():
             self._transport.write(self._inner.goodbye())
         self._transport.close()
 
     def can_write_eof(self) -> bool:
-        """TLS has no half-close."""
+        """Return False, because this transport does not support half-closing TLS."""
         return False
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """See `sides.is_plain`."""
+        """Report the extra key `rewritten`, which tells the proxy not to use the socket directly."""
         return True if name == "rewritten" else self._transport.get_extra_info(name, default)
 
     def __getattr__(self, name: str) -> Any:

@@ -1,6 +1,7 @@
-"""A connection to a broker of Kafka: which answer belongs to which request, and what faults make of both.
+"""The protocol filter for Kafka, which pairs responses with requests and lets toxics change both.
 
-Brokers answer in the order of the requests, so the answer of a fault waits until all earlier ones are through.
+Brokers respond in the order of the requests (https://kafka.apache.org/protocol#protocol_network). A response that a
+fault supplies is therefore sent only after the responses to all earlier requests.
 """
 
 from __future__ import annotations
@@ -19,72 +20,86 @@ from raftchaos.proxy.pipes import Pipes
 from raftchaos.proxy.spoken import Piece, Spoken, Unreadable
 from raftchaos.proxy.toxic import Toxic
 
-_NAMED: Final = 128 * 1024  # bytes of Metadata that are read for the names of topics: 3000 partitions
+_NAMED: Final = 128 * 1024
+"""The largest Metadata response from which topic names are read. It holds about 3,000 partitions."""
 _TOPICS: Final = 10_000
+_MAX_TOPIC_NAME_BYTES: Final = 249
+_FIRST_METADATA_VERSION_WITH_IDS: Final = 10
+_MAX_PENDING_RESPONSES_FACTOR: Final = 32
+"""The multiple of `limits.PROXY_PIPELINE` at which parsing stops. One read cannot add that many before the pause."""
 
 TOPICS: Final[dict[int, bytes]] = {}
-"""Names of topics by their ids, which newer requests have in their place. Clients learn them on any connection, to any
-proxy of a cluster, and no two topics in the world have the same: so there is one table for the process."""
+"""Topic names by topic ID, for the newer requests that carry only IDs.
+
+Clients learn the IDs on any connection to any proxy of a cluster. Since IDs are globally unique, the whole process
+shares one table.
+"""
 
 Amend = Callable[[bytes, float], bytes]
-"""What the client gets for the answer of a broker, or for the beginning of one to Fetch, that comes at this instant.
-Raises Unreadable."""
+"""Takes a broker's response and its arrival time, and returns the bytes for the client, or raises `ProtocolError`.
+
+For Fetch, it receives only the first part of the response.
+"""
 
 
 class Change(NamedTuple):
-    """What a fault makes of a request."""
+    """A fault's decision about one request."""
 
     request: bytes = b""
-    """What the broker gets; b"": nothing, and the client gets `answer`."""
+    """The frame for the broker. If it is empty, the broker gets nothing and the client gets `local_response`."""
     answer: bytes = b""
     amend: Amend | None = None
 
 
 class KafkaToxic(Toxic):
-    """A fault on a connection to a broker."""
+    """The base class of toxics that act on Kafka requests."""
 
     __slots__ = ()
 
     protocol = "kafka"
 
     def wants(self, key: int) -> bool:
-        """Whether it may change requests of this kind, so that they have to be held until they are whole."""
+        """Return whether the toxic may change requests with this API key, which are then buffered until complete."""
         return False
 
     def change(self, request: Request, frame: bytes) -> Change | None:
-        """What it makes of a whole request that it wants. Raises Unreadable."""
+        """Return the change to a complete request, or None to leave it as it is.
+
+        Raises:
+            ProtocolError: The request cannot be decoded.
+        """
         return None
 
 
 class _Due(NamedTuple):
-    """An answer that the client still gets."""
+    """A response that the client is waiting for."""
 
     request: Request
     own: bytes = b""
-    """That of a fault; b"": the broker's."""
+    """The response that a fault supplies, or b"" if the broker responds."""
     amends: tuple[Amend, ...] = ()
     size: int = 0
-    """Bytes of the request, if a fault has changed it or its answer: what is kept for that grows with them."""
+    """The size of the request if a fault changed it or its response, as an estimate of the memory retained."""
 
 
 class _Requests:
-    """See `spoken.Requests`."""
+    """Adapts a `FrameSplitter` to the `RequestParser` interface. Each request is a pair of header and bytes."""
 
     __slots__ = ("frames", "part")
 
-    def __init__(self, frames: Frames) -> None:
-        self.frames = frames
+    def __init__(self, splitter: Frames) -> None:
+        self.frames = splitter
         self.part = b""
 
     def feed(self, data: bytes) -> Iterator[Piece]:
         self.part = b""
-        for piece, first in self.frames.feed(data):
-            yield Piece(piece, (kafka.request_of(piece), piece) if first else None)
+        for fragment, is_first in self.frames.feed(data):
+            yield Piece(fragment, (kafka.request_of(fragment), fragment) if is_first else None)
         self.part = self.frames.part
 
 
 class Kafka(Spoken):
-    """Both directions of one connection."""
+    """Tracks the requests and responses of one connection to a broker."""
 
     __slots__ = ("_answering", "_answers", "_changed", "_due", "_frames", "_told")
 
@@ -95,9 +110,9 @@ class Kafka(Spoken):
         super().__init__(pipes, _Requests(self._frames))
         self._answers = Frames(self._of_answer)
         self._due: deque[_Due] = deque()
-        self._changed = 0  # their sizes together; 0: all are simply the broker's
-        self._answering = False  # the present frame of the broker is the first of them
-        self._told = 0  # how much of the beginning of an answer has been relayed already
+        self._changed = 0  # The sum of `request_size` over all pending responses.
+        self._answering = False  # Whether the broker's current frame is the oldest pending response.
+        self._told = 0  # How much of the buffered start of a response was already relayed.
 
     @property
     def unfinished(self) -> bool:
@@ -109,31 +124,40 @@ class Kafka(Spoken):
         )
 
     def untouched(self, direction: int) -> int:
-        return (self._frames if direction == UPSTREAM else self._answers).left - 1
+        splitter = self._frames if direction == UPSTREAM else self._answers
+        return splitter.left - 1
 
     def passed(self, direction: int, count: int) -> None:
-        (self._frames if direction == UPSTREAM else self._answers).left -= count
+        splitter = self._frames if direction == UPSTREAM else self._answers
+        splitter.left -= count
 
     def _wanting(self, key: int) -> list[KafkaToxic]:
         return [toxic for toxic in self.toxics if isinstance(toxic, KafkaToxic) and toxic.wants(key)]
 
-    def _of_request(self, head: bytes, size: int) -> int:
-        whole = self.toxics and size <= limits.PROXY_REWRITTEN and self._wanting(int.from_bytes(head[4:6]))
-        return size if whole else kafka.HEAD
+    def _of_request(self, prefix: bytes, size: int) -> int:
+        """Return how many bytes of a request to buffer: all of them if a toxic may change it."""
+        may_change = self.toxics and size <= limits.PROXY_REWRITTEN and self._wanting(int.from_bytes(prefix[4:6]))
+        return size if may_change else kafka.HEAD
 
-    def _of_answer(self, head: bytes, size: int) -> int:
-        if (due := self._due_of(head)) is None:
+    def _of_answer(self, prefix: bytes, size: int) -> int:
+        """Return how many bytes of a response to buffer, in order to rewrite it or to inspect it."""
+        if (pending := self._due_of(prefix)) is None:
             return 0
-        if due.amends:
-            return kafka.HEAD if due.request.api is kafka.FETCH or size > limits.PROXY_REWRITTEN else size
-        return size if size <= (_NAMED if due.request.api is kafka.METADATA else kafka.HEAD) else 0
+        if pending.amends:
+            return kafka.HEAD if pending.request.api is kafka.FETCH or size > limits.PROXY_REWRITTEN else size
+        limit = _NAMED if pending.request.api is kafka.METADATA else kafka.HEAD
+        return size if size <= limit else 0
 
-    def _due_of(self, answer: bytes) -> _Due | None:
-        """Whose answer begins so; None for a token of SASL."""
-        due = self._due[0] if self._due else None
-        return due if due and not due.own and due.request.number == int.from_bytes(answer[4:8], signed=True) else None
+    def _due_of(self, response: bytes) -> _Due | None:
+        """Return the oldest pending response if the frame has its correlation ID, and otherwise None (a SASL token)."""
+        if not self._due:
+            return None
+        pending = self._due[0]
+        if pending.own or pending.request.number != int.from_bytes(response[4:8], signed=True):
+            return None
+        return pending
 
-    # ---- requests
+    # ---- Requests
 
     def overhear(self, direction: int, data: bytes) -> None:
         if direction == UPSTREAM:
@@ -142,51 +166,54 @@ class Kafka(Spoken):
             else:
                 self.follow_requests(data)
         elif self._answers.single(data):
-            self._hear(data, first=True)
+            self._hear(data, is_first=True)
         else:
-            for piece, first in self._answers.feed(data):
-                self._hear(piece, first=first)
+            for fragment, is_first in self._answers.feed(data):
+                self._hear(fragment, is_first=is_first)
             self._told = len(self._answers.part)
 
     def take(self, request: tuple[Request | None, bytes]) -> None:
-        if request[0] is not None and request[0].answered:
-            self._owe(_Due(request[0]))
+        header = request[0]
+        if header is not None and header.answered:
+            self._owe(_Due(header))
 
-    def _owe(self, due: _Due) -> None:
-        if len(self._due) >= 32 * limits.PROXY_PIPELINE:  # more than one read can add while `full` pauses the client
+    def _owe(self, pending: _Due) -> None:
+        if len(self._due) >= _MAX_PENDING_RESPONSES_FACTOR * limits.PROXY_PIPELINE:
             raise Unreadable
-        self._due.append(due)
-        self.timed.asked(kafka.name_of(due.request.key))
+        self._due.append(pending)
+        self.timed.asked(kafka.name_of(pending.request.key))
 
     def exchange(self, request: tuple[Request | None, bytes], now: float, out: list[Command]) -> bytes | None:
-        asked, frame = request
-        if asked is None:
+        header, frame = request
+        if header is None:
             return None
         change = Change(frame)
-        amends = []
-        for toxic in self._wanting(asked.key):
+        rewrites = []
+        for toxic in self._wanting(header.key):
             try:
-                if asked.api is None or self._frames.left:
+                if header.api is None or self._frames.left:
                     raise Unreadable
-                if (made := toxic.change(asked, change.request)) is None:
+                if (next_change := toxic.change(header, change.request)) is None:
                     continue
             except Unreadable:
                 toxic.not_http("unfollowed_kafka")
                 continue
-            change = made
-            amends += [change.amend] if change.amend else []
+            change = next_change
+            if change.amend:
+                rewrites.append(change.amend)
             if not change.request:
                 break
-        if change.request is frame and not amends:
+        if change.request is frame and not rewrites:
             return None
-        if asked.answered:
-            self._owe(_Due(asked, change.answer, tuple(reversed(amends)), len(frame)))
+        if header.answered:
+            self._owe(_Due(header, change.answer, tuple(reversed(rewrites)), len(frame)))
             self._changed += len(frame)
-        else:  # a broker has no other way to tell a producer that wants no answer
+        else:
+            # Closing the connection is the only way for a broker to report an error to a producer with acks=0.
             self.ending = Ending.CLOSE
         return change.request
 
-    # ---- answers
+    # ---- Responses
 
     def settled(self, now: float, out: list[Command]) -> None:
         self.pipes.emit(DOWNSTREAM, None, self._own(now), now, out)
@@ -202,60 +229,65 @@ class Kafka(Spoken):
             self._told = len(self._answers.part)
 
     def say(self, data: bytes, now: float, out: list[Command]) -> None:
-        for piece, first in self._answers.feed(data):
-            due = self._due_of(piece) if first else None
-            known = self._told
+        for fragment, is_first in self._answers.feed(data):
+            pending = self._due_of(fragment) if is_first else None
+            already_sent = self._told
             self._told = 0
-            said = piece[known:] if due is None or known else self._amended(due, piece, now)
-            self._hear(piece, first=first, amended=said)
-            self.pass_on(DOWNSTREAM, said + self._own(now), now, out, length=len(piece) - known)
+            if pending is None or already_sent:
+                output = fragment[already_sent:]
+            else:
+                output = self._amended(pending, fragment, now)
+            self._hear(fragment, is_first=is_first, rewritten=output)
+            self.pass_on(DOWNSTREAM, output + self._own(now), now, out, length=len(fragment) - already_sent)
         if not (self._due and self._due[0].amends):
             self.release(DOWNSTREAM, now, out)
 
-    def _amended(self, due: _Due, answer: bytes, now: float) -> bytes:
+    def _amended(self, pending: _Due, response: bytes, now: float) -> bytes:
         try:
-            for amend in due.amends:
-                answer = amend(answer, now)
+            for rewrite in pending.amends:
+                response = rewrite(response, now)
         except Unreadable:
-            for toxic in self._wanting(due.request.key):
+            for toxic in self._wanting(pending.request.key):
                 toxic.not_http("unfollowed_kafka")
-        return answer
+        return response
 
     def _own(self, now: float) -> bytes:
-        """The answers of faults whose turn it is."""
-        found = []
+        """Remove and return the local responses at the front of the queue, unless a broker's frame is in progress."""
+        responses = []
         while self._due and self._due[0].own and not (self._answers.left or self._answers.part):
-            found.append(self._amended(self._due[0], self._due[0].own, now))
+            responses.append(self._amended(self._due[0], self._due[0].own, now))
             self._answered(failed=True)
-        return b"".join(found)
+        return b"".join(responses)
 
-    def _hear(self, piece: bytes, *, first: bool, amended: bytes = b"") -> None:
-        """The broker says this; the client gets it `amended`, if at all otherwise."""
+    def _hear(self, fragment: bytes, *, is_first: bool, rewritten: bytes = b"") -> None:
+        """Track a fragment from the broker. If a fault rewrites it, `rewritten` is what the client receives."""
         failed = False
-        if first:
-            due = self._due_of(piece)
-            self._answering = due is not None
-            if due is None and self._due:  # a request has got no answer, or was none
+        if is_first:
+            pending = self._due_of(fragment)
+            self._answering = pending is not None
+            if pending is None and self._due:
+                # The broker skipped a request, or the filter mistook other bytes for one.
                 raise Unreadable
-            if due is not None and due.request.api is kafka.METADATA and len(piece) <= _NAMED:
-                _learn_topics(due.request, piece)
-            failed = due is not None and due.request.failed(amended if due.amends else piece)
+            if pending is not None and pending.request.api is kafka.METADATA and len(fragment) <= _NAMED:
+                _learn_topics(pending.request, fragment)
+            failed = pending is not None and pending.request.failed(rewritten if pending.amends else fragment)
         if self._answering and not self._answers.left:
             self._answered(failed=failed)
 
     def _answered(self, *, failed: bool) -> None:
         self.timed.answered(failed=failed)
-        due = self._due.popleft()
-        self._changed -= due.size
+        pending = self._due.popleft()
+        self._changed -= pending.size
 
 
-def _learn_topics(request: Request, answer: bytes) -> None:
-    if request.version < 10:
+def _learn_topics(request: Request, response: bytes) -> None:
+    """Add the topics of a Metadata response to `TOPIC_NAMES`, and evict the oldest entries beyond its limit."""
+    if request.version < _FIRST_METADATA_VERSION_WITH_IDS:
         return
     with contextlib.suppress(Unreadable):
-        for topic in request.read_answer(answer, kafka.METADATA.answer).fields["topics"] or ():
+        for topic in request.read_answer(response, kafka.METADATA.answer).fields["topics"] or ():
             if topic["id"] and topic["name"]:
                 TOPICS.pop(topic["id"], None)
-                TOPICS[topic["id"]] = topic["name"][:249]
+                TOPICS[topic["id"]] = topic["name"][:_MAX_TOPIC_NAME_BYTES]
     while len(TOPICS) > _TOPICS:
         del TOPICS[next(iter(TOPICS))]

@@ -1,4 +1,8 @@
-"""The messages of Kafka that proxies read or change: their layouts in all versions up to those of Kafka 4.2. Pure."""
+"""The schemas of the Kafka messages that the proxy reads or changes, in all versions up to Kafka 4.2.
+
+The fields follow https://kafka.apache.org/protocol#protocol_messages, under shorter names. In the tables, `F(name,
+kind, since, until)` defines a field, and an integer kind is a size in bytes.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +17,17 @@ from raftchaos.proxy.kafka_wire import Field as F
 from raftchaos.proxy.spoken import Unreadable
 
 HEAD: Final = 1024
-"""Bytes of a request that tell what it is, and whether it gets an answer."""
-_HEAD: Final = struct.Struct(">hhih")  # api, version, correlation id, length of the client's name
+"""The number of leading bytes that suffice to identify a request and to tell whether it gets a response."""
+_HEAD: Final = struct.Struct(">hhih")  # API key, API version, correlation ID, length of the client ID
+_CLIENT_ID_OFFSET: Final = 14  # The size prefix and the fields above precede the client ID.
+_RESPONSE_HEADER_BYTES: Final = 8  # The size prefix and the correlation ID
+_FETCH_ERROR_OFFSET: Final = 12  # The response header and the throttle time precede the error code.
+_API_KEY_LIMIT: Final = 256  # Bytes with a higher key or version are not taken for a request header.
+_API_VERSION_LIMIT: Final = 64
 
 
 class Api(NamedTuple):
-    """A kind of request."""
+    """A Kafka API: one type of request and its response."""
 
     name: str
     key: int
@@ -26,16 +35,16 @@ class Api(NamedTuple):
     """The first version with compact lengths and tagged fields."""
     newest: int
     request: Layout
-    """As far as it is needed."""
+    """The leading fields of the request, as far as they are needed."""
     answer: Layout
     beginning: Layout = ()
-    """As much of its answer as is needed where that may be large."""
+    """The leading fields of the response, for APIs whose response may be too large to decode."""
 
 
-def _topics(named_until: int, *partition: F) -> F:
-    """Topics with their partitions; in later versions they have an id in place of a name."""
-    which = F("name", STRING, until=named_until), F("id", 16, named_until + 1)
-    return F("topics", (*which, F("partitions", (F("index", 4), *partition))))
+def _topics(named_until: int, *partition_fields: F) -> F:
+    """Return the array of topics and their partitions. After version `named_until`, topics have IDs, not names."""
+    identifier = F("name", STRING, until=named_until), F("id", 16, named_until + 1)
+    return F("topics", (*identifier, F("partitions", (F("index", 4), *partition_fields))))
 
 
 def _throttle(since: int) -> F:
@@ -43,6 +52,7 @@ def _throttle(since: int) -> F:
 
 
 def _unknown(name: str, size: int, since: int = 0, until: int = 99) -> F:
+    """Return an integer field that defaults to -1, which Kafka uses for an unknown value."""
     return F(name, size, since, until, -1)
 
 
@@ -54,7 +64,7 @@ _ERROR: Final = F("error", 2)
 _GROUP: Final = F("group", STRING)
 _BROKER: Final = F("node", 4), F("host", STRING), F("port", 4)
 ENDPOINTS: Final = (F("brokers", (*_BROKER, _null("rack"))),)
-"""A tagged field at the end of answers to Produce and Fetch: where new leaders are."""
+"""The tagged field at the end of Produce and Fetch responses that lists the addresses of new leaders (KIP-951)."""
 ACKS: Final = _null("transaction", 3), F("acks", 2)
 
 # fmt: off
@@ -109,7 +119,7 @@ OFFSET_FETCH: Final = Api(
 )
 FIND_COORDINATOR: Final = Api(
     "FindCoordinator", 10, 3, 6,
-    # several keys are an array of strings; clients of groups name one
+    # From version 4, the keys are an array of strings. A group's client sends only one.
     (F("group", STRING, until=3), F("type", 1, 1), F("count", COUNT, 4), F("group", STRING, 4)),
     (_throttle(1), F("error", 2, until=3), _null("message", 1, 3),
      _unknown("node", 4, until=3), F("host", STRING, until=3), _unknown("port", 4, until=3),
@@ -157,116 +167,140 @@ _NAMES: Final = {
 }
 # fmt: on
 _NO_OFFSETS: Final = b"\xff" * 16
-"""What a partition has behind its error in an answer to Fetch."""
+"""The two offsets of -1 that follow the error code of a failed partition in a Fetch response."""
 _USUAL: Final = (0, 35, 79)
-"""No error, and those that are a step of a handshake: UNSUPPORTED_VERSION, MEMBER_ID_REQUIRED."""
+"""NONE, and the errors that are a normal step of a handshake: UNSUPPORTED_VERSION and MEMBER_ID_REQUIRED."""
 
 
 class Message(NamedTuple):
-    """Fields that were read from a frame, or from its beginning."""
+    """Fields that were decoded from a frame or from its first part, and can be changed and encoded again."""
 
     fields: Fields
     layout: Layout
     begin: int
     cursor: Cursor
 
-    def frame(self, more: bytes = b"") -> bytes:
-        """The same bytes with the fields as they are now, and with `more` right behind these."""
-        cursor = self.cursor
-        body = written(self.layout, self.fields, cursor.version, cursor.flexible)
-        return spliced(cursor.data, self.begin, cursor.at, body + more)
+    def frame(self, suffix: bytes = b"") -> bytes:
+        """Return the frame with the current field values, and with `suffix` inserted directly after those fields."""
+        decoder = self.cursor
+        body = written(self.layout, self.fields, decoder.version, decoder.flexible)
+        return spliced(decoder.data, self.begin, decoder.at, body + suffix)
 
 
 class Request(NamedTuple):
-    """What the head of a request says. Its methods raise Unreadable."""
+    """The header of a request. Its `read` methods raise `ProtocolError` for malformed data."""
 
     key: int
     version: int
     number: int
-    """Its answer has the same."""
+    """The ID that the broker repeats in its response."""
     api: Api | None
-    """None: this kind, or this version of it, is not known."""
+    """The API, or None if this key or version is unknown."""
     answered: bool
-    """Producers may ask for no answer."""
+    """Whether the broker responds, which it does not for a Produce request with acks=0."""
 
-    def read(self, frame: bytes, layout: Layout) -> Message:
-        """These fields at the beginning of its body."""
-        return self._read(frame, 14 + max(0, _HEAD.unpack_from(frame, 4)[3]), layout, tagged=True)
+    def read(self, frame: bytes, schema: Layout) -> Message:
+        """Decode the fields of `schema` from the start of the request's body."""
+        client_id_length = _HEAD.unpack_from(frame, 4)[3]
+        return self._read(frame, _CLIENT_ID_OFFSET + max(0, client_id_length), schema, tagged=True)
 
-    def read_answer(self, frame: bytes, layout: Layout) -> Message:
-        """These fields at the beginning of its answer's body."""
-        return self._read(frame, 8, layout, tagged=self.api is not API_VERSIONS)
+    def read_answer(self, frame: bytes, schema: Layout) -> Message:
+        """Decode the fields of `schema` from the start of the response's body."""
+        # The header of an ApiVersions response has no tagged fields, even in flexible versions.
+        return self._read(frame, _RESPONSE_HEADER_BYTES, schema, tagged=self.api is not API_VERSIONS)
 
-    def _read(self, frame: bytes, at: int, layout: Layout, *, tagged: bool) -> Message:
+    def _read(self, frame: bytes, offset: int, schema: Layout, *, tagged: bool) -> Message:
         assert self.api is not None
-        cursor = Cursor(frame, at, self.version, self.version >= self.api.flexible)
+        decoder = Cursor(frame, offset, self.version, self.version >= self.api.flexible)
         if tagged:
-            cursor.tags()
-        begin = cursor.at
-        return Message(cursor.read(layout), layout, begin, cursor)
+            decoder.tags()
+        body_offset = decoder.at
+        return Message(decoder.read(schema), schema, body_offset, decoder)
 
-    def failed(self, answer: bytes) -> bool:
-        """Whether this whole answer has an error, for any partition. A large one is not read: it brings records."""
+    def failed(self, response: bytes) -> bool:
+        """Return whether a complete response has an error for the request or for any partition.
+
+        A large response is assumed to carry records, and is not decoded.
+        """
         api = self.api
-        if api is None or len(answer) > HEAD:
+        if api is None or len(response) > HEAD:
             return False
-        if api is PRODUCE and _written(self.version).fullmatch(answer):
+        if api is PRODUCE and _written(self.version).fullmatch(response):
             return False
-        if api is FETCH and _NO_OFFSETS not in answer:
-            return self.version >= 7 and not answer.startswith(b"\0\0", 12 + (self.version >= FETCH.flexible))
+        if api is FETCH and _NO_OFFSETS not in response:
+            # No partition has failed, but from version 7 there is also a top-level error code.
+            header_tag_bytes = 1 if self.version >= FETCH.flexible else 0
+            return self.version >= 7 and not response.startswith(b"\0\0", _FETCH_ERROR_OFFSET + header_tag_bytes)
         try:
-            return _has_error(self.read_answer(answer, api.answer).fields)
+            return _has_error(self.read_answer(response, api.answer).fields)
         except Unreadable:
             return False
 
     def answer(self, fields: Fields) -> bytes:
-        """A whole answer to it."""
+        """Return a complete response frame for this request."""
         assert self.api is not None
-        layout = F("number", 4), F("head", TAGS), *self.api.answer, F("end", TAGS)
-        body = written(layout, {**fields, "number": self.number}, self.version, self.version >= self.api.flexible)
+        schema = F("number", 4), F("head", TAGS), *self.api.answer, F("end", TAGS)
+        body = written(schema, {**fields, "number": self.number}, self.version, self.version >= self.api.flexible)
         return len(body).to_bytes(4) + body
 
 
 def _has_error(fields: Fields) -> bool:
-    lists = (value for value in fields.values() if isinstance(value, list))
-    return fields.get("error", 0) not in _USUAL or any(_has_error(one) for each in lists for one in each)
+    arrays = (value for value in fields.values() if isinstance(value, list))
+    return fields.get("error", 0) not in _USUAL or any(_has_error(element) for array in arrays for element in array)
 
 
 @cache
 def _written(version: int) -> re.Pattern[bytes]:
-    """The usual answer to Produce: all partitions of one topic have taken their records. Ten times as fast to tell."""
+    """Return a pattern for the common Produce response: one topic, and no error in any partition.
+
+    Matching it is ten times as fast as decoding the response.
+    """
     if version < PRODUCE.flexible:
-        rest = 8 + 8 * (version >= 2) + 8 * (version >= 5) + 6 * (version >= 8)
-        return re.compile(rb".{8}\0\0\0\x01\0.[\w.-]+\0\0\0.(?:....\0\0.{%d})+(?:....)?" % rest, re.DOTALL)
+        partition_bytes = 8  # base_offset
+        if version >= 2:
+            partition_bytes += 8  # log_append_time_ms
+        if version >= 5:
+            partition_bytes += 8  # log_start_offset
+        if version >= 8:
+            partition_bytes += 6  # Empty record_errors and a null error_message
+        return re.compile(rb".{8}\0\0\0\x01\0.[\w.-]+\0\0\0.(?:....\0\0.{%d})+(?:....)?" % partition_bytes, re.DOTALL)
     topic = rb".{16}" if version >= 13 else rb".[\w.-]+"
     return re.compile(rb".{8}\0\x02%s[\x02-\x1f](?:....\0\0.{24}\x01\0\0)+\0....\0" % topic, re.DOTALL)
 
 
 def name_of(key: int) -> str:
-    """Kafka's name of a kind of request, such as Produce."""
+    """Return Kafka's name for an API key, such as Produce, or `REST` if it is unknown."""
     return _NAMES.get(key, REST)
 
 
 def request_of(frame: bytes) -> Request | None:
-    """The request that begins so; None for a frame without a head, as old clients send for SASL."""
-    if len(frame) < 14:
+    """Parse the header at the start of a frame, or return None if it has none, like old clients' SASL tokens."""
+    if len(frame) < _CLIENT_ID_OFFSET:
         return None
-    key, version, number, name = _HEAD.unpack_from(frame, 4)
-    if not (0 <= key < 256 and 0 <= version < 64):
+    key, version, correlation_id, client_id_length = _HEAD.unpack_from(frame, 4)
+    if not (0 <= key < _API_KEY_LIMIT and 0 <= version < _API_VERSION_LIMIT):
         return None
     api = APIS.get(key)
-    request = Request(key, version, number, api if api is not None and version <= api.newest else None, True)
-    if api is not PRODUCE or frame.startswith(_acknowledged(version), 14 + max(0, name)):
-        return request
+    supported_api = api if api is not None and version <= api.newest else None
+    header = Request(key, version, correlation_id, supported_api, True)
+    if api is not PRODUCE or frame.startswith(_acknowledged(version), _CLIENT_ID_OFFSET + max(0, client_id_length)):
+        return header
     try:
-        return request._replace(answered=request._replace(api=api).read(frame, ACKS).fields["acks"] != 0)
+        acks = header._replace(api=api).read(frame, ACKS).fields["acks"]
     except Unreadable:
-        return request
+        return header
+    return Request(key, version, correlation_id, supported_api, acks != 0)
 
 
 def _acknowledged(version: int) -> tuple[bytes, bytes]:
-    """How the usual Produce begins: in no transaction, and for all replicas or for one. Eight times as fast to tell."""
-    return _ACKNOWLEDGED[(version >= 3) + (version >= PRODUCE.flexible)]
+    """Return the bytes that follow the client ID in a Produce request without a transaction and with acks -1 or 1.
+
+    Comparing them is eight times as fast as decoding the request.
+    """
+    if version >= PRODUCE.flexible:
+        return _ACKNOWLEDGED[2]
+    return _ACKNOWLEDGED[1 if version >= 3 else 0]
 
 
-_ACKNOWLEDGED: Final = [(before + b"\xff\xff", before + b"\0\1") for before in (b"", b"\xff\xff", b"\0\0")]
+_ACKNOWLEDGED: Final = [(prefix + b"\xff\xff", prefix + b"\0\1") for prefix in (b"", b"\xff\xff", b"\0\0")]
+"""The prefixes for versions without a transactional ID, with a null one, and with a compact null after empty tags."""

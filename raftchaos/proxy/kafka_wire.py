@@ -1,7 +1,10 @@
-"""Kafka's protocol: frames, and fields by a layout. Pure.
+"""Framing and schema-driven encoding for Kafka's wire protocol (https://kafka.apache.org/protocol).
 
-What is read can be written again byte for byte, with tagged fields that nobody here knows. A layout may describe only
-the beginning of a message, so that the rest need not be there.
+A *frame* is a request or response with its four-byte size prefix. A *schema* lists the fields of a message with the
+versions that have them. *Flexible* versions use compact lengths and tagged fields (KIP-482).
+
+Decoded fields can be encoded again byte for byte, including unknown tagged fields. A schema may describe only the start
+of a message, so that the rest does not have to be buffered.
 """
 
 from __future__ import annotations
@@ -11,75 +14,83 @@ from typing import Any, Final, NamedTuple
 
 from raftchaos.proxy.spoken import Unreadable
 
-_FRAME: Final = 1 << 28  # bytes; brokers take 100 MiB by default, and a record of TLS would be longer than this
-_ELEMENTS: Final = 50_000  # of all arrays and tagged fields in a message: 0.3 s, and 20 MiB
+_FRAME: Final = 1 << 28
+"""Brokers accept 100 MiB by default. The start of a TLS record, read as a size, exceeds this limit."""
+_ELEMENTS: Final = 50_000
+"""The limit on array elements and tagged fields per message. Decoding that many takes 0.3 s and 20 MiB."""
+_SIZE_BYTES: Final = 4
+_PEEK_BYTES: Final = 8
+"""The size and the next four bytes: a request's API key and version, or a response's correlation ID."""
 
 STRING: Final = "string"
 BYTES: Final = "bytes"
 NUMBERS: Final = "numbers"
-"""An array of 32-bit numbers, as their bytes."""
+"""An array of 32-bit integers, which is kept as raw bytes."""
 COUNT: Final = "count"
 """The length of an array, without its elements."""
 TAGS: Final = "tags"
-"""Tagged fields, as their bytes. In flexible versions they end each element of an array, without being named."""
+"""Tagged fields, which are kept as raw bytes. In flexible versions, they implicitly end each array element."""
 
 Fields = dict[str, Any]
 
 
 class Field(NamedTuple):
-    """A field of a message."""
+    """The definition of one field in a schema."""
 
     name: str
     kind: int | str | tuple[Field, ...]
-    """The bytes of a number, one of the kinds above, or the layout of the elements of an array."""
+    """The size of an integer in bytes, one of the type constants above, or the schema of an array's elements."""
     since: int = 0
-    """The first version that has it."""
+    """The first version that has the field."""
     until: int = 99
-    """The last."""
+    """The last version that has the field."""
     default: Any = 0
-    """What is written if it has no value; 0 is also an empty string or array, None is null."""
+    """The value to encode if none is given. 0 also stands for an empty string or array, and None for null."""
 
 
 Layout = tuple[Field, ...]
 
 
 class Cursor:
-    """A place in the bytes of a message. Its methods raise Unreadable."""
+    """Decodes fields from a position in a message. Its methods raise `ProtocolError` for malformed data."""
 
     __slots__ = ("_elements", "at", "data", "flexible", "version")
 
-    def __init__(self, data: bytes, at: int, version: int, flexible: bool) -> None:
+    def __init__(self, data: bytes, offset: int, version: int, flexible: bool) -> None:
         self.data = data
-        self.at = at
+        self.at = offset
         self.version = version
         self.flexible = flexible
         self._elements = 0
 
-    def read(self, layout: Layout) -> Fields:
-        """The fields that follow; strings are bytes."""
-        found: Fields = {}
-        for name, kind, since, until, _ in layout:
+    def read(self, schema: Layout) -> Fields:
+        """Decode the fields of `schema` that this version has. Strings are returned as bytes."""
+        values: Fields = {}
+        for name, kind, since, until, _ in schema:
             if not since <= self.version <= until:
                 continue
             if isinstance(kind, int):
-                found[name] = int.from_bytes(self._take(kind), signed=True)
+                values[name] = int.from_bytes(self._take(kind), signed=True)
             elif kind == TAGS:
-                found[name] = self.tags()
+                values[name] = self.tags()
             elif (length := self._length(2 if kind == STRING else 4)) < 0:
-                found[name] = None
+                values[name] = None
             elif isinstance(kind, tuple):
-                found[name] = [{**self.read(kind), TAGS: self.tags()} for _ in self._so_many(length)]
+                values[name] = [{**self.read(kind), TAGS: self.tags()} for _ in self._so_many(length)]
+            elif kind == COUNT:
+                values[name] = length
             else:
-                found[name] = length if kind == COUNT else self._take(length * (4 if kind == NUMBERS else 1))
-        return found
+                values[name] = self._take(length * 4 if kind == NUMBERS else length)
+        return values
 
     def tags(self) -> bytes:
-        """The tagged fields that follow; b"" in versions without any."""
-        begin = self.at
-        for _ in self._so_many(self._varint()) if self.flexible else ():
-            self._varint()
-            self._take(self._varint())
-        return self.data[begin : self.at]
+        """Return the next tagged fields as raw bytes, or b"" if the version is not flexible."""
+        start = self.at
+        if self.flexible:
+            for _ in self._so_many(self._varint()):
+                self._varint()  # Skip the tag.
+                self._take(self._varint())
+        return self.data[start : self.at]
 
     def _so_many(self, count: int) -> range:
         self._elements += count
@@ -100,83 +111,102 @@ class Cursor:
         return length
 
     def _varint(self) -> int:
-        found = 0
+        value = 0
         for shift in range(0, 35, 7):
             byte = self._take(1)[0]
-            found |= (byte & 0x7F) << shift
+            value |= (byte & 0x7F) << shift
             if byte < 0x80:
-                return found
+                return value
         raise Unreadable
 
 
-def written(layout: Layout, fields: Fields, version: int, flexible: bool) -> bytes:
-    """The bytes of these fields; the others of the layout get their defaults."""
-    out = []
-    for name, kind, since, until, default in layout:
+def written(schema: Layout, fields: Fields, version: int, flexible: bool) -> bytes:
+    """Encode `fields` according to `schema`, using the defaults for missing values."""
+    parts = []
+    for name, kind, since, until, default in schema:
         if not since <= version <= until:
             continue
         value = fields.get(name, default)
         if isinstance(kind, int):
-            out.append(value.to_bytes(kind, signed=True))
+            parts.append(value.to_bytes(kind, signed=True))
         elif kind == TAGS:
-            out.append(value or b"\0" * flexible)
+            no_tagged_fields = b"\0" if flexible else b""
+            parts.append(value or no_tagged_fields)
         else:
-            count = -1 if value is None else value if isinstance(value, int) else len(value)
-            count //= 4 if kind == NUMBERS else 1
-            out.append(varint(count + 1) if flexible else count.to_bytes(2 if kind == STRING else 4, signed=True))
+            if value is None:
+                count = -1
+            elif isinstance(value, int):
+                count = value
+            else:
+                count = len(value)
+            if kind == NUMBERS:
+                count //= 4
+            parts.append(varint(count + 1) if flexible else count.to_bytes(2 if kind == STRING else 4, signed=True))
             if isinstance(kind, tuple):
-                out += (written((*kind, Field(TAGS, TAGS)), one, version, flexible) for one in value or ())
+                parts += (written((*kind, Field(TAGS, TAGS)), element, version, flexible) for element in value or ())
             elif kind != COUNT:
-                out.append(value or b"")
-    return b"".join(out)
+                parts.append(value or b"")
+    return b"".join(parts)
 
 
 def varint(number: int) -> bytes:
-    """Seven bits a byte, the lowest first."""
+    """Encode an unsigned varint, which has seven bits per byte, least significant first."""
     return bytes([number]) if number < 0x80 else bytes([number & 0x7F | 0x80]) + varint(number >> 7)
 
 
-def spliced(frame: bytes, begin: int, end: int, new: bytes) -> bytes:
-    """A frame, or its beginning, with other bytes in place of those from `begin` to `end`, and with its new length."""
-    size = int.from_bytes(frame[:4]) + len(new) - (end - begin)
-    return b"".join((size.to_bytes(4), frame[4:begin], new, frame[end:]))
+def spliced(frame: bytes, start: int, end: int, replacement: bytes) -> bytes:
+    """Replace `frame[start:end]` and adjust the size prefix. `frame` may be just the first part of a frame."""
+    size = int.from_bytes(frame[:_SIZE_BYTES]) + len(replacement) - (end - start)
+    return b"".join((size.to_bytes(_SIZE_BYTES), frame[_SIZE_BYTES:start], replacement, frame[end:]))
 
 
 class Frames:
-    """Cuts a stream into pieces of frames."""
+    """Splits a byte stream into frame fragments."""
 
     __slots__ = ("_wants", "left", "part")
 
-    def __init__(self, wants: Callable[[bytes, int], int]) -> None:
-        """`wants` says, for the first eight bytes of a frame and its whole length, how many of them have to be in its
-        first piece."""
-        self._wants = wants
+    def __init__(self, first_fragment_size: Callable[[bytes, int], int]) -> None:
+        """Create a splitter.
+
+        Args:
+            first_fragment_size: Takes the first eight bytes of a frame and its total size, and returns how many bytes
+                to buffer before yielding the frame's first fragment.
+        """
+        self._wants = first_fragment_size
         self.part = b""
-        """What has come of a first piece."""
+        """The bytes of a first fragment that is not large enough yet."""
         self.left = 0
-        """Bytes of the present frame that are still to come."""
+        """The number of bytes that are missing from the current frame."""
 
     def single(self, data: bytes) -> bool:
-        """Whether this is one whole frame, and nothing before it is open: then it need not be fed."""
-        return not (self.left or self.part) and int.from_bytes(data[:4]) == len(data) - 4
+        """Return whether `data` is exactly one frame at a frame boundary, and therefore needs no `feed`."""
+        return not (self.left or self.part) and int.from_bytes(data[:_SIZE_BYTES]) == len(data) - _SIZE_BYTES
 
     def feed(self, data: bytes) -> Iterator[tuple[bytes, bool]]:
-        """Each piece, and whether it is the first of its frame; `left` is 0 at the last. Raises Unreadable."""
+        """Yield each fragment and whether it starts a frame. `remaining_bytes` is 0 at a frame's last fragment.
+
+        Raises:
+            ProtocolError: A frame is too large.
+        """
         data = self.part + data
         self.part = b""
-        at = 0
-        while at < len(data):
-            first = not self.left
-            if first:
-                there = len(data) - at
-                size = 4 + int.from_bytes(data[at : at + 4]) if there >= 4 else 4
+        offset = 0
+        while offset < len(data):
+            is_first = not self.left
+            if is_first:
+                available = len(data) - offset
+                size = _SIZE_BYTES
+                if available >= _SIZE_BYTES:
+                    size += int.from_bytes(data[offset : offset + _SIZE_BYTES])
                 if size > _FRAME:
                     raise Unreadable
-                if there < size and (there < 8 or there < self._wants(data[at : at + 8], size)):
-                    self.part = data[at:]
+                if available < size and (
+                    available < _PEEK_BYTES or available < self._wants(data[offset : offset + _PEEK_BYTES], size)
+                ):
+                    self.part = data[offset:]
                     return
                 self.left = size
-            piece = data[at : at + self.left]
-            self.left -= len(piece)
-            at += len(piece)
-            yield piece, first
+            fragment = data[offset : offset + self.left]
+            self.left -= len(fragment)
+            offset += len(fragment)
+            yield fragment, is_first

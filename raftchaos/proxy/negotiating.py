@@ -1,4 +1,8 @@
-"""Which version of HTTP is spoken with a service behind TLS: that of the client, if the service agrees (ALPN)."""
+"""Negotiation of the HTTP version with an upstream server over TLS, by ALPN (RFC 7301).
+
+The proxy offers the version that its client speaks. If the server declines HTTP/1.1 and selects HTTP/2, the connection
+goes through an `Http2Bridge`.
+"""
 
 from __future__ import annotations
 
@@ -14,44 +18,50 @@ Connect = Callable[[Callable[[], asyncio.Protocol], ssl.SSLContext], Awaitable[N
 _HTTP1: Final = "http/1.1"
 
 
-async def over_tls(connect: Connect, tls: ServiceTls, protocol: str, side: Callable[[], asyncio.Protocol]) -> None:
-    """Connect a side whose client speaks this protocol. Raises what `connect` and `ServiceTls.context` do.
+async def over_tls(
+    connect: Connect, tls: ServiceTls, protocol: str, make_endpoint: Callable[[], asyncio.Protocol]
+) -> None:
+    """Connect an endpoint whose client speaks `protocol` to the upstream server.
 
-    A service would choose HTTP/2 if it could, so that is offered only to one that has declined HTTP/1.1.
+    A server that supports both versions would select HTTP/2. That version is therefore offered for an HTTP/1.1 client
+    only after the server has declined HTTP/1.1. Errors of `connect` and `ServiceTls.context` propagate.
     """
     if protocol != _HTTP1:
-        await connect(side, tls.context(protocol))
+        await connect(make_endpoint, tls.context(protocol))
         return
     if not tls.declined:
-        first = _Choice(side, demands=True)
+        first_attempt = _Choice(make_endpoint, require_alpn=True)
         try:
-            await connect(lambda: first, tls.context(_HTTP1))
+            await connect(lambda: first_attempt, tls.context(_HTTP1))
         except ssl.SSLError as error:
             if "application protocol" not in str(error).lower():
                 raise
-        if first.agreed:
+        if first_attempt.agreed:
             return
         tls.declined = True
-    await connect(lambda: _Choice(side, demands=False), tls.context(f"{_HTTP1} h2"))
+    await connect(lambda: _Choice(make_endpoint, require_alpn=False), tls.context(f"{_HTTP1} h2"))
 
 
 class _Choice(asyncio.Protocol):
-    """Hands a connection on as its handshake says. One that `demands` a protocol closes it if there is none."""
+    """A temporary asyncio protocol that hands the connection to the endpoint, through a bridge if ALPN chose h2.
 
-    def __init__(self, side: Callable[[], asyncio.Protocol], *, demands: bool) -> None:
-        self._side = side
-        self._demands = demands
+    With `require_alpn`, it aborts the connection if the server selected no protocol.
+    """
+
+    def __init__(self, make_endpoint: Callable[[], asyncio.Protocol], *, require_alpn: bool) -> None:
+        self._side = make_endpoint
+        self._demands = require_alpn
         self.agreed = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        chosen = transport.get_extra_info("ssl_object").selected_alpn_protocol()
-        if chosen is None and self._demands:
+        selected_protocol = transport.get_extra_info("ssl_object").selected_alpn_protocol()
+        if selected_protocol is None and self._demands:
             cast(asyncio.Transport, transport).abort()
             return
         self.agreed = True
         protocol = self._side()
-        if chosen == "h2":
-            from raftchaos.proxy.gateway import Gateway  # few services need it
+        if selected_protocol == "h2":
+            from raftchaos.proxy.gateway import Gateway  # Imported lazily, because few servers need it.
 
             protocol = Gateway(protocol, cast(asyncio.Transport, transport))
         transport.set_protocol(protocol)

@@ -1,6 +1,7 @@
-"""PostgreSQL's protocol, version 3, as far as it tells where messages end and what a client asks. Pure.
+"""Incremental parsers and encoders for version 3 of PostgreSQL's frontend/backend protocol.
 
-https://www.postgresql.org/docs/current/protocol-message-formats.html
+The parsers find message boundaries, and read only the start of a client's statements and the server's errors. See
+https://www.postgresql.org/docs/current/protocol-message-formats.html.
 """
 
 from __future__ import annotations
@@ -11,170 +12,182 @@ from typing import Final, NamedTuple
 from raftchaos.proxy.spoken import Piece, Unreadable
 
 _TEXT: Final = 4 * 1024
-"""Bytes that are read of a message: the beginning of a statement."""
+"""The number of bytes that are read of a message, which covers the start of its statement."""
 _LONGEST: Final = 1 << 30
-_ERROR: Final = 64 * 1024  # bytes of an error that are waited for
+_ERROR: Final = 64 * 1024
 _ASKS: Final = b"BCDEFHPQSXcdfp"
-_READ: Final = (b"", b"Q", b"P", b"B")
+_READ: Final = (b"", b"Q", b"P", b"B")  # The untyped first messages, Query, Parse and Bind
+_ERROR_RESPONSE_TYPE: Final = ord("E")
+_LENGTH_BYTES: Final = 4
+_HEADER_BYTES: Final = 5  # The type and the length, which includes itself but not the type.
 _SAYS: Final = b"123ACDEGHIKNRSTVWZcdnstv"
 READY: Final = b"Z\0\0\0\5"
-"""Before the last byte of what a server says when it waits for the client."""
+"""A ReadyForQuery message without its last byte, the transaction status."""
 
 
 class Message(NamedTuple):
-    """The beginning of what a client says."""
+    """The start of a message from the client."""
 
     kind: bytes
-    """Its letter; b"" for the first one, which has none."""
+    """The type byte, or b"" for the messages that open a connection, which have none."""
     text: bytes
-    """What follows its length, of the kinds that ask for something."""
+    """The start of the body. It may be empty for types whose body is not needed."""
 
 
 class AskedReader:
-    """Cuts what a client sends into pieces of messages."""
+    """Splits a client's byte stream into message fragments."""
 
     __slots__ = ("_starts", "left", "part")
 
     def __init__(self) -> None:
         self._starts = True
         self.part = b""
-        """What has come of the beginning of a message."""
+        """The incomplete start of a message."""
         self.left = 0
-        """Bytes of the present message that are still to come."""
+        """The number of bytes that are missing from the current message."""
 
     def skim(self, data: bytes) -> list[tuple[bytes, bytes]] | None:
-        """Kind and text of the messages that mean something to a follower, if these are whole messages and nothing
-        before them is open; else None. A third of the time of `feed`."""
+        """Return the type and body of each relevant message, or None unless `data` is a series of complete messages.
+
+        This shortcut is three times as fast as `feed`.
+        """
         if self._starts or self.left or self.part:
             return None
-        at = 0
+        offset = 0
         size = len(data)
-        found = []
-        while at + 5 <= size:
-            end = at + 1 + int.from_bytes(data[at + 1 : at + 5], "big")
-            if data[at] not in b"DEHd":
-                found.append((data[at : at + 1], data[at + 5 : end if end - at < _TEXT else at + _TEXT]))
-            at = end
-        return found if at == size else None
+        messages = []
+        while offset + _HEADER_BYTES <= size:
+            body_start = offset + _HEADER_BYTES
+            end = offset + 1 + int.from_bytes(data[offset + 1 : body_start], "big")
+            if data[offset] not in b"DEHd":  # Describe, Execute, Flush and CopyData do not affect the filter.
+                body_end = end if end - offset < _TEXT else offset + _TEXT
+                messages.append((data[offset : offset + 1], data[body_start:body_end]))
+            offset = end
+        return messages if offset == size else None
 
     def feed(self, data: bytes) -> Iterator[Piece]:
-        """Raises Unreadable."""
+        """Yield the fragments of `data`, or raise `ProtocolError` if it is malformed."""
         data = self.part + data
         self.part = b""
-        at = 0
-        while at < len(data):
-            begin = at
+        offset = 0
+        while offset < len(data):
+            start = offset
             message = None
             if not self.left:
-                head = 4 if self._starts else 5
-                kind = b"" if self._starts else data[at : at + 1]
-                size = head - 4 + _length(data, at + head - 4) if len(data) >= at + head else 0
+                header_size = _LENGTH_BYTES if self._starts else _HEADER_BYTES
+                kind = b"" if self._starts else data[offset : offset + 1]
+                size = 0
+                if len(data) >= offset + header_size:
+                    size = len(kind) + _length(data, offset + len(kind))
                 if kind not in _ASKS:
                     raise Unreadable
-                wanted = min(size, head + _TEXT) if kind in _READ else head
-                if not size or len(data) < at + wanted:
+                needed = min(size, header_size + _TEXT) if kind in _READ else header_size
+                if not size or len(data) < offset + needed:
                     break
-                message = Message(kind, data[at + head : at + wanted])
+                message = Message(kind, data[offset + header_size : offset + needed])
                 self._starts = self._starts and not is_start(message)
                 self.left = size
-            taken = min(self.left, len(data) - at)
-            self.left -= taken
-            at += taken
-            yield Piece(data[begin:at], message)
-        self.part = data[at:]
+            consumed = min(self.left, len(data) - offset)
+            self.left -= consumed
+            offset += consumed
+            yield Piece(data[start:offset], message)
+        self.part = data[offset:]
 
 
 class SaidPiece(NamedTuple):
-    """Bytes from a server."""
+    """Consecutive bytes from the server."""
 
     data: bytes
     is_error: bool
-    """They are one whole error; else none is in them."""
+    """Whether the bytes are exactly one ErrorResponse. Other fragments contain none, unless it is oversized."""
 
 
 class SaidReader:
-    """Cuts what a server sends into pieces of messages. Only errors are waited for."""
+    """Splits a server's byte stream into complete errors and everything else, which is not buffered."""
 
     __slots__ = ("_left", "part")
 
     def __init__(self) -> None:
         self._left = 0
         self.part = b""
-        """What has come of the beginning of a message, or of an error."""
+        """An incomplete message header or ErrorResponse."""
 
     @property
     def rests(self) -> bool:
-        """Whether the next byte begins a message."""
+        """Whether the next byte starts a message."""
         return not (self._left or self.part)
 
     def feed(self, data: bytes) -> Iterator[SaidPiece]:
-        """Raises Unreadable."""
+        """Yield the fragments of `data`, or raise `ProtocolError` if it is malformed."""
         data = self.part + data
         self.part = b""
-        begin = at = 0
-        while at < len(data):
+        start = offset = 0
+        while offset < len(data):
             is_error = False
             if not self._left:
-                if data[at] not in _SAYS:
+                if data[offset] not in _SAYS:
                     raise Unreadable
-                size = 1 + _length(data, at + 1) if len(data) >= at + 5 else 0
-                is_error = data[at] == 0x45 and size <= _ERROR  # E
-                if not size or (is_error and len(data) < at + size):
+                size = 1 + _length(data, offset + 1) if len(data) >= offset + _HEADER_BYTES else 0
+                is_error = data[offset] == _ERROR_RESPONSE_TYPE and size <= _ERROR
+                if not size or (is_error and len(data) < offset + size):
                     break
                 self._left = size
-            if is_error and at > begin:
-                yield SaidPiece(data[begin:at], False)
-                begin = at
-            taken = min(self._left, len(data) - at)
-            self._left -= taken
-            at += taken
+            if is_error and offset > start:
+                yield SaidPiece(data[start:offset], False)
+                start = offset
+            consumed = min(self._left, len(data) - offset)
+            self._left -= consumed
+            offset += consumed
             if is_error:
-                yield SaidPiece(data[begin:at], True)
-                begin = at
-        if at > begin:
-            yield SaidPiece(data[begin:at], False)
-        self.part = data[at:]
+                yield SaidPiece(data[start:offset], True)
+                start = offset
+        if offset > start:
+            yield SaidPiece(data[start:offset], False)
+        self.part = data[offset:]
 
 
-def _length(data: bytes, at: int) -> int:
-    found = int.from_bytes(data[at : at + 4], "big")
-    if not 4 <= found <= _LONGEST:
+def _length(data: bytes, offset: int) -> int:
+    length = int.from_bytes(data[offset : offset + _LENGTH_BYTES], "big")
+    if not _LENGTH_BYTES <= length <= _LONGEST:
         raise Unreadable
-    return found
+    return length
 
 
 def is_start(message: Message) -> bool:
-    """Whether a client begins a session with this; before, it may ask for encryption."""
+    """Return whether this is a StartupMessage, as opposed to a request for encryption that may precede it."""
     return message.kind == b"" and message.text[:2] == b"\0\3"
 
 
-def error(severity: str, code: str, words: str) -> bytes:
-    """A whole ErrorResponse."""
-    body = f"S{severity}\0V{severity}\0C{code}\0M{words}\0\0".encode()
-    return b"E" + (4 + len(body)).to_bytes(4, "big") + body
+def error(severity: str, code: str, message: str) -> bytes:
+    """Return an ErrorResponse with the SQLSTATE `code`."""
+    return _encode_message(b"E", f"S{severity}\0V{severity}\0C{code}\0M{message}\0\0".encode())
 
 
 def status(name: bytes, value: bytes) -> bytes:
-    """A whole ParameterStatus."""
-    return b"S" + (6 + len(name) + len(value)).to_bytes(4, "big") + name + b"\0" + value + b"\0"
+    """Return a ParameterStatus message."""
+    return _encode_message(b"S", name + b"\0" + value + b"\0")
 
 
-def parse(rest: bytes, text: bytes) -> bytes:
-    """A whole Parse of the unnamed statement with this text; `rest` is what follows the text."""
-    return b"P" + (6 + len(text) + len(rest)).to_bytes(4, "big") + b"\0" + text + b"\0" + rest
+def parse(parameter_types: bytes, sql: bytes) -> bytes:
+    """Return a Parse message for the unnamed statement. `parameter_types` must already be encoded."""
+    return _encode_message(b"P", b"\0" + sql + b"\0" + parameter_types)
 
 
 def is_whole(message: Message) -> bool:
-    """Whether nothing is missing of its text."""
+    """Return whether the message is short enough that the reader has kept its entire body."""
     return len(message.text) < _TEXT
 
 
-def query(text: bytes) -> bytes:
-    """A whole Query with this statement."""
-    return b"Q" + (5 + len(text)).to_bytes(4, "big") + text + b"\0"
+def query(sql: bytes) -> bytes:
+    """Return a Query message."""
+    return _encode_message(b"Q", sql + b"\0")
 
 
 def bind(portal: bytes, statement: bytes) -> bytes:
-    """A whole Bind of a prepared statement, without parameters."""
-    body = portal + b"\0" + statement + b"\0" + bytes(6)
-    return b"B" + (4 + len(body)).to_bytes(4, "big") + body
+    """Return a Bind message for a prepared statement without parameters."""
+    zero_counts = bytes(6)  # No parameter formats, no parameters and no result formats
+    return _encode_message(b"B", portal + b"\0" + statement + b"\0" + zero_counts)
+
+
+def _encode_message(kind: bytes, body: bytes) -> bytes:
+    return kind + (_LENGTH_BYTES + len(body)).to_bytes(_LENGTH_BYTES, "big") + body

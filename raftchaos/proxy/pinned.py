@@ -1,4 +1,7 @@
-"""Which clients refuse the certificate of a proxy, as those do that pin the service's own. Pure."""
+"""Detection of clients that reject the proxy's certificate, typically because they pin the server's.
+
+The connections of such a client are passed through without decryption for `limits.PROXY_PINNED` seconds.
+"""
 
 from __future__ import annotations
 
@@ -7,44 +10,53 @@ from typing import Final, TypeVar
 from raftchaos import limits
 
 Caller = tuple[str, int]
-"""As much as a proxy knows of a program before it shows its certificate: its address, and `Hello.shape`."""
+"""A client's IP address and `ClientHello.fingerprint`, which is all that is known before the certificate is sent."""
 
 _FORGIVEN: Final = 2
-"""Refusals in a row that change nothing for a caller that has trusted: they may be those of another program with the
-same TLS library."""
+"""The number of consecutive rejections that are ignored for a client that has accepted the certificate before.
+
+They may come from another program that uses the same TLS library.
+"""
 
 T = TypeVar("T")
 
 
 class Pinned:
-    """Remembers the last `limits.PROXY_CALLERS` callers of each kind. Times are seconds of any clock."""
+    """Remembers which clients accepted the certificate and which rejected it, up to `limits.PROXY_CALLERS` of each.
+
+    Times are seconds on any one clock.
+    """
 
     def __init__(self) -> None:
         self._forgiven: dict[Caller, int] = {}
         self._until: dict[Caller, float] = {}
 
-    def trusted(self, caller: Caller) -> None:
-        """It has accepted the certificate."""
-        _keep(self._forgiven, caller, _FORGIVEN)
+    def trusted(self, client: Caller) -> None:
+        """Record that the client accepted the certificate."""
+        _keep(self._forgiven, client, _FORGIVEN)
 
-    def refused(self, caller: Caller, now: float) -> bool:
-        """It has refused the certificate. Returns whether its connections pass from now on."""
-        if left := self._forgiven.get(caller):
-            self._forgiven[caller] = left - 1
+    def refused(self, client: Caller, now: float) -> bool:
+        """Record that the client rejected the certificate, and return whether it is passed through from now on."""
+        if tolerance := self._forgiven.get(client):
+            self._forgiven[client] = tolerance - 1
         else:
-            _keep(self._until, caller, now + limits.PROXY_PINNED)
-        return not left
+            _keep(self._until, client, now + limits.PROXY_PINNED)
+        return not tolerance
 
-    def passes(self, caller: Caller, now: float, faulty: bool) -> bool:
-        """Whether its connection is passed on unread. It is not tried again while the proxy is `faulty`: the call that
-        fails would be taken for the work of the fault."""
-        if not faulty and now >= self._until.get(caller, now):
-            self._until.pop(caller, None)
-        return caller in self._until
+    def passes(self, client: Caller, now: float, fault_active: bool) -> bool:
+        """Return whether the client's connection should be relayed without decryption.
+
+        An expired entry is kept while a fault is active. Otherwise the client would reject the certificate again, and
+        that failure would be attributed to the fault.
+        """
+        if not fault_active and now >= self._until.get(client, now):
+            self._until.pop(client, None)
+        return client in self._until
 
 
-def _keep(known: dict[Caller, T], caller: Caller, value: T) -> None:
-    known.pop(caller, None)
-    known[caller] = value
-    if len(known) > limits.PROXY_CALLERS:
-        del known[next(iter(known))]
+def _keep(entries: dict[Caller, T], client: Caller, value: T) -> None:
+    """Store a value as the newest entry, and evict the oldest one if there are too many."""
+    entries.pop(client, None)
+    entries[client] = value
+    if len(entries) > limits.PROXY_CALLERS:
+        del entries[next(iter(entries))]

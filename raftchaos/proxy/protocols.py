@@ -1,6 +1,7 @@
-"""Recognises the protocol of a connection that does not speak HTTP/1.1, by its first bytes.
+"""Protocol detection: identify a connection that does not speak HTTP/1.1 by its first bytes.
 
-Each protocol that faults understand is a layer (`Followed`), which takes over the connection at that moment.
+If the protocol has a `ProtocolFilter`, that filter parses the connection from then on. Any other connection is relayed
+as opaque bytes.
 """
 
 from __future__ import annotations
@@ -23,14 +24,16 @@ from raftchaos.proxy.stats import Stats
 TLS: Final = "skipped_tls"
 UNKNOWN: Final = "skipped_not_http"
 
-_TLS = b"\x16\x03"  # a handshake record of any version
+_TLS = b"\x16\x03"  # The start of a handshake record in any TLS version.
 _HTTP2 = b"PRI * HTTP/2"
-_REDIS = re.compile(rb"\*\d{0,7}(\r\n\$|\r?\n?\Z)")  # a command begins with how many words it has
+_REDIS = re.compile(rb"\*\d{0,7}(\r\n\$|\r?\n?\Z)")
+"""The start of a RESP array of bulk strings, which is how clients send commands."""
 _POSTGRESQL = re.compile(rb"\x00\x00[\x00-\x27].(\x00\x03\x00[\x00-\x02]|\x04\xd2\x16[\x2f\x30])", re.DOTALL)
-"""A session begins with its length and version, or asks for encryption before."""
+"""A StartupMessage of protocol 3.0 to 3.2, an SSLRequest or a GSSENCRequest."""
 _KAFKA = re.compile(rb"\0...\0(\x12\0[\0-\x0f]|[\0-\x5f]\0[\0-\x1f]\0...\0[^\0][ -~])", re.DOTALL)
-"""Its length, and a question for versions, as nearly all clients begin; or another head with the client's name."""
-_MYSQL = re.compile(rb"..\x00\x00\x0a[\x20-\x7e]{3,60}\x00", re.DOTALL)  # the server greets, with its version
+"""An ApiVersions request, which nearly all clients send first, or another request header with a client ID."""
+_MYSQL = re.compile(rb"..\x00\x00\x0a[\x20-\x7e]{3,60}\x00", re.DOTALL)
+"""The server's initial handshake packet: protocol version 10, followed by the server's version string."""
 
 _SPOKEN: Final[tuple[tuple[str, int, re.Pattern[bytes], Callable[[Pipes], Followed]], ...]] = (
     ("skipped_redis", UPSTREAM, _REDIS, Redis),
@@ -38,23 +41,35 @@ _SPOKEN: Final[tuple[tuple[str, int, re.Pattern[bytes], Callable[[Pipes], Follow
     ("skipped_postgresql", UPSTREAM, _POSTGRESQL, PostgreSql),
     ("skipped_mysql", DOWNSTREAM, _MYSQL, MySql),
 )
-"""Databases and brokers: the name of the count, which direction begins and with what, and the layer."""
+"""For each database or broker: its counter, the direction of its first message, that message, and its filter."""
 
 
-def recognise(direction: int, data: bytes, held: bytes, pipes: Pipes, stats: Stats) -> tuple[str, Followed | None]:
-    """The name of the count that says what a new connection speaks, and the layer for it; None: plain bytes.
+def recognise(
+    direction: int, data: bytes, client_prefix: bytes, pipes: Pipes, stats: Stats
+) -> tuple[str, Followed | None]:
+    """Identify the protocol of a new connection, and create its filter.
 
-    `data` is the first that is not HTTP/1.1, `held` what the client has sent before it.
+    Args:
+        data: The first bytes that are not HTTP/1.1.
+        client_prefix: The bytes that the client sent before `data`.
+
+    Returns:
+        The name of the counter under which HTTP faults report the connection, and the protocol's filter. The filter is
+        None if the connection is opaque.
     """
     if direction == UPSTREAM and data.startswith(_TLS):
         stats.tls += 1
         return TLS, None
-    # the SETTINGS of a service may arrive before the client's preface
-    if data.startswith(_HTTP2) if direction == UPSTREAM else speaks_http2(data) and PREFACE.startswith(held):
+    if direction == UPSTREAM:
+        is_http2 = data.startswith(_HTTP2)
+    else:
+        # The server's SETTINGS frame may arrive before the client's preface is complete.
+        is_http2 = speaks_http2(data) and PREFACE.startswith(client_prefix)
+    if is_http2:
         stats.counts.upgrade("http2")
         return "skipped_http2", Http2(pipes, stats)
-    if direction == UPSTREAM or not held:
-        for kind, begins, greeting, layer in _SPOKEN:
-            if begins == direction and greeting.match(data):
-                return kind, layer(pipes)
+    if direction == UPSTREAM or not client_prefix:
+        for counter, first_direction, signature, make_filter in _SPOKEN:
+            if first_direction == direction and signature.match(data):
+                return counter, make_filter(pipes)
     return UNKNOWN, None

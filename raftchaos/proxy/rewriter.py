@@ -1,4 +1,8 @@
-"""The base of what exchanges the addresses that the servers of a cluster announce for those of their proxies. Pure."""
+"""The base class for rewriting the addresses that the servers of a cluster announce.
+
+Clients would bypass the proxy if they connected to the announced addresses, so each one is replaced by the address of
+that server's proxy. Rewriters do no I/O.
+"""
 
 from __future__ import annotations
 
@@ -6,31 +10,31 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 
 Place = tuple[str, int]
-"""Host and port."""
+"""A host and a port."""
 Move = Callable[[Place], Place]
-"""The address that a client gets for that of a server; an empty host is that of the server that answers."""
+"""Maps a server's address to the one that clients should use. An empty host means the responding server."""
 
 
 class Rewriter(ABC):
-    """One connection to a server. It is told what the server really gets, and what that says."""
+    """Rewrites the responses on one server connection. It sees exactly the bytes that the server exchanges."""
 
-    def __init__(self, move: Move, complain: Callable[[str], None]) -> None:
-        """`complain` gets a sentence for whatever cannot be rewritten."""
-        self.move = move
-        self.complain = complain
+    def __init__(self, map_address: Move, report_problem: Callable[[str], None]) -> None:
+        """Create a rewriter that calls `report_problem` with a message whenever it cannot rewrite something."""
+        self.move = map_address
+        self.complain = report_problem
         self.held = bytearray()
-        """What the server has said of an answer that may have addresses, until it is complete."""
+        """The incomplete start of a response that may contain addresses."""
 
     @abstractmethod
     def asked(self, data: bytes) -> None:
-        """The server gets this."""
+        """Observe data that is sent to the server."""
 
     @abstractmethod
     def said(self, data: bytes) -> bytes:
-        """What the client gets now, as the server says this."""
+        """Consume data from the server, and return the bytes to send to the client now."""
 
     def release(self) -> bytes:
-        """What is held; from now on it is not."""
+        """Return the buffered bytes unchanged, and clear the buffer."""
         data = bytes(self.held)
         self.held.clear()
         return data

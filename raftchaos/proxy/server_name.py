@@ -1,78 +1,96 @@
-"""Reads which service a client wants from the first message of its TLS handshake, which nobody encrypts. Pure."""
+"""Parsing of the TLS ClientHello, for its server name (SNI) and a fingerprint of the client.
+
+The ClientHello is the first message of a handshake and is not encrypted (RFC 8446, 4.1.2, and RFC 6066, 3).
+"""
 
 from __future__ import annotations
 
 from typing import Final, NamedTuple
 
 _MOST: Final = 16 * 1024
-"""Bytes in which a greeting has to end. Those of browsers have two thousand."""
+"""The amount of data after which the parser gives up. A browser's ClientHello has about 2,000 bytes."""
 _HANDSHAKE: Final = 22
-_BEGINS: Final = bytes([_HANDSHAKE, 3])  # a record of any version (RFC 8446, 5.1)
+_BEGINS: Final = bytes([_HANDSHAKE, 3])
+"""The start of a handshake record in any TLS version (RFC 8446, 5.1)."""
+_RECORD_HEADER_BYTES: Final = 5
+_HANDSHAKE_HEADER_BYTES: Final = 4
+_EXTENSION_HEADER_BYTES: Final = 4
+_VERSION_AND_RANDOM_BYTES: Final = 34
 
 _POSTGRESQL: Final = bytes.fromhex("0000000804d2162f")
-"""Its clients ask whether the service speaks TLS, before they greet it."""
+"""The message that PostgreSQL clients send before their ClientHello."""
 
 
-# extensions
 _NAME = 0
 _PROTOCOLS = 16
 _VARYING: Final = frozenset({21, 35, 41, 42, *range(0x0A0A, 0x10000, 0x1010)})
-"""Extensions that one program sends only at times: padding, those that resume a session, and the random numbers of
-RFC 8701, which also stand among its ciphers."""
+"""The IDs that vary between the connections of one program, and are left out of its fingerprint.
+
+These are the extensions for padding and session resumption, and the GREASE values (RFC 8701), which also appear among
+the cipher suites.
+"""
 
 
 class Hello(NamedTuple):
-    """What the greeting of a client tells."""
+    """The information that the proxy takes from a ClientHello."""
 
     host: str = ""
-    """The name that it gives (SNI), in lower case; "" if it gives none or speaks no TLS."""
+    """The server name in lowercase. It is empty if the client sends none or does not use TLS."""
     shape: int = 0
-    """A hash of the ciphers, extensions and protocols that it offers: the same for all connections of a program, and
-    different for most TLS libraries and their settings."""
+    """A hash of the offered cipher suites, extensions and ALPN protocols.
+
+    It is the same for all connections of a program, and differs between most TLS libraries and configurations.
+    """
 
 
-def server_name(said: bytes) -> str | None:
-    """`Hello.host`; see `hello_in`."""
-    return None if (hello := hello_in(said)) is None else hello.host
+def server_name(data: bytes) -> str | None:
+    """Return the server name in a client's first bytes, "" if there is none, or None if more data is needed."""
+    return None if (hello := hello_in(data)) is None else hello.host
 
 
-def hello_in(said: bytes) -> Hello | None:
-    """The greeting of a client, by all that it has said so far; None: the next bytes will tell."""
-    said = said.removeprefix(_POSTGRESQL)
+def hello_in(data: bytes) -> Hello | None:
+    """Parse all bytes that a client has sent so far, and return None if more are needed.
+
+    The result is an empty `ClientHello` if the data is not TLS, is malformed or is too long.
+    """
+    data = data.removeprefix(_POSTGRESQL)
     message = bytearray()
-    at = 0
-    while at < len(said) and _BEGINS.startswith(said[at : at + 2]):  # a message may be spread over records
-        end = at + 5 + _number(said, at + 3)
-        message += said[at + 5 : end]
-        at = end
-    length = 4 + int.from_bytes(message[1:4])
-    if len(message) >= max(length, 5):
+    offset = 0
+    # A handshake message may span several records.
+    while offset < len(data) and _BEGINS.startswith(data[offset : offset + 2]):
+        end = offset + _RECORD_HEADER_BYTES + _number(data, offset + 3)
+        message += data[offset + _RECORD_HEADER_BYTES : end]
+        offset = end
+    length = _HANDSHAKE_HEADER_BYTES + int.from_bytes(message[1:_HANDSHAKE_HEADER_BYTES])
+    if len(message) >= max(length, _HANDSHAKE_HEADER_BYTES + 1):
         try:
-            return _read(bytes(message[4:length]))
+            return _read(bytes(message[_HANDSHAKE_HEADER_BYTES:length]))
         except IndexError:
             return Hello()
-    return None if at >= len(said) and len(said) < _MOST else Hello()
+    return None if offset >= len(data) and len(data) < _MOST else Hello()
 
 
-def _read(hello: bytes) -> Hello:
-    """See RFC 8446, 4.1.2, and RFC 6066, 3. Raises IndexError if it ends early."""
-    at = 34  # behind its version and its random bytes
-    at += 1 + hello[at]  # a session to resume
-    first = at + 2
-    at = at + 2 + _number(hello, at)
-    ciphers = hello[first:at]
-    at += 1 + hello[at]  # compressions
-    at += 2  # how long its extensions are
+def _read(body: bytes) -> Hello:
+    """Parse the body of a ClientHello, or raise IndexError if it is truncated."""
+    offset = _VERSION_AND_RANDOM_BYTES
+    offset += 1 + body[offset]  # Skip legacy_session_id.
+    ciphers_start = offset + 2
+    offset = ciphers_start + _number(body, offset)
+    ciphers = body[ciphers_start:offset]
+    offset += 1 + body[offset]  # Skip legacy_compression_methods.
+    offset += 2  # Skip the total length of the extensions.
     extensions: dict[int, bytes] = {}
-    while at < len(hello):
-        end = at + 4 + _number(hello, at + 2)
-        extensions.setdefault(_number(hello, at), hello[at + 4 : end])
-        at = end
-    names = extensions.get(_NAME, b"")  # the length of a list, and type and length of its only entry come first
-    offered = frozenset(_number(ciphers, at) for at in range(0, len(ciphers), 2)) - _VARYING
-    shape = offered, frozenset(extensions) - _VARYING, extensions.get(_PROTOCOLS)
-    return Hello(names[5 : 5 + _number(names, 3)].decode("latin-1").lower(), hash(shape))
+    while offset < len(body):
+        end = offset + _EXTENSION_HEADER_BYTES + _number(body, offset + 2)
+        extensions.setdefault(_number(body, offset), body[offset + _EXTENSION_HEADER_BYTES : end])
+        offset = end
+    # The name follows the length of the list (2 bytes), and the type (1) and length (2) of its only entry.
+    name_list = extensions.get(_NAME, b"")
+    host = name_list[5 : 5 + _number(name_list, 3)].decode("latin-1").lower()
+    cipher_ids = frozenset(_number(ciphers, index) for index in range(0, len(ciphers), 2)) - _VARYING
+    extension_ids = frozenset(extensions) - _VARYING
+    return Hello(host, hash((cipher_ids, extension_ids, extensions.get(_PROTOCOLS))))
 
 
-def _number(data: bytes, at: int) -> int:
-    return int.from_bytes(data[at : at + 2])
+def _number(data: bytes, offset: int) -> int:
+    return int.from_bytes(data[offset : offset + 2])

@@ -1,6 +1,7 @@
-"""What connections to databases have in common: a client asks, and a fault may refuse that in the server's words.
+"""The base filter for request-response protocols: Redis, PostgreSQL, MySQL and Kafka.
 
-Where requests begin is followed from the first byte on, so that a fault may begin on a connection that is hours old.
+A fault can reject a request with an error in the server's own format. The filter tracks request boundaries from the
+first byte, even without a fault, so that a fault can start on a connection that has been open for hours.
 """
 
 from __future__ import annotations
@@ -17,34 +18,38 @@ from raftchaos.proxy.toxic import Toxic
 
 
 class Unreadable(Exception):
-    """These bytes are of another protocol, or of a part of it in which requests cannot be told apart."""
+    """The bytes belong to another protocol, or to a mode of this one in which requests cannot be delimited."""
 
-    def __init__(self, count: str = "unread_other") -> None:
-        """`count` is the name under which faults count the connection, see `model.described`."""
-        self.count = count
+    def __init__(self, counter: str = "unread_other") -> None:
+        """Record the name of the counter under which faults report the connection (see `raftchaos.model.described`)."""
+        self.count = counter
 
 
 class Piece(NamedTuple):
-    """Bytes from a client that belong to one request."""
+    """Consecutive bytes from a client that belong to a single request."""
 
     data: bytes
     request: Any = None
-    """What is known of it; set for the first piece of each."""
+    """The parsed request on the first fragment of each request, and None on all others."""
 
 
 class Requests(Protocol):
-    """Cuts what a client sends into pieces of requests."""
+    """An incremental parser that splits a client's byte stream into request fragments."""
 
     part: bytes
-    """What has come of the beginning of a request, or of something in it."""
+    """The bytes of an incomplete header or element, which cannot be parsed yet."""
 
     def feed(self, data: bytes) -> Iterator[Piece]:
-        """Raises Unreadable."""
+        """Yield the fragments that `data` completes.
+
+        Raises:
+            ProtocolError: The stream cannot be parsed.
+        """
         ...
 
 
 class Spoken(Followed, ABC):
-    """Both directions of one connection."""
+    """A protocol filter that lets toxics reject or replace requests. Subclasses supply the protocol."""
 
     __slots__ = (
         "_released",
@@ -61,45 +66,61 @@ class Spoken(Followed, ABC):
     )
 
     protocol: ClassVar[str]
-    """As toxics name it."""
+    """The protocol's name, as it appears in `Toxic.protocol`."""
 
     def __init__(self, pipes: Pipes, requests: Requests) -> None:
         self.pipes = pipes
         self.timed = pipes.timed = Timed()
-        """Is told of each request and each answer."""
+        """Measures the time from each request to its response."""
         self._requests = requests
-        self._released = 0  # how much of the reader's part has been relayed already
-        self._seen = 0  # bytes of the present data that have found their way
-        self._swallows = False  # the present request goes nowhere
+        self._released = 0  # The length of the prefix of the parser's buffer that was already relayed.
+        self._seen = 0  # The number of bytes of the current read that have been handled.
+        self._swallows = False  # Whether the current request is withheld from the server.
         self.toxics: list[Toxic] = []
-        """Those that refuse requests."""
+        """The active toxics that act on this protocol."""
         self.broken = self.lost = False
         self.unread = "unread_other"
-        """Why it is broken; see `Unreadable`."""
+        """The counter that explains why parsing failed. See `ProtocolError`."""
         self.ending: Ending | None = None
 
-    # ---- what differs
+    # ---- Protocol-specific hooks
 
     @abstractmethod
     def overhear(self, direction: int, data: bytes) -> None:
-        """Data that is relayed as it is. Raises Unreadable."""
+        """Update the protocol state from data that is relayed unchanged.
+
+        Raises:
+            ProtocolError: The data cannot be parsed.
+        """
 
     @abstractmethod
     def take(self, request: Any) -> None:
-        """The server gets this request. Raises Unreadable."""
+        """Record that the server receives this request.
+
+        Raises:
+            ProtocolError: The connection cannot be parsed after this request.
+        """
 
     @abstractmethod
     def exchange(self, request: Any, now: float, out: list[Command]) -> bytes | None:
-        """What the server gets in place of a request that a fault refuses, b"" for nothing; None if it is not."""
+        """Apply the toxics to a request.
+
+        Returns:
+            The bytes that the server receives instead, which may be empty, or None to forward the request unchanged.
+        """
 
     @abstractmethod
     def say(self, data: bytes, now: float, out: list[Command]) -> None:
-        """The server says this while faults act, or something follows from one. Raises Unreadable."""
+        """Parse and forward data from the server while a toxic is active or its effects are still pending.
+
+        Raises:
+            ProtocolError: The data cannot be parsed.
+        """
 
     def settled(self, now: float, out: list[Command]) -> None:
-        """All that a client has sent so far was looked at."""
+        """Do any work that has to wait until a whole read from the client has been processed."""
 
-    # ---- toxics
+    # ---- Toxics
 
     def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
         self.toxics = [toxic for toxic in toxics if toxic.protocol == self.protocol]
@@ -107,18 +128,18 @@ class Spoken(Followed, ABC):
             self.release(UPSTREAM, now, out)
 
     def refused(self, request: Any) -> bytes | None:
-        """The error that a fault gives for this; None if none does."""
+        """Return the error with which the first matching toxic rejects the request, or None."""
         return next((error for toxic in self.toxics if (error := toxic.refuse(request)) is not None), None)
 
     def amended(self, request: Any) -> Any:
-        """See `Toxic.amend`."""
-        return next((found for toxic in self.toxics if (found := toxic.amend(request)) is not None), None)
+        """Return the server state that a toxic wants reported in response to the request, or None for the real one."""
+        return next((state for toxic in self.toxics if (state := toxic.amend(request)) is not None), None)
 
     @property
     def unfinished(self) -> bool:
         return self._swallows
 
-    # ---- data
+    # ---- Data
 
     def follow(self, direction: int, data: bytes, now: float) -> None:
         self.timed.now = now
@@ -140,61 +161,74 @@ class Spoken(Followed, ABC):
             self.unread = error.count
 
     def follow_requests(self, data: bytes) -> None:
-        """Let the server take them. Raises Unreadable."""
-        for piece in self._requests.feed(data):
-            if piece.request is not None:
-                self.take(piece.request)
+        """Parse client data that is relayed unchanged, and record its requests.
+
+        Raises:
+            ProtocolError: The data cannot be parsed.
+        """
+        for fragment in self._requests.feed(data):
+            if fragment.request is not None:
+                self.take(fragment.request)
         self._released = len(self._requests.part)
 
     def data(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
         self.timed.now = now
         if direction == UPSTREAM and self.pipes.turns is not None:
             self.pipes.turns.asks(data, now)
-        if not (self.toxics or self.unfinished):  # other faults act on the bytes
+        if not (self.toxics or self.unfinished):  # Any active toxics act only on bytes.
             self._overhear(direction, data)
             self.pipes.emit(direction, None, data, now, out)
             return
-        held = self.held_back(direction)
+        unsent = self.held_back(direction)
         self._seen = 0
         try:
-            (self._ask if direction == UPSTREAM else self.say)(data, now, out)
+            if direction == UPSTREAM:
+                self._ask(data, now, out)
+            else:
+                self.say(data, now, out)
         except Unreadable as error:
             self.unread = error.count
-            self.broken, self.lost = True, self.unfinished  # what follows from a fault would go wrong
-            self.pipes.emit(direction, None, (held + data)[self._seen :], now, out)
+            self.broken = True
+            # The pending effects of a fault cannot be completed on an opaque stream.
+            self.lost = self.unfinished
+            self.pipes.emit(direction, None, (unsent + data)[self._seen :], now, out)
 
     def held_back(self, direction: int) -> bytes:
-        """What has come and was not sent on, as more is needed to understand it."""
+        """Return the bytes that were received but not forwarded, because they cannot be parsed yet."""
         return self._requests.part[self._released :] if direction == UPSTREAM else b""
 
     def pass_on(
         self, direction: int, data: bytes, now: float, out: list[Command], *, length: int | None = None
     ) -> None:
-        """Send this for a piece of the present data; `length`: of that piece, if it is another one."""
+        """Send `data` for the next fragment of the current read.
+
+        Args:
+            length: The original length of the fragment, if `data` replaces it.
+        """
         self._seen += len(data) if length is None else length
         self.pipes.emit(direction, None, data, now, out)
 
     def _ask(self, data: bytes, now: float, out: list[Command]) -> None:
-        for piece in self._requests.feed(data):
-            known = min(self._released, len(piece.data))
-            self._released -= known
-            if piece.request is not None:
-                # of one that began before the fault the server has seen a part
-                other = None if known else self.exchange(piece.request, now, out)
-                self._swallows = other is not None
-                if other is None:
-                    self.take(piece.request)
+        for fragment in self._requests.feed(data):
+            already_sent = min(self._released, len(fragment.data))
+            self._released -= already_sent
+            if fragment.request is not None:
+                # A request cannot be intercepted once the server has received part of it.
+                replacement = None if already_sent else self.exchange(fragment.request, now, out)
+                self._swallows = replacement is not None
+                if replacement is None:
+                    self.take(fragment.request)
                 else:
-                    self.pipes.emit(UPSTREAM, None, other, now, out)
-            rest = piece.data[known:]
-            self.pass_on(UPSTREAM, b"" if self._swallows else rest, now, out, length=len(rest))
+                    self.pipes.emit(UPSTREAM, None, replacement, now, out)
+            remainder = fragment.data[already_sent:]
+            self.pass_on(UPSTREAM, b"" if self._swallows else remainder, now, out, length=len(remainder))
         self.settled(now, out)
         if not self.toxics:
             self.release(UPSTREAM, now, out)
 
     def release(self, direction: int, now: float, out: list[Command]) -> None:
         if direction == UPSTREAM and not self._swallows:
-            part = self._requests.part
-            known = self._released
-            self._released = len(part)
-            self.pipes.emit(UPSTREAM, None, part[known:], now, out)
+            buffer = self._requests.part
+            already_sent = self._released
+            self._released = len(buffer)
+            self.pipes.emit(UPSTREAM, None, buffer[already_sent:], now, out)

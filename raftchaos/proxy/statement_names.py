@@ -1,6 +1,7 @@
-"""Names statements of SQL by what they do and to which table, such as `update orders`. Pure.
+"""Short names for SQL statements, made of the verb and the table, such as `update orders`.
 
-Nothing behind the beginning of the first literal is read, so no value can be in a name, however a server quotes them.
+Everything from the first literal onward is ignored. A name therefore never contains a value, regardless of the server's
+quoting rules.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ _OF_TABLES: Final = {
     b"merge": b"into",
     **dict.fromkeys((b"update", b"copy", b"call", b"truncate", b"lock"), b""),
 }
-"""With the word that comes before the table."""
+"""The verbs that act on a table, each with the keyword that precedes the table's name, if any."""
 _VERBS: Final = frozenset(
     b"abort alter analyze begin checkpoint close commit create deallocate declare describe discard do drop end execute"
     b" explain fetch flush grant kill listen load move notify prepare refresh reindex release reset revoke rollback"
@@ -30,15 +31,20 @@ _UNREAD: Final = {
     False: re.compile(rb"/\*.*?(?:\*/|\Z)|--[^\n]*|(?:'|\$(?!\d)).*", re.DOTALL),
     True: re.compile(rb"/\*.*?(?:\*/|\Z)|(?:--|#)[^\n]*|['\"].*", re.DOTALL),
 }
-"""Comments, and all from the first literal on; by whether double quotes make literals."""
+"""Comments, and everything from the first literal onward. The key says whether double quotes delimit literals."""
 _TOKEN: Final = re.compile(rb"[\w.\"`\x80-\xff]+|[();]")
 _TABLE: Final = re.compile(rb"[a-z_][\w.]{0,62}")
-_NUMBER: Final = re.compile(rb"\d{3,}")  # of a partition or a tenant
+_NUMBER: Final = re.compile(rb"\d{3,}")  # Usually identifies a partition or a tenant.
 
 
 def name_of(statement: bytes, *, mysql: bool = False) -> str:
-    """The name of a statement, or of its beginning; REST if it is of no known kind. `mysql`: in that dialect."""
-    name = _name(statement.partition(b"=")[0], mysql)  # the same for all values that are compared
+    """Return the name of a statement, which may be truncated, or `REST` if its verb is unknown.
+
+    Args:
+        mysql: Whether to use MySQL's syntax for comments and literals.
+    """
+    # Statements that differ only in the values they compare share this prefix, and thus one cache entry.
+    name = _name(statement.partition(b"=")[0], mysql)
     return name if " " in name else _name(statement, mysql)
 
 
@@ -46,10 +52,11 @@ def name_of(statement: bytes, *, mysql: bool = False) -> str:
 def _name(statement: bytes, mysql: bool) -> str:
     verb = b""
     depth = 0
-    before = b""
-    for place, found in enumerate(_TOKEN.finditer(_UNREAD[mysql].sub(b" ", statement))):
-        word = found[0].lower()
-        if verb and not depth and not before and word not in _MODIFIERS:  # the table is due
+    awaited_keyword = b""
+    for index, token in enumerate(_TOKEN.finditer(_UNREAD[mysql].sub(b" ", statement))):
+        word = token[0].lower()
+        if verb and not depth and not awaited_keyword and word not in _MODIFIERS:
+            # This word is in the position of the table's name.
             table = word.translate(None, b'"`')
             return (verb + b" " + _NUMBER.sub(b"N", table) if _TABLE.fullmatch(table) else verb).decode()
         if word in (b"(", b")"):
@@ -59,10 +66,10 @@ def _name(statement: bytes, mysql: bool) -> str:
         elif depth:
             continue
         elif verb:
-            before = b"" if word == before else before
+            awaited_keyword = b"" if word == awaited_keyword else awaited_keyword
         elif word in _OF_TABLES:
             verb = word
-            before = _OF_TABLES[word]
-        elif not place and word != b"with":
+            awaited_keyword = _OF_TABLES[word]
+        elif not index and word != b"with":
             return word.decode() if word in _VERBS else REST
     return verb.decode() or REST
