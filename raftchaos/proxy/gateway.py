@@ -148,7 +148,8 @@ class Gateway(asyncio.Protocol):
                 output += self._take(frame)
                 if len(output) + self._transport.get_write_buffer_size() > _HELD:
                     raise NotHttp2("the service makes much of little")
-        except (ValueError, KeyError, struct.error, h11.ProtocolError):  # Http2ParseError is a ValueError.
+        # Http2ParseError is a ValueError.
+        except (ValueError, KeyError, struct.error, h11.ProtocolError):
             failed = True
         if output:
             self._side.data_received(bytes(output))

@@ -301,7 +301,8 @@ class ResponseReader:
         if self.part or not self.queue or self.broken or self.switched:
             return False
         oldest = self.queue[0]
-        if oldest.head.method in ("HEAD", "CONNECT"):  # Content-Length does not frame these responses.
+        # Content-Length does not frame these responses.
+        if oldest.head.method in ("HEAD", "CONNECT"):
             return False
         status = whole_response(data)
         if status:

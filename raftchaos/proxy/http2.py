@@ -177,7 +177,8 @@ class FrameReader:
         last = data_frame.left == 0
         if last:
             self._data = None
-        pad_length_size = header_size - _HEAD if header_size else 0  # The Pad Length field is flow-controlled, too.
+        # The Pad Length field is flow-controlled, too.
+        pad_length_size = header_size - _HEAD if header_size else 0
         payload = raw[header_size : header_size + payload_size]
         return Frame(
             DATA, data_frame.flags, data_frame.stream, payload, raw, received + pad_length_size, bool(header_size), last

@@ -67,105 +67,263 @@ ENDPOINTS: Final = (F("brokers", (*_BROKER, _null("rack"))),)
 """The tagged field at the end of Produce and Fetch responses that lists the addresses of new leaders (KIP-951)."""
 ACKS: Final = _null("transaction", 3), F("acks", 2)
 
-# fmt: off
 PRODUCE: Final = Api(
-    "Produce", 0, 9, 13,
-    (*ACKS, F("timeout", 4), _topics(12, F("records", BYTES))),
-    (_topics(12, _ERROR, _unknown("offset", 8), _unknown("time", 8, 2), _unknown("start", 8, 5),
-             F("wrong", (F("index", 4), _null("message")), 8), _null("message", 8)),
-     _throttle(1)),
+    name="Produce",
+    key=0,
+    flexible=9,
+    newest=13,
+    request=(*ACKS, F("timeout", 4), _topics(12, F("records", BYTES))),
+    answer=(
+        _topics(
+            12,
+            _ERROR,
+            _unknown("offset", 8),
+            _unknown("time", 8, 2),
+            _unknown("start", 8, 5),
+            F("wrong", (F("index", 4), _null("message")), 8),
+            _null("message", 8),
+        ),
+        _throttle(1),
+    ),
 )
 FETCH: Final = Api(
-    "Fetch", 1, 12, 18,
-    (F("replica", 4, until=14), F("wait", 4), F("least", 4), F("most", 4, 3), F("isolation", 1, 4),
-     F("session", 4, 7), F("epoch", 4, 7),
-     _topics(12, F("leader_epoch", 4, 9), F("offset", 8), F("last_epoch", 4, 12), F("start", 8, 5), F("most", 4))),
-    (_throttle(1), F("error", 2, 7), F("session", 4, 7),
-     _topics(12, _ERROR, _unknown("end", 8), _unknown("stable", 8, 4), _unknown("start", 8, 5),
-             F("aborted", (F("producer", 8), F("offset", 8)), 4), _unknown("preferred", 4, 11), F("records", BYTES))),
-    (_throttle(1), F("error", 2, 7), F("session", 4, 7), F("count", COUNT)),
+    name="Fetch",
+    key=1,
+    flexible=12,
+    newest=18,
+    request=(
+        F("replica", 4, until=14),
+        F("wait", 4),
+        F("least", 4),
+        F("most", 4, 3),
+        F("isolation", 1, 4),
+        F("session", 4, 7),
+        F("epoch", 4, 7),
+        _topics(12, F("leader_epoch", 4, 9), F("offset", 8), F("last_epoch", 4, 12), F("start", 8, 5), F("most", 4)),
+    ),
+    answer=(
+        _throttle(1),
+        F("error", 2, 7),
+        F("session", 4, 7),
+        _topics(
+            12,
+            _ERROR,
+            _unknown("end", 8),
+            _unknown("stable", 8, 4),
+            _unknown("start", 8, 5),
+            F("aborted", (F("producer", 8), F("offset", 8)), 4),
+            _unknown("preferred", 4, 11),
+            F("records", BYTES),
+        ),
+    ),
+    beginning=(_throttle(1), F("error", 2, 7), F("session", 4, 7), F("count", COUNT)),
 )
 LIST_OFFSETS: Final = Api(
-    "ListOffsets", 2, 6, 11,
-    (F("replica", 4), F("isolation", 1, 2), _topics(99, F("leader_epoch", 4, 4), F("time", 8), F("most", 4, until=0))),
-    (_throttle(2),
-     _topics(99, _ERROR, F("offsets", (F("offset", 8),), until=0), _unknown("time", 8, 1), _unknown("offset", 8, 1),
-             _unknown("leader_epoch", 4, 4))),
+    name="ListOffsets",
+    key=2,
+    flexible=6,
+    newest=11,
+    request=(
+        F("replica", 4),
+        F("isolation", 1, 2),
+        _topics(99, F("leader_epoch", 4, 4), F("time", 8), F("most", 4, until=0)),
+    ),
+    answer=(
+        _throttle(2),
+        _topics(
+            99,
+            _ERROR,
+            F("offsets", (F("offset", 8),), until=0),
+            _unknown("time", 8, 1),
+            _unknown("offset", 8, 1),
+            _unknown("leader_epoch", 4, 4),
+        ),
+    ),
 )
 _BROKERS: Final = _throttle(3), F("brokers", (*_BROKER, _null("rack", 1)))
 METADATA: Final = Api(
-    "Metadata", 3, 9, 13,
-    (),
-    (*_BROKERS, _null("cluster", 2), F("controller", 4, 1),
-     F("topics", (_ERROR, F("name", STRING), F("id", 16, 10), F("internal", 1, 1),
-                  F("partitions", (_ERROR, F("index", 4), F("leader", 4), F("leader_epoch", 4, 7),
-                                   F("replicas", NUMBERS), F("in_sync", NUMBERS), F("offline", NUMBERS, 5))),
-                  F("allowed", 4, 8)))),
-    _BROKERS,
+    name="Metadata",
+    key=3,
+    flexible=9,
+    newest=13,
+    request=(),
+    answer=(
+        *_BROKERS,
+        _null("cluster", 2),
+        F("controller", 4, 1),
+        F(
+            "topics",
+            (
+                _ERROR,
+                F("name", STRING),
+                F("id", 16, 10),
+                F("internal", 1, 1),
+                F(
+                    "partitions",
+                    (
+                        _ERROR,
+                        F("index", 4),
+                        F("leader", 4),
+                        F("leader_epoch", 4, 7),
+                        F("replicas", NUMBERS),
+                        F("in_sync", NUMBERS),
+                        F("offline", NUMBERS, 5),
+                    ),
+                ),
+                F("allowed", 4, 8),
+            ),
+        ),
+    ),
+    beginning=_BROKERS,
 )
 OFFSET_COMMIT: Final = Api(
-    "OffsetCommit", 8, 8, 10,
-    (_GROUP, F("generation", 4, 1), F("member", STRING, 1), _null("instance", 7), F("retention", 8, 2, 4),
-     _topics(9, F("offset", 8), F("leader_epoch", 4, 6), F("time", 8, 1, 1), _null("note"))),
-    (_throttle(3), _topics(9, _ERROR)),
+    name="OffsetCommit",
+    key=8,
+    flexible=8,
+    newest=10,
+    request=(
+        _GROUP,
+        F("generation", 4, 1),
+        F("member", STRING, 1),
+        _null("instance", 7),
+        F("retention", 8, 2, 4),
+        _topics(9, F("offset", 8), F("leader_epoch", 4, 6), F("time", 8, 1, 1), _null("note")),
+    ),
+    answer=(_throttle(3), _topics(9, _ERROR)),
 )
 _COMMITTED: Final = _topics(9, _unknown("offset", 8), _unknown("leader_epoch", 4, 5), F("note", STRING), _ERROR)
 _WANTED: Final = F("topics", (F("name", STRING, until=9), F("id", 16, 10), F("indexes", NUMBERS)))
 OFFSET_FETCH: Final = Api(
-    "OffsetFetch", 9, 6, 10,
-    (F("group", STRING, until=7), _WANTED._replace(until=7),
-     F("groups", (_GROUP, _null("member", 9), F("epoch", 4, 9), _WANTED), 8)),
-    (_throttle(3), _COMMITTED._replace(until=7), F("error", 2, 2, 7), F("groups", (_GROUP, _COMMITTED, _ERROR), 8)),
+    name="OffsetFetch",
+    key=9,
+    flexible=6,
+    newest=10,
+    request=(
+        F("group", STRING, until=7),
+        _WANTED._replace(until=7),
+        F("groups", (_GROUP, _null("member", 9), F("epoch", 4, 9), _WANTED), 8),
+    ),
+    answer=(
+        _throttle(3),
+        _COMMITTED._replace(until=7),
+        F("error", 2, 2, 7),
+        F("groups", (_GROUP, _COMMITTED, _ERROR), 8),
+    ),
 )
 FIND_COORDINATOR: Final = Api(
-    "FindCoordinator", 10, 3, 6,
+    name="FindCoordinator",
+    key=10,
+    flexible=3,
+    newest=6,
     # From version 4, the keys are an array of strings. A group's client sends only one.
-    (F("group", STRING, until=3), F("type", 1, 1), F("count", COUNT, 4), F("group", STRING, 4)),
-    (_throttle(1), F("error", 2, until=3), _null("message", 1, 3),
-     _unknown("node", 4, until=3), F("host", STRING, until=3), _unknown("port", 4, until=3),
-     F("groups", (_GROUP, _unknown("node", 4), F("host", STRING), _unknown("port", 4), _ERROR, _null("message")), 4)),
+    request=(F("group", STRING, until=3), F("type", 1, 1), F("count", COUNT, 4), F("group", STRING, 4)),
+    answer=(
+        _throttle(1),
+        F("error", 2, until=3),
+        _null("message", 1, 3),
+        _unknown("node", 4, until=3),
+        F("host", STRING, until=3),
+        _unknown("port", 4, until=3),
+        F("groups", (_GROUP, _unknown("node", 4), F("host", STRING), _unknown("port", 4), _ERROR, _null("message")), 4),
+    ),
 )
 JOIN_GROUP: Final = Api(
-    "JoinGroup", 11, 6, 9,
-    (_GROUP, F("session", 4), F("rebalance", 4, 1), F("member", STRING)),
-    (_throttle(2), _ERROR, _unknown("generation", 4), _null("type", 7), F("protocol", STRING), F("leader", STRING),
-     F("skip", 1, 9), F("member", STRING),
-     F("members", (F("member", STRING), _null("instance", 5), F("about", BYTES)))),
+    name="JoinGroup",
+    key=11,
+    flexible=6,
+    newest=9,
+    request=(_GROUP, F("session", 4), F("rebalance", 4, 1), F("member", STRING)),
+    answer=(
+        _throttle(2),
+        _ERROR,
+        _unknown("generation", 4),
+        _null("type", 7),
+        F("protocol", STRING),
+        F("leader", STRING),
+        F("skip", 1, 9),
+        F("member", STRING),
+        F("members", (F("member", STRING), _null("instance", 5), F("about", BYTES))),
+    ),
 )
-HEARTBEAT: Final = Api("Heartbeat", 12, 4, 4, (_GROUP,), (_throttle(1), _ERROR))
+HEARTBEAT: Final = Api(name="Heartbeat", key=12, flexible=4, newest=4, request=(_GROUP,), answer=(_throttle(1), _ERROR))
 SYNC_GROUP: Final = Api(
-    "SyncGroup", 14, 4, 5,
-    (_GROUP,),
-    (_throttle(1), _ERROR, _null("type", 5), _null("protocol", 5), F("assignment", BYTES)),
+    name="SyncGroup",
+    key=14,
+    flexible=4,
+    newest=5,
+    request=(_GROUP,),
+    answer=(_throttle(1), _ERROR, _null("type", 5), _null("protocol", 5), F("assignment", BYTES)),
 )
 API_VERSIONS: Final = Api(
-    "ApiVersions", 18, 3, 9,
-    (),
-    (_ERROR, F("apis", (F("key", 2), F("oldest", 2), F("newest", 2)))),
+    name="ApiVersions",
+    key=18,
+    flexible=3,
+    newest=9,
+    request=(),
+    answer=(_ERROR, F("apis", (F("key", 2), F("oldest", 2), F("newest", 2)))),
 )
 DESCRIBE_CLUSTER: Final = Api(
-    "DescribeCluster", 60, 0, 2,
-    (),
-    (_throttle(0), _ERROR, _null("message"), F("type", 1, 1), F("cluster", STRING), F("controller", 4),
-     F("brokers", (*_BROKER, _null("rack"), F("fenced", 1, 2)))),
+    name="DescribeCluster",
+    key=60,
+    flexible=0,
+    newest=2,
+    request=(),
+    answer=(
+        _throttle(0),
+        _ERROR,
+        _null("message"),
+        F("type", 1, 1),
+        F("cluster", STRING),
+        F("controller", 4),
+        F("brokers", (*_BROKER, _null("rack"), F("fenced", 1, 2))),
+    ),
 )
 GROUP_HEARTBEAT: Final = Api(
-    "ConsumerGroupHeartbeat", 68, 0, 1,
-    (_GROUP,),
-    (_throttle(0), _ERROR, _null("message"), _null("member"), F("epoch", 4), F("interval", 4),
-     _unknown("assignment", 1)),
+    name="ConsumerGroupHeartbeat",
+    key=68,
+    flexible=0,
+    newest=1,
+    request=(_GROUP,),
+    answer=(
+        _throttle(0),
+        _ERROR,
+        _null("message"),
+        _null("member"),
+        F("epoch", 4),
+        F("interval", 4),
+        _unknown("assignment", 1),
+    ),
 )
 APIS: Final = {
     api.key: api
-    for api in (PRODUCE, FETCH, LIST_OFFSETS, METADATA, OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, JOIN_GROUP,
-                HEARTBEAT, SYNC_GROUP, API_VERSIONS, DESCRIBE_CLUSTER, GROUP_HEARTBEAT)
+    for api in (
+        PRODUCE,
+        FETCH,
+        LIST_OFFSETS,
+        METADATA,
+        OFFSET_COMMIT,
+        OFFSET_FETCH,
+        FIND_COORDINATOR,
+        JOIN_GROUP,
+        HEARTBEAT,
+        SYNC_GROUP,
+        API_VERSIONS,
+        DESCRIBE_CLUSTER,
+        GROUP_HEARTBEAT,
+    )
 }
 _NAMES: Final = {
-    13: "LeaveGroup", 17: "SaslHandshake", 22: "InitProducerId", 23: "OffsetForLeaderEpoch", 24: "AddPartitionsToTxn",
-    25: "AddOffsetsToTxn", 26: "EndTxn", 28: "TxnOffsetCommit", 36: "SaslAuthenticate",
+    13: "LeaveGroup",
+    17: "SaslHandshake",
+    22: "InitProducerId",
+    23: "OffsetForLeaderEpoch",
+    24: "AddPartitionsToTxn",
+    25: "AddOffsetsToTxn",
+    26: "EndTxn",
+    28: "TxnOffsetCommit",
+    36: "SaslAuthenticate",
     **{key: api.name for key, api in APIS.items()},
 }
-# fmt: on
 _NO_OFFSETS: Final = b"\xff" * 16
 """The two offsets of -1 that follow the error code of a failed partition in a Fetch response."""
 _USUAL: Final = (0, 35, 79)

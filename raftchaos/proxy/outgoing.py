@@ -31,7 +31,8 @@ async def greeting_of(client: socket.socket) -> Hello:
             while data := client.recv(_READ, socket.MSG_PEEK):
                 if (hello := hello_in(data)) is not None:
                     return hello
-                await asyncio.sleep(_PAUSE)  # The socket stays readable, so no event announces more data.
+                # The socket stays readable, so no event announces more data.
+                await asyncio.sleep(_PAUSE)
     return Hello()
 
 

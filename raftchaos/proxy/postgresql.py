@@ -77,7 +77,8 @@ class PostgreSql(Spoken):
         self._errors: dict[int, bytes] = {}  # The errors to send in place of those that quote a marker.
         self._number = 0
         self._standby = False  # Whether the filter has reported the server as a hot standby.
-        self._skipped = False  # Whether the server discards messages until the next Sync, because of an error.
+        # Whether the server discards messages until the next Sync, because of an error.
+        self._skipped = False
 
     @property
     def unfinished(self) -> bool:
@@ -142,7 +143,8 @@ class PostgreSql(Spoken):
         self._last = (previous_tail + data[-_LAST:])[-_LAST:]
         if len(self.timed.open) > 1:  # In a pipeline, responses can end anywhere in the data.
             *responses, remainder = (previous_tail + data).split(pgwire.READY)
-            del responses[: previous_tail[:-1].count(pgwire.READY)]  # Already counted with the previous read.
+            # Already counted with the previous read.
+            del responses[: previous_tail[:-1].count(pgwire.READY)]
             if responses and not remainder:  # The status byte of the last ReadyForQuery is missing.
                 remainder = responses.pop()
             for response in responses:
@@ -245,7 +247,8 @@ class PostgreSql(Spoken):
             return None
         if request.kind == b"P" and not request.text.startswith(b"\0"):
             return None
-        sql_start = 1 if request.kind == b"P" else 0  # A Parse begins with the statement's name, here empty.
+        # A Parse begins with the statement's name, here empty.
+        sql_start = 1 if request.kind == b"P" else 0
         sql, _, parameter_types = request.text[sql_start:].partition(b"\0")
         if not sql.isascii() or (replacement_sql := self.amended(Asked(sql.decode()))) is None:
             return None
