@@ -1,6 +1,8 @@
-"""The leader's part in searches for weak spots: it hears the nodes, deals tickets, and writes the findings to the log.
+"""Connects the search for weak spots to the cluster, on the leader and on the nodes.
 
-A search lives for one term. The next leader makes another one from what the log has.
+On the leader, `SearchCoordinator` feeds the nodes' trial reports to a `SearchEngine`, answers each with an assignment
+of new trials, and writes the findings to the log. An engine lives for one term; the next leader creates a new one from
+the logged findings.
 """
 
 from __future__ import annotations
@@ -22,84 +24,97 @@ from raftchaos.core.exploring.writing import WRITES_APART, is_due
 from raftchaos.model.tasks import Task
 
 _LOOK: Final = WRITES_APART / 4
-_DEALS_APART: Final = 0.1  # seconds; of reports that come at once, only the first is answered, or its deal goes unused
+_DEALS_APART: Final = 0.1
+"""Only the first of a burst of reports is answered, because a second assignment would replace the first unused."""
 
 LOGGER = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
 class _Led:
-    """A search that this peer leads. Times are of its own clock, in seconds."""
+    """A search that this peer leads. Times are in seconds of its boot clock."""
 
     term: int
     search: Search
     looked_at: float
     written_at: float
     news: bool = False
-    """Whether it has heard anything since its findings were written."""
+    """Whether the findings may have changed since they were last written."""
     next_deal_at: dict[str, float] = field(default_factory=dict)
 
 
 class Dealer:
-    """Runs on every peer, acts on the leader."""
+    """Runs the searches while this peer is the leader, and is idle otherwise."""
 
     def __init__(self, peer: ThisPeer, *, acting: Callable[[], bool]) -> None:
-        """`acting` says whether this peer leads, and has applied all findings of earlier leaders."""
-        self._peer, self._acting = peer, acting
+        """Create the coordinator. `acting` returns whether this peer leads and has applied all earlier findings."""
+        self._peer = peer
+        self._acting = acting
         self._led: dict[str, _Led] = {}
         self._wake = wake_for(peer, lambda state: None)
         peer.mailbox.register(SearchReport, self._on_report)
 
     async def run(self) -> None:
-        """Write findings until cancelled."""
+        """Write the findings of all searches to the log, until canceled."""
         while True:
             self._wake.clear()
             state = self._peer.state
             term = state.term if self._acting() else None
-            self._led = {key: led for key, led in self._led.items() if key in state.tasks and led.term == term}
-            for key, led in self._led.items():
-                with self._contained(key):
-                    self._write(state.tasks[key], led)
+            self._led = {
+                task_id: search
+                for task_id, search in self._led.items()
+                if task_id in state.tasks and search.term == term
+            }
+            for task_id, search in self._led.items():
+                with self._contained(task_id):
+                    self._write(state.tasks[task_id], search)
             await woken(self._wake, _LOOK if self._led else None)
 
     def _on_report(self, sender: str, report: SearchReport) -> None:
         state = self._peer.state
-        task, node = state.tasks.get(report.task), state.nodes.get(sender)
+        task = state.tasks.get(report.task)
+        node = state.nodes.get(sender)
         if task is None or node is None or node.incarnation != report.incarnation or sender not in task.targets:
             return
         if task.orchestration.explore is None or task.orchestration.one_by_one or not self._acting():
             return
-        # Not the clock of the log: that may be set back, and a search only measures spans of time.
+        # The log's clock may be set back, and a search only measures durations, so it uses the boot clock.
         now = self._peer.clock.boot()
         with self._contained(task.id):
-            led = self._led.get(task.id)
-            if led is None or led.term != state.term:
-                search = Search(task.orchestration.explore, task.orchestration.seed, state.term, task.searched.findings)
-                led = self._led[task.id] = _Led(state.term, search, now, now)
+            search = self._led.get(task.id)
+            if search is None or search.term != state.term:
+                engine = Search(task.orchestration.explore, task.orchestration.seed, state.term, task.searched.findings)
+                search = self._led[task.id] = _Led(state.term, engine, now, now)
                 self._wake.set()
-            led.search.hear(int(now * 1000), sender, report.seen)
-            led.news = True
-            due = now >= led.next_deal_at.get(sender, now)
+            search.search.hear(int(now * 1000), sender, report.seen)
+            search.news = True
+            due = now >= search.next_deal_at.get(sender, now)
             if due and may_deal(task, state.runs_of(task.id), int(self._peer.clock.wall() * 1000)):
-                led.next_deal_at[sender] = now + _DEALS_APART
-                self._peer.mailbox.send(sender, Dealt(task.id, led.term, led.search.deal(int(now * 1000), sender)))
+                search.next_deal_at[sender] = now + _DEALS_APART
+                self._peer.mailbox.send(
+                    sender, Dealt(task.id, search.term, search.search.deal(int(now * 1000), sender))
+                )
 
-    def _write(self, task: Task, led: _Led) -> None:
+    def _write(self, task: Task, search: _Led) -> None:
         now = self._peer.clock.boot()
-        if not led.news or now - led.looked_at < WRITES_APART:
+        if not search.news or now - search.looked_at < WRITES_APART:
             return
-        led.looked_at, led.news, findings = now, False, led.search.findings()
-        if is_due(task, findings, now - led.written_at) and self._propose(RecordFindings(led.term, task.id, findings)):
-            led.written_at = now
+        search.looked_at = now
+        search.news = False
+        findings = search.search.findings()
+        if is_due(task, findings, now - search.written_at) and self._propose(
+            RecordFindings(search.term, task.id, findings)
+        ):
+            search.written_at = now
         else:
-            led.news = findings != task.searched.findings
+            search.news = findings != task.searched.findings
 
     @contextmanager
     def _contained(self, task: str) -> Iterator[None]:
-        """A defect of a search ends that search. If it ended the peer, it would end each next leader, too."""
+        """End a search that raises an exception. A crash of the peer would repeat on each following leader."""
         try:
             yield
-        except Exception:  # logged, and the search ends with it; the peer must not
+        except Exception:  # The peer must survive a bug in the search.
             LOGGER.exception("a defect of raftchaos ends the search of task=%s", task)
             self._propose(EndSearch(self._peer.state.term, task, reasons.DEFECT))
 

@@ -1,8 +1,11 @@
-"""What a search for weak spots and the proxies say to each other.
+"""The messages between the search for weak spots, which runs on the leader, and the proxies.
 
-The leader deals *tickets* to the entry, each with a set of faults. The entry gives each to one request, in a header
-that the services pass on; the other proxies inject what it names. So nobody is harmed without a ticket, and a leader
-that is gone deals none.
+A *trial* is one request with a chosen set of faults. The leader sends each node an `Assignment` of trial tokens. The
+*entry*, the proxy in front of the service, attaches each token to one request in a header that the services propagate,
+and the other proxies inject the faults that it names. Nodes send the outcomes back in a `TrialReport`.
+
+A *global fault* cannot be limited to single requests, and is active for all of them while an assignment names it.
+Assignments expire, so no request gets a fault once the leader is gone.
 """
 
 from __future__ import annotations
@@ -18,140 +21,156 @@ from raftchaos.model.weak_spots import Faults, Place
 from raftchaos.records.record import Count, Finite, Record, Text
 
 ANY: Final = "{any}"
-"""In the name of an endpoint: words that vary as identifiers do, such as the names of products."""
+"""The placeholder in an endpoint's name for words that vary like identifiers, such as product names."""
 _SEGMENTS: Final = 8
 
 
 class Ticket(Record, frozen=True, array_like=True):
-    """The faults of one request. It is used at most once."""
+    """The number and the faults of one trial. A token is attached to at most one request."""
 
     number: Count
-    """No other ticket of the task has it, whichever leader dealt it."""
+    """A number that is unique within the task, across all leaders."""
     faults: Faults
-    """Never those for everybody."""
+    """The faults to inject, which never include a global fault."""
 
 
 class Hand(Record, frozen=True, array_like=True):
-    """The tickets for one endpoint of the entry."""
+    """The trials for one endpoint of the entry."""
 
     endpoint: Text
-    """Method and path, with its identifiers replaced, as the analytics name it; or one of its `families`, which is for
-    all endpoints in it that have no hand of their own."""
+    """The method and path pattern, as the analytics name them, or one of its `endpoint_families`. A family covers all
+    of its members that have no assignment of their own.
+    """
     share: Annotated[float, Meta(ge=0, le=1)]
-    """Of its requests that are to take part. The entry keeps the limits of the document, whatever this says."""
+    """The share of its requests that should take part. The entry enforces the document's limits regardless."""
     tickets: Annotated[tuple[Ticket, ...], Meta(max_length=limits.EXPLORE_TICKETS)]
-    """Used in this order. Which request gets one never depends on its faults."""
+    """The tokens in the order of use. The choice of a request never depends on the token's faults."""
 
 
 class Deal(Record, frozen=True, omit_defaults=True):
-    """What a node is to do from now on, for `limits.EXPLORE_TICKET_LIFE`. It replaces the one before."""
+    """A node's instructions for the next `limits.EXPLORE_TICKET_LIFE` seconds, which replace the previous ones."""
 
     hands: Annotated[tuple[Hand, ...], Meta(max_length=limits.EXPLORE_ENDPOINTS)] = ()
     turn: Place | None = None
-    """The fault that everybody gets."""
+    """The global fault to activate, if any."""
 
 
 class Result(IntEnum):
-    """What became of a request at the entry."""
+    """The entry's classification of a finished request."""
 
     SERVED = 0
     FAILED = 1
-    """As a probe of traffic counts it, or with one of the document's error texts."""
+    """The request failed by the rules of a traffic probe, or its response contains one of the document's error texts.
+    """
     LATE = 2
     LOOKS_WRONG = 3
-    """It is a redirect, or has a status of 4xx, or a body that looks like an error; the document does not call it one.
-    The search compares it with what requests without faults get."""
+    """The response is *suspicious*: a redirect, a 4xx status or a body that resembles an error, which the document does
+    not define as a failure. The search compares it with the responses to requests without faults.
+    """
 
 
 class Ended(Record, frozen=True, array_like=True):
-    """A request with a ticket. Each is reported once: when it ends, or as late when it has been open for too long."""
+    """The outcome of a trial, reported once: when its request ends, or as late when it has been open too long."""
 
     ticket: Count
     result: Result
     took_ms: Finite
     form: Count = 0
-    """Of a response that looks wrong: the same for all with its status that lead to the same place."""
+    """A checksum of a suspicious response's status and redirect target."""
 
 
 class AtEndpoint(Record, frozen=True, array_like=True):
-    """The requests of one endpoint of the entry that had no ticket, and have ended. Probes are none of them."""
+    """The finished requests of one endpoint that had no trial token. Requests of probes are not counted."""
 
     endpoint: Text
-    """`core.measures.cells.OTHER` for all but the busiest together; tickets for that are never used."""
+    """The endpoint, or `raftchaos.core.measures.cells.OTHER` for the sum of all but the busiest, which gets no trials.
+    """
     requests: Count
     failed: Count
-    """Including the late ones."""
+    """The number of requests that failed or were late."""
 
 
 class AtProxy(Record, frozen=True, array_like=True):
-    """What came to one of the proxies behind the entry."""
+    """The traffic that arrived at one proxy behind the entry."""
 
     proxy: Text
     requests: Count
-    """Of HTTP/1.1 and gRPC, with and without a ticket."""
+    """The number of HTTP/1.1 requests and gRPC calls, with or without a trial token."""
     rewritten: Count
-    """Those that had our member in the header, but changed, so that it could not be obeyed."""
+    """The number of requests whose token was altered on the way, and was therefore ignored."""
     other: Count
-    """Exchanges or connections of other protocols."""
+    """The number of exchanges or connections of other protocols."""
     tickets: tuple[Count, ...]
-    """One for each request that had one, when it arrived: a number that repeats was retried."""
+    """The trial number of each request with a token, recorded on arrival. A repeated number indicates a retry."""
     calls: Count = 0
-    """Those of `requests` that were of gRPC."""
+    """The number of `requests` that were gRPC calls."""
 
 
 class Injected(Record, frozen=True, array_like=True):
-    """What one candidate has done. A fault may not fit the protocol of its proxy, or the responses of its service."""
+    """The effect of one candidate fault, which may not apply to its proxy's protocol or its service's responses."""
 
     fault: Place
     changed: Count
-    """How often it has changed anything."""
+    """The number of times that the fault changed anything."""
     answered: Count
-    """Requests whose tickets named it, and whose clients got a whole response."""
+    """The number of requests whose token named the fault and whose client received a complete response."""
 
 
 class Seen(Record, frozen=True, omit_defaults=True):
-    """What the proxies of a node have seen since it last said so. It may be lost, but never arrives twice."""
+    """The observations of a node's proxies since its last report. A report may be lost, but is never duplicated."""
 
     ended: tuple[Ended, ...] = ()
     unused: tuple[Count, ...] = ()
-    """Tickets that were replaced or expired: nobody had them."""
+    """The numbers of the trials that were replaced or expired before any request got them."""
     endpoints: tuple[AtEndpoint, ...] = ()
     proxies: tuple[AtProxy, ...] = ()
     injected: tuple[Injected, ...] = ()
-    """They add up, if a candidate has several."""
+    """The effects of the candidates. Several entries for the same candidate add up."""
     turn: Place | None = None
-    """The fault that everybody has here, and had ever since the last report."""
+    """The global fault that has been active on this node without interruption since the last report."""
     open_from: Count | None = None
-    """No request with a lower ticket is under way at the entry, so an expired one of these was lost; None: unknown."""
+    """The lowest trial number in flight at the entry, or None if unknown. An expired trial below it was lost."""
 
 
 def families(endpoint: str) -> list[str]:
-    """Its name with `ANY` for one segment of the path, or for the last ones; the narrowest first."""
-    parts = endpoint.split("/", _SEGMENTS)
-    one = ["/".join((*parts[:at], ANY, *parts[at + 1 :])) for at in range(len(parts) - 1, 0, -1)]
-    rest = ["/".join((*parts[:at], ANY, ANY)) for at in range(len(parts) - 2, 0, -1)]
-    return [name for name in dict.fromkeys((*one, *rest)) if len(name) <= limits.ENDPOINT]
+    """Return the patterns that cover an endpoint, narrowest first.
+
+    Each pattern has `WILDCARD` in place of one path segment, or of several trailing segments.
+    """
+    segments = endpoint.split("/", _SEGMENTS)
+    last = len(segments) - 1
+    single = ["/".join((*segments[:index], ANY, *segments[index + 1 :])) for index in range(last, 0, -1)]
+    trailing = ["/".join((*segments[:index], ANY, ANY)) for index in range(last - 1, 0, -1)]
+    return [name for name in dict.fromkeys((*single, *trailing)) if len(name) <= limits.ENDPOINT]
 
 
-def together(parts: Sequence[Seen]) -> Seen:
-    """What several proxies of a node have seen. They were all given the same turn, so one that has not had it
-    all the time means that not everybody has."""
-    turns = {part.turn for part in parts}
+def together(reports: Sequence[Seen]) -> Seen:
+    """Merge several reports of one node. The result names a global fault only if all reports name the same one."""
+    global_faults = {report.turn for report in reports}
     endpoints: dict[str, AtEndpoint] = {}
-    for one in (one for part in parts for one in part.endpoints):
-        known = endpoints.get(one.endpoint, AtEndpoint(one.endpoint, 0, 0))
-        endpoints[one.endpoint] = AtEndpoint(one.endpoint, known.requests + one.requests, known.failed + one.failed)
     proxies: dict[str, AtProxy] = {}
-    for at in (at for part in parts for at in part.proxies):
-        was = proxies.get(at.proxy, AtProxy(at.proxy, 0, 0, 0, ()))
-        counts = was.requests + at.requests, was.rewritten + at.rewritten, was.other + at.other
-        proxies[at.proxy] = AtProxy(at.proxy, *counts, was.tickets + at.tickets, was.calls + at.calls)
+    for report in reports:
+        for counts in report.endpoints:
+            total = endpoints.get(counts.endpoint, AtEndpoint(counts.endpoint, 0, 0))
+            endpoints[counts.endpoint] = AtEndpoint(
+                counts.endpoint, total.requests + counts.requests, total.failed + counts.failed
+            )
+        for observation in report.proxies:
+            earlier = proxies.get(observation.proxy, AtProxy(observation.proxy, 0, 0, 0, ()))
+            proxies[observation.proxy] = AtProxy(
+                observation.proxy,
+                earlier.requests + observation.requests,
+                earlier.rewritten + observation.rewritten,
+                earlier.other + observation.other,
+                earlier.tickets + observation.tickets,
+                earlier.calls + observation.calls,
+            )
     return Seen(
-        ended=tuple(one for part in parts for one in part.ended),
-        unused=tuple(one for part in parts for one in part.unused),
+        ended=tuple(outcome for report in reports for outcome in report.ended),
+        unused=tuple(number for report in reports for number in report.unused),
         endpoints=tuple(endpoints.values()),
         proxies=tuple(proxies.values()),
-        injected=tuple(one for part in parts for one in part.injected),
-        turn=turns.pop() if len(turns) == 1 else None,
-        open_from=min((part.open_from for part in parts if part.open_from is not None), default=None),
+        injected=tuple(counts for report in reports for counts in report.injected),
+        turn=global_faults.pop() if len(global_faults) == 1 else None,
+        open_from=min((report.open_from for report in reports if report.open_from is not None), default=None),
     )

@@ -63,7 +63,7 @@ MUTANTS = (
     Mutant("rule 4: the epoch of the reaper", "faults.executor:FaultExecutor._check", "epoch", FAULTS),
     Mutant("rule 4: register when clean", "agent.registration:Registration.run", "_clean", PEERS),
     Mutant("rule 5: the fence", "core.leases.leader_leases:LeaderLeases._may_answer", "stalled", SCHEDULES,
-           "return same"),
+           "return same_incarnation"),
     Mutant("rule 5: the fencing delay", "limits", "FAILURE_AFTER", SCHEDULES,
            "FAILURE_AFTER: Final = LEASE * FAILURE_MARGIN"),
     Mutant("rule 6: commands of an earlier term", "core.applying.apply:apply", "LeaderCommand", CORE),

@@ -1,4 +1,8 @@
-"""The endpoints of the entry: which have work, how many participants each gets, and which are waited for."""
+"""Schedules the search across the endpoints of the entry.
+
+The scheduler tracks which endpoints still have work, divides the *participants* (the requests that may get trials)
+among them by weight, and decides which endpoints have enough traffic for the search to wait for them.
+"""
 
 from __future__ import annotations
 
@@ -16,109 +20,140 @@ from raftchaos.core.exploring.sets import Field
 from raftchaos.core.exploring.traffic import SILENT, shares
 from raftchaos.core.tickets import families
 
-_MOST_ENDPOINTS: Final = 4 * limits.EXPLORE_ENDPOINTS
-_FAMILY: Final = 12  # endpoints, at least
-_RARE: Final = 0.5  # participants a second, with which an endpoint is not waited for until its sets hold
-_IDLE: Final = 0.02  # the weight of one without work: it may still reach something new, or recover
+_MAX_KNOWN_ENDPOINTS: Final = 4 * limits.EXPLORE_ENDPOINTS
+_MIN_FAMILY_SIZE: Final = 12
+_MAX_FAMILY_RATE_RATIO: Final = 5
+"""An endpoint this many times busier than the median is kept out of a family, like an index page among products."""
+_RARE_PARTICIPANTS_PER_SECOND: Final = 0.5
+"""Below this rate, the search does not wait for an endpoint's sets to be proven to hold, if others are much busier."""
+
+# These weights divide the participants. Finding weak spots has priority over proving that sets hold.
+_IDLE_WEIGHT: Final = 0.02  # An endpoint without work may still reach a new proxy, or recover.
+_BASE_WEIGHT: Final = 1.0
+_BASELINE_WEIGHT: Final = 5.0
+_PAIRED_TEST_WEIGHT: Final = 10
+_UNEXAMINED_WEIGHT: Final = 20
 
 
 class Agenda:
-    """Work is always that of a turn: of a fault for everybody, or, for None, of the time without any."""
+    """The known endpoints and their shares of the participants.
 
-    def __init__(self, field: Field, endpoints: Iterable[Endpoint], referee: Referee, chance: Chance) -> None:
-        self._field, self._referee, self._chance = field, referee, chance
-        self.endpoints = {one.name: one for one in endpoints}
-        self.drawings = {name: Drawing(one, chance) for name, one in self.endpoints.items()}
+    Work is specific to the active global fault. In all methods, a `global_fault` of None means that none is active.
+    """
+
+    def __init__(self, space: Field, endpoints: Iterable[Endpoint], confirmer: Referee, rng: Chance) -> None:
+        self._field = space
+        self._referee = confirmer
+        self._chance = rng
+        self.endpoints = {endpoint.name: endpoint for endpoint in endpoints}
+        self.drawings = {name: Drawing(endpoint, rng) for name, endpoint in self.endpoints.items()}
         self.shares: dict[str, float] = {}
-        """Of the endpoints that get tickets."""
+        """The share of requests that take part, for each endpoint that gets trials."""
 
     def endpoint(self, now_ms: float, name: str) -> Endpoint | None:
-        """Its own, or that of its family. When there are too many, those without sets that differ only in a word become
-        a family; or else a new one replaces the quietest of them, if there is one."""
+        """Return the state of an endpoint or of its family, and create it if there is none.
+
+        When the table is full, endpoints without fault sets that differ in only one word are merged into a family.
+        Failing that, the new endpoint replaces the least busy one without fault sets. If all have sets, return None.
+        """
         if name in self.endpoints:
             return self.endpoints[name]
-        related = families(name)
-        if family := next((one for one in related if one in self.endpoints), None):
+        patterns = families(name)
+        if family := next((pattern for pattern in patterns if pattern in self.endpoints), None):
             return self.endpoints[family]
         baseline = Baseline()
-        if len(self.endpoints) >= _MOST_ENDPOINTS:
-            idle = {key: one.per_second(now_ms) for key, one in self.endpoints.items() if not one.proofs}
-            if not idle:
+        if len(self.endpoints) >= _MAX_KNOWN_ENDPOINTS:
+            replaceable = {
+                key: endpoint.per_second(now_ms) for key, endpoint in self.endpoints.items() if not endpoint.proofs
+            }
+            if not replaceable:
                 return None
-            joined = _family(related, idle)
-            name, replaced = joined or (name, [min(idle, key=idle.__getitem__)])
-            baseline.others = sum(self.endpoints[one].baseline.others for one in replaced) if joined else 0
-            for one in replaced:
-                del self.endpoints[one], self.drawings[one]
+            merged = _family(patterns, replaceable)
+            if merged:
+                name, replaced = merged
+                baseline.others = sum(self.endpoints[member].baseline.others for member in replaced)
+            else:
+                replaced = [min(replaceable, key=replaceable.__getitem__)]
+            for old_name in replaced:
+                del self.endpoints[old_name], self.drawings[old_name]
         self.endpoints[name] = Endpoint(name, self._field, baseline, {})
         self.drawings[name] = Drawing(self.endpoints[name], self._chance)
         return self.endpoints[name]
 
     def prepare(self, endpoint: Endpoint) -> Drawing:
-        """Its drawing, which knows what is suspected now."""
+        """Update an endpoint's fault sets, and return its sampler, set up to avoid the current suspects."""
         endpoint.plan()
         self.drawings[endpoint.name].prepare({*self._referee.contested.sets, *endpoint.suspects.sets})
         return self.drawings[endpoint.name]
 
-    def share(self, now_ms: float, turn: int | None, only: str | None) -> None:
-        """Divide the participants anew; if `only` names an endpoint, the others have no work."""
-        rates = {name: one.per_second(now_ms) for name, one in self.endpoints.items()}
-        weights = {
-            name: self._weight(one, turn) if only is None else 1.0 if name == only else _IDLE
-            for name, one in self.endpoints.items()
-        }
-        found = shares(rates, weights, self._field.exploration.customers_share)
-        even = shares(rates, dict.fromkeys(rates, 1.0), self._field.exploration.customers_share)
+    def share(self, now_ms: float, global_fault: int | None, focus: str | None) -> None:
+        """Divide the participants among the endpoints. If `focus` names an endpoint, all others count as idle."""
+        rates = {name: endpoint.per_second(now_ms) for name, endpoint in self.endpoints.items()}
+        if focus is None:
+            weights = {name: self._weight(endpoint, global_fault) for name, endpoint in self.endpoints.items()}
+        else:
+            weights = {name: _BASE_WEIGHT if name == focus else _IDLE_WEIGHT for name in self.endpoints}
+        weighted_shares = shares(rates, weights, self._field.exploration.customers_share)
+        even_shares = shares(rates, dict.fromkeys(rates, 1.0), self._field.exploration.customers_share)
         for name, endpoint in self.endpoints.items():
-            found[name] = min(found[name], endpoint.detours.most_share)
-            endpoint.participants = rates[name] * min(max(found[name], even[name]), endpoint.detours.most_share)
-        first = sorted(rates, key=lambda name: (weights[name] == _IDLE or rates[name] < SILENT, -rates[name]))
-        self.shares = {name: found[name] for name in first[: limits.EXPLORE_ENDPOINTS]}
+            max_share = endpoint.detours.most_share
+            weighted_shares[name] = min(weighted_shares[name], max_share)
+            endpoint.participants = rates[name] * min(max(weighted_shares[name], even_shares[name]), max_share)
+        ranked = sorted(rates, key=lambda name: (weights[name] == _IDLE_WEIGHT or rates[name] < SILENT, -rates[name]))
+        self.shares = {name: weighted_shares[name] for name in ranked[: limits.EXPLORE_ENDPOINTS]}
 
-    def _weight(self, endpoint: Endpoint, turn: int | None) -> float:
-        """Finding comes before holding."""
+    def _weight(self, endpoint: Endpoint, global_fault: int | None) -> float:
         if endpoint.baseline.looked < LOOK:
-            return 5.0
-        if not self._has_work(endpoint, turn):
-            return _IDLE
-        duels = sum(one.turn == turn and not one.minor for one in self._referee.at(endpoint.name))
-        drawing = self.drawings[endpoint.name]
-        return 1.0 + 10 * duels + (20 / (1 + drawing.least(turn)) if drawing.open(turn) else 0)
+            return _BASELINE_WEIGHT
+        if not self._has_work(endpoint, global_fault):
+            return _IDLE_WEIGHT
+        test_count = sum(test.turn == global_fault and not test.minor for test in self._referee.at(endpoint.name))
+        weight = _BASE_WEIGHT + _PAIRED_TEST_WEIGHT * test_count
+        sampler = self.drawings[endpoint.name]
+        if sampler.open(global_fault):
+            weight += _UNEXAMINED_WEIGHT / (1 + sampler.least(global_fault))
+        return weight
 
-    def _has_work(self, endpoint: Endpoint, turn: int | None) -> bool:
-        return endpoint.usable and (self._in_question(endpoint, turn) or self.drawings[endpoint.name].open(turn))
+    def _has_work(self, endpoint: Endpoint, global_fault: int | None) -> bool:
+        if not endpoint.usable:
+            return False
+        return self._in_question(endpoint, global_fault) or self.drawings[endpoint.name].open(global_fault)
 
-    def _in_question(self, endpoint: Endpoint, turn: int | None) -> bool:
-        sets = (*endpoint.suspects.sets, *endpoint.routes.questions)
-        return any(one.turn == turn for one in self._referee.at(endpoint.name)) or any(
-            self._field.turn_of(faults) == turn and not self._referee.contested.hit(faults) for faults in sets
+    def _in_question(self, endpoint: Endpoint, global_fault: int | None) -> bool:
+        """Return whether the endpoint has a paired test in progress, or a set that needs a diagnostic trial."""
+        if any(test.turn == global_fault for test in self._referee.at(endpoint.name)):
+            return True
+        return any(
+            self._field.turn_of(faults) == global_fault and not self._referee.contested.hit(faults)
+            for faults in (*endpoint.suspects.sets, *endpoint.routes.questions)
         )
 
-    def busy(self, turn: int | None, *, holding: bool = True) -> bool:
-        """Whether an endpoint that is worth waiting for has work in this turn; without `holding`, only the work of
-        finding weak spots counts."""
-        rare = min(_RARE, self.fastest / 4)
+    def busy(self, global_fault: int | None, *, include_hold_tests: bool = True) -> bool:
+        """Return whether an endpoint with enough traffic to wait for has work under this global fault.
+
+        Without `include_hold_tests`, only the work of finding weak spots counts.
+        """
+        rare_rate = min(_RARE_PARTICIPANTS_PER_SECOND, self.fastest / 4)
         return any(
-            (holding and one.participants >= rare)
-            or self._in_question(one, turn)
-            or not self.drawings[name].swept(turn)
-            for name, one in self.endpoints.items()
-            if one.participants >= SILENT and self._has_work(one, turn)
+            (include_hold_tests and endpoint.participants >= rare_rate)
+            or self._in_question(endpoint, global_fault)
+            or not self.drawings[name].swept(global_fault)
+            for name, endpoint in self.endpoints.items()
+            if endpoint.participants >= SILENT and self._has_work(endpoint, global_fault)
         )
 
     @property
     def fastest(self) -> float:
-        """The most participants a second of any endpoint that has sets."""
-        return max((one.participants for one in self.endpoints.values() if one.proofs), default=0.0)
+        """The highest rate of participants per second among the endpoints that have fault sets."""
+        return max((endpoint.participants for endpoint in self.endpoints.values() if endpoint.proofs), default=0.0)
 
 
-def _family(names: list[str], rates: dict[str, float]) -> tuple[str, list[str]] | None:
-    """The first of these families that many of the endpoints are in, and those: but for any that is much busier than
-    the others, as a page among products."""
-    related = {name: families(name) for name in rates}
-    for family in names:
-        members = [name for name in rates if family in related[name]]
-        if len(members) >= _FAMILY:
-            most = 5 * median(rates[name] for name in members)
-            return family, [name for name in members if rates[name] <= most]
+def _family(patterns: list[str], rates: dict[str, float]) -> tuple[str, list[str]] | None:
+    """Return the first pattern that covers enough of the endpoints in `rates`, and the endpoints to merge into it."""
+    patterns_by_endpoint = {name: families(name) for name in rates}
+    for pattern in patterns:
+        members = [name for name in rates if pattern in patterns_by_endpoint[name]]
+        if len(members) >= _MIN_FAMILY_SIZE:
+            max_rate = _MAX_FAMILY_RATE_RATIO * median(rates[name] for name in members)
+            return pattern, [name for name in members if rates[name] <= max_rate]
     return None

@@ -1,4 +1,4 @@
-"""Draws that follow from a seed, so that a search can be repeated."""
+"""A seeded pseudorandom number generator, which makes a search reproducible."""
 
 from __future__ import annotations
 
@@ -8,19 +8,21 @@ from typing import Final, TypeVar
 
 T = TypeVar("T")
 _MASK: Final = 2**64 - 1
+_MULTIPLIER: Final = 6364136223846793005
+_INCREMENT: Final = 1442695040888963407
 
 
 class Chance:
-    """Knuth's linear congruential generator of 64 bits, of which only the upper ones are used."""
+    """Knuth's 64-bit linear congruential generator (MMIX). Results are taken from the high bits of its state."""
 
     def __init__(self, *key: int) -> None:
         self._state = int.from_bytes(blake2b(repr(key).encode(), digest_size=8).digest())
 
     def below(self, limit: int) -> int:
-        """One of 0 to `limit` - 1."""
-        self._state = (self._state * 6364136223846793005 + 1442695040888963407) & _MASK
+        """Return a random integer from 0 to `limit` - 1."""
+        self._state = (self._state * _MULTIPLIER + _INCREMENT) & _MASK
         return self._state * limit >> 64
 
     def shuffled(self, items: Iterable[T]) -> list[T]:
-        """These in an order of which each is as likely."""
+        """Return the items in a uniformly random order."""
         return sorted(items, key=lambda _: self.below(_MASK))

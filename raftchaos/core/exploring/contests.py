@@ -1,9 +1,15 @@
-"""Duels under way: their tickets, the risk that each may take, and what they end in."""
+"""Confirms suspected weak spots with paired sequential tests.
+
+A paired test (`raftchaos.core.judging.duel`) compares a set of faults with each subset that lacks one fault. Each of
+these sets is an *arm*, and a *block* has one trial for each arm. `PairedTestRunner` issues the trials of one test and
+feeds their outcomes to it. `AlphaBudget` divides the search's error budget among the tests.
+"""
 
 from __future__ import annotations
 
 from heapq import heappop, heappush
 from statistics import median
+from typing import Final
 
 from msgspec import Struct
 
@@ -14,27 +20,38 @@ from raftchaos.core.judging.duel import Duel
 from raftchaos.core.tickets import Ended, Result
 from raftchaos.model.weak_spots import Arm, Faults
 
+_KEPT_DURATIONS: Final = 15
+_LOW_PRIORITY_FAILURE_RATE: Final = 0.2
+"""A test progresses slowly if its full set fails in fewer blocks than this share."""
+_MIN_PLANNING_FAILURE_RATE: Final = 0.25
+"""The lowest failure rate that is assumed when estimating how many more blocks a test needs."""
+_INITIAL_BLOCKS_IN_FLIGHT: Final = 4
+
 
 class Numbers(Struct, array_like=True):
-    """Each number stands for a part of the risk. A duel that wins has not used its part, and returns it."""
+    """The allocator of test numbers, each of which stands for a part of the error budget.
+
+    A test that confirms a weak spot returns its number for reuse. This is the online fallback procedure (Tian and
+    Ramdas, 2021).
+    """
 
     taken: int = 0
     returned: list[int] = []
 
     def take(self) -> int:
-        """The lowest that is free."""
+        """Return the lowest free test number."""
         if self.returned:
             return heappop(self.returned)
         self.taken += 1
         return self.taken
 
     def give_back(self, number: int) -> None:
-        """Its duel has won."""
+        """Make the number of a test that confirmed a weak spot available again."""
         heappush(self.returned, number)
 
 
 class Tally(Struct, array_like=True):
-    """The counted requests of one arm."""
+    """The observed requests of one arm of a test."""
 
     faults: Faults
     requests: int = 0
@@ -42,119 +59,144 @@ class Tally(Struct, array_like=True):
     late: int = 0
     times: list[int] = []
 
-    def add(self, ended: Ended, failed: bool) -> None:
-        """One more."""
+    def add(self, outcome: Ended, failed: bool) -> None:
+        """Count one request."""
         self.requests += 1
         self.failed += failed
-        self.late += ended.result is Result.LATE
-        self.times = [*self.times[-14:], round(ended.took_ms)]
+        self.late += outcome.result is Result.LATE
+        self.times = [*self.times, round(outcome.took_ms)][-_KEPT_DURATIONS:]
 
     def arm(self) -> Arm:
-        """As people read it."""
+        """Return the counts as the findings report them."""
         return Arm(self.faults, self.requests, self.failed, self.late, float(median(self.times or [0])))
 
 
 class Standing(Struct, array_like=True):
-    """What outlives a leader of a contest."""
+    """The state of a paired test that is checkpointed for the next leader."""
 
     endpoint: str
     number: int
     odd: bool
-    """Responses that look like errors count as failures; it cannot end in a weak spot."""
+    """Whether suspicious responses count as failures. Such a test cannot confirm a weak spot."""
     turn: int | None
     duel: Duel
     tallies: list[Tally]
-    """The whole set, then each with a fault less."""
+    """The arm of the full set, followed by the arm of each subset."""
 
     @classmethod
-    def begin(cls, endpoint: str, faults: Faults, number: int, odd: bool, turn: int | None, promise: float) -> Standing:
-        """Before the first block."""
-        tallies = [Tally(faults), *(Tally(minus(faults, fault)) for fault in faults)]
-        return cls(endpoint, number, odd, turn, Duel.begin(len(faults) - (turn is not None), number, promise), tallies)
+    def begin(
+        cls,
+        endpoint: str,
+        faults: Faults,
+        test_number: int,
+        counts_suspicious: bool,
+        global_fault: int | None,
+        tolerance: float,
+    ) -> Standing:
+        """Create the state of a test that has observed no block yet."""
+        arms = [Tally(faults), *(Tally(minus(faults, fault)) for fault in faults)]
+        # The subset without the global fault cannot be part of a block.
+        subset_count = len(faults) if global_fault is None else len(faults) - 1
+        statistic = Duel.begin(subset_count, test_number, tolerance)
+        return cls(endpoint, test_number, counts_suspicious, global_fault, statistic, arms)
 
 
 class Contest:
-    """Deals the blocks of one duel and counts them in that order.
+    """Issues the blocks of one paired test, and observes them in the same order.
 
-    A ticket that comes back unused or is lost is dealt again for the same seat, so no block is left out. If the set
-    has a fault for everybody, the arm without that one has its requests afterwards, between the turns.
+    A trial that is unused or lost is reissued for the same slot of its block, so no block is omitted. If the set
+    includes a global fault, the arm without it is the *follow-up arm*: it gets its trials after the test has become
+    significant, while no global fault is active.
     """
 
-    def __init__(self, standing: Standing, chance: Chance, at_once: int) -> None:
-        self.standing = standing
-        self.faults = standing.tallies[0].faults
-        self._chance, self._at_once = chance, at_once
-        turn = standing.turn
-        self._arms = [one for one in standing.tallies if turn is None or turn in one.faults]
-        self._check = next((one for one in standing.tallies if turn is not None and turn not in one.faults), None)
+    def __init__(self, state: Standing, rng: Chance, max_set_size: int) -> None:
+        self.standing = state
+        self.faults = state.tallies[0].faults
+        self._chance = rng
+        self._at_once = max_set_size
+        global_fault = state.turn
+        self._arms = [arm for arm in state.tallies if global_fault is None or global_fault in arm.faults]
+        self._check = next(
+            (arm for arm in state.tallies if global_fault is not None and global_fault not in arm.faults), None
+        )
         self._blocks: list[list[tuple[Tally, Dealt | None]]] = []
 
     @property
     def turn(self) -> int | None:
-        """In which turn it needs tickets."""
+        """The global fault that must be active for the test's next trials, if any."""
         return None if self.standing.duel.won else self.standing.turn
 
     @property
     def rate(self) -> float:
-        """About which share of its blocks the whole set fails in."""
+        """The estimated share of blocks in which the full set fails."""
         return (self._arms[0].failed + 1) / (self.standing.duel.blocks + 1)
 
     @property
     def minor(self) -> bool:
-        """Whether it is slow, or about a larger set than was asked for."""
-        return self.rate < 0.2 or len(self.faults) > self._at_once
+        """Whether the test progresses slowly, or concerns a larger set than the document asks for."""
+        return self.rate < _LOW_PRIORITY_FAILURE_RATE or len(self.faults) > self._at_once
 
-    def tickets(self, most: int) -> list[Dealt]:
-        """Up to this many: for empty seats, then for as many new blocks as it may still need."""
-        duel = self.standing.duel
-        if self._check is not None and duel.won:
-            arms, ahead = [self._check], duel.blocks - self._check.requests
+    def tickets(self, limit: int) -> list[Dealt]:
+        """Return up to `limit` new trials: first for vacant slots, then for as many blocks as the test may need."""
+        statistic = self.standing.duel
+        if self._check is not None and statistic.won:
+            arms = [self._check]
+            wanted_blocks = statistic.blocks - self._check.requests
         else:
-            # blocks in which the whole set passes harm nobody
-            arms, ahead = self._arms, min(int(duel.needed / max(0.25, self.rate)), 4 + 2 * duel.blocks)
-        found: list[Dealt] = []
-        for place in range(max(ahead, len(self._blocks))):
-            if len(found) >= most:
+            arms = self._arms
+            # Blocks in which the full set passes harm no request, so the test may plan for them.
+            expected_blocks = int(statistic.needed / max(_MIN_PLANNING_FAILURE_RATE, self.rate))
+            wanted_blocks = min(expected_blocks, _INITIAL_BLOCKS_IN_FLIGHT + 2 * statistic.blocks)
+        trials: list[Dealt] = []
+        for index in range(max(wanted_blocks, len(self._blocks))):
+            if len(trials) >= limit:
                 break
-            if place == len(self._blocks):
+            if index == len(self._blocks):
                 self._blocks.append([(arm, None) for arm in self._chance.shuffled(arms)])
-            block = self._blocks[place]
-            for seat, (arm, dealt) in enumerate(block):
-                if len(found) < most and (dealt is None or (dealt.closed and (dealt.ended is None or dealt.void))):
-                    found.append(Dealt(Purpose.DUEL, arm.faults))
-                    block[seat] = arm, found[-1]
-        return found
+            block = self._blocks[index]
+            for slot, (arm, trial) in enumerate(block):
+                is_vacant = trial is None or (trial.closed and (trial.ended is None or trial.void))
+                if is_vacant and len(trials) < limit:
+                    trials.append(Dealt(Purpose.DUEL, arm.faults))
+                    block[slot] = arm, trials[-1]
+        return trials
 
     def count(self) -> None:
-        """Count the blocks that are complete, up to the first that is not."""
-        duel = self.standing.duel
-        while self._blocks and not duel.lost:
-            seats = [(arm, one, one.ended) for arm, one in self._blocks[0] if one and one.closed and one.ended]
-            if len(seats) < len(self._blocks[0]) or any(dealt.void for _, dealt, _ in seats):
+        """Feed complete blocks to the test, stopping at the first incomplete one."""
+        statistic = self.standing.duel
+        while self._blocks and not statistic.lost:
+            block = self._blocks[0]
+            finished = [(arm, trial, trial.ended) for arm, trial in block if trial and trial.closed and trial.ended]
+            if len(finished) < len(block) or any(trial.void for _, trial, _ in finished):
                 return
             del self._blocks[0]
-            failed, touched = {}, False
-            for arm, dealt, ended in seats:
-                odd = ended.result is Result.LOOKS_WRONG
-                failed[arm.faults] = self.standing.odd if odd else ended.result is not Result.SERVED
-                touched |= dealt.touched == self.faults
-                arm.add(ended, failed[arm.faults])
-            if not duel.won:
-                duel.see(failed[self.faults], [failed[arm.faults] for arm in self._arms[1:]], touched=touched)
-                self._blocks = [] if self.standing.duel.won else self._blocks
+            failed = {}
+            touched = False
+            for arm, trial, outcome in finished:
+                if outcome.result is Result.LOOKS_WRONG:
+                    failed[arm.faults] = self.standing.odd
+                else:
+                    failed[arm.faults] = outcome.result is not Result.SERVED
+                touched |= trial.touched == self.faults
+                arm.add(outcome, failed[arm.faults])
+            if not statistic.won:
+                statistic.see(failed[self.faults], [failed[arm.faults] for arm in self._arms[1:]], touched=touched)
+                if self.standing.duel.won:
+                    self._blocks = []
 
     @property
     def won(self) -> bool:
-        """Whether the set is proven to be the least that does it."""
-        check, duel = self._check, self.standing.duel
-        return duel.won and (check is None or (check.requests >= duel.blocks and not self._needless))
+        """Whether the set is proven to cause failures and to be minimal."""
+        follow_up = self._check
+        statistic = self.standing.duel
+        return statistic.won and (follow_up is None or (follow_up.requests >= statistic.blocks and not self._needless))
 
     @property
     def _needless(self) -> bool:
-        """Whether the set fails without the fault for everybody, too."""
+        """Whether the follow-up arm fails more than once, and more than a third as often as the full set."""
         return self._check is not None and self._check.failed > max(1, self._arms[0].failed / 3)
 
     @property
     def lost(self) -> bool:
-        """Whether it is given up."""
+        """Whether the test has ended without a finding."""
         return self.standing.duel.lost or self._needless

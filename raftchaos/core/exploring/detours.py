@@ -1,4 +1,9 @@
-"""Notices that a circuit breaker is open: requests go to a fallback although no fault of their own sent them there."""
+"""Detects that a circuit breaker in the service is open.
+
+A *detour* is a request that skips a proxy that all initial control trials used, and reaches one that none of them used,
+although none of its own faults sent it there. Consecutive detours indicate an open breaker. Faults are then paused,
+because a fault of the fallback alone would appear to be a weak spot.
+"""
 
 from __future__ import annotations
 
@@ -8,41 +13,50 @@ from raftchaos.core.exploring.baseline import LOOK, Baseline
 from raftchaos.core.exploring.sets import Field
 from raftchaos.core.exploring.table import Dealt
 
-_PAUSE: Final = 3  # detours in a row
-_CERTAIN: Final = 8  # so many are no chance, as they might be where a few requests always go another way
-_GENTLY: Final = 0.25  # of the requests; most breakers open at half of them, or at some failures in a row
-_LONGEST_MS: Final = 65_000  # breakers stay open for up to a minute; what lasts longer is the service's new way
+_DETOURS_TO_PAUSE: Final = 3
+_DETOURS_TO_CONFIRM: Final = 8
+"""The number of consecutive detours that chance cannot explain, even if some requests always take another path."""
+_MAX_SHARE_WITH_BREAKER: Final = 0.25
+"""Most breakers open when half of the requests fail, or after several consecutive failures."""
+_MAX_PAUSE_MS: Final = 65_000
+"""Breakers stay open for up to a minute. A detour that lasts longer is the service's new normal path."""
 
 
 class Detours:
-    """Of one endpoint. While they last, a fault of the fallback alone would seem to be a weak spot."""
+    """The circuit breaker detection of one endpoint."""
 
-    def __init__(self, field: Field, baseline: Baseline) -> None:
-        self._field, self._baseline = field, baseline
+    def __init__(self, space: Field, baseline: Baseline) -> None:
+        self._field = space
+        self._baseline = baseline
         self._row = 0
         self.certain = False
-        """Whether it has a breaker that the search can open."""
+        """Whether the endpoint is known to have a breaker that the search can open."""
         self.until_ms = 0.0
-        """Until when it is to get no faults, unless a request takes the usual way before."""
+        """The time until which the endpoint gets no faults, unless a request takes the normal path earlier."""
 
     @property
     def most_share(self) -> float:
-        """Of its requests that may take part: the others keep a breaker closed."""
-        return _GENTLY if self.certain else 1.0
+        """The largest share of requests that may take part. The remaining requests keep a breaker closed."""
+        return _MAX_SHARE_WITH_BREAKER if self.certain else 1.0
 
-    def spoil(self, dealt: Dealt) -> bool:
-        """Note the way of a request that has ended; returns whether it met an open breaker, and so shows nothing."""
-        field, usual = self._field, self._baseline.untouched
-        if all(proxy in dealt.calls for proxy, users in usual.items() if users == LOOK):
-            self._row, self.until_ms = 0, 0.0
+    def spoil(self, trial: Dealt) -> bool:
+        """Record the path of a finished trial, and return whether it met an open breaker and must be discarded."""
+        space = self._field
+        initial_reach = self._baseline.untouched
+        took_normal_path = all(proxy in trial.calls for proxy, controls in initial_reach.items() if controls == LOOK)
+        if took_normal_path:
+            self._row = 0
+            self.until_ms = 0.0
             return False
-        if usual.keys() >= dealt.calls.keys() or any(
-            fault in field.everybody or field.proxy[fault] in usual for fault in dealt.touched
-        ):
+        reached_new_proxy = not initial_reach.keys() >= trial.calls.keys()
+        diverted_by_own_fault = any(
+            fault in space.everybody or space.proxy[fault] in initial_reach for fault in trial.touched
+        )
+        if not reached_new_proxy or diverted_by_own_fault:
             return False
         self._row += 1
-        if not self.until_ms and (self.certain or self._row >= _PAUSE):
-            self.until_ms = dealt.ended_ms + _LONGEST_MS
-        paused = dealt.ended_ms < self.until_ms
-        self.certain = paused and (self.certain or self._row >= _CERTAIN)
+        if not self.until_ms and (self.certain or self._row >= _DETOURS_TO_PAUSE):
+            self.until_ms = trial.ended_ms + _MAX_PAUSE_MS
+        paused = trial.ended_ms < self.until_ms
+        self.certain = paused and (self.certain or self._row >= _DETOURS_TO_CONFIRM)
         return paused

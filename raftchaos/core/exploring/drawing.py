@@ -1,4 +1,9 @@
-"""Which faults the next request of an endpoint gets: the least examined open set, and whatever is safe beside it."""
+"""Chooses the faults of an endpoint's next coverage trial.
+
+A set of faults is *open* while it needs more trials. The sampler takes the least examined open set from a priority
+queue, and then greedily adds the faults that cover the most open pairs, as in the construction of a covering array. It
+stops before the trial becomes likely to fail or to be late, so that one successful request is evidence for many sets.
+"""
 
 from __future__ import annotations
 
@@ -15,108 +20,147 @@ from raftchaos.core.exploring.proofs import SWEPT, Proof
 from raftchaos.core.exploring.sets import Bans, parts, plus
 from raftchaos.model.weak_spots import Faults
 
-_MOST_RISK: Final = 0.3  # that a ticket fails, by what is known of its faults and pairs
-_MOST_TIME: Final = 0.8  # of what a request may take, by what each of its faults adds
-_MOST_WAITING: Final = 40  # sets that are not ready, before a deal stops looking
+_MAX_FAILURE_RISK: Final = 0.3
+"""The highest acceptable probability that a trial fails, estimated from the evidence on its faults and pairs."""
+_MAX_LATENCY_SHARE: Final = 0.8
+"""The share of the latency limit that a trial is allowed to use, estimated from the delay of each fault."""
+_NEGLIGIBLE_LATENCY_SHARE: Final = 0.02
+"""A fault that adds at most this share of the latency limit fits into a trial as long as any time remains."""
+_MAX_THROTTLED_SETS: Final = 40
+"""The number of throttled sets after which the sampler stops looking for another one for this assignment."""
+_MAX_UNUSED_SETS: Final = 32
+_LIKELY_WEAK_SPOT_BOOST: Final = 6
+_MEASUREMENT_INTERVAL: Final = 8
+"""One in this many trials measures the latency of a single fault, as long as any lacks samples."""
+_TIE_BREAKER_BITS: Final = 20
+_RANK_TOLERANCE: Final = 0.1
+"""The relative and absolute amount by which a queued rank may be outdated before the set is queued again."""
 
 _Entry = tuple[float, int, Faults]
+"""A set's rank (the lowest is sampled first), a tie breaker that prefers small sets, and the set."""
 
 
 class Drawing:
-    """The open sets of an endpoint, in a queue for each turn."""
+    """The open sets of one endpoint, in one priority queue for each global fault and one for no global fault."""
 
-    def __init__(self, endpoint: Endpoint, chance: Chance) -> None:
+    def __init__(self, endpoint: Endpoint, rng: Chance) -> None:
         self.endpoint = endpoint
-        self._chance = chance
+        self._chance = rng
         self._plans = -1
         self._queues: dict[int | None, list[_Entry]] = {}
         self._shunned = Bans()
-        self._parked: list[_Entry] = []  # they contain a shunned set
-        self._waiting: list[_Entry] = []  # too many tickets with them are out
+        self._parked: list[_Entry] = []  # These contain a suspected set.
+        self._waiting: list[_Entry] = []  # These have too many trials in flight.
         self._count = 0
-        self.returned: deque[Faults] = deque(maxlen=32)
-        """Draws that came back unused."""
+        self.returned: deque[Faults] = deque(maxlen=_MAX_UNUSED_SETS)
+        """The sets of trials that came back unused, which are issued again first."""
 
-    def prepare(self, shunned: set[Faults]) -> None:
-        """Call before a deal, with the sets that are suspected."""
+    def prepare(self, suspects: set[Faults]) -> None:
+        """Update the queues before an assignment is built. Sets that contain one of `suspects` are not sampled."""
         endpoint = self.endpoint
-        back, self._waiting = self._waiting, []
-        if shunned != set(self._shunned.sets):
-            self._shunned = Bans(sorted(shunned))
-            back, self._parked = back + self._parked, []
-        for entry in back:
+        requeued = self._waiting
+        self._waiting = []
+        if suspects != set(self._shunned.sets):
+            self._shunned = Bans(sorted(suspects))
+            requeued = requeued + self._parked
+            self._parked = []
+        for entry in requeued:
             heappush(self._queues[endpoint.field.turn_of(entry[2])], entry)
         if self._plans != endpoint.plans:
-            self._plans, self._queues, self._parked = endpoint.plans, {}, []
-            for faults, proof in endpoint.proofs.items():
-                if endpoint.is_open(faults, proof):
-                    self._queues.setdefault(endpoint.field.turn_of(faults), []).append(self._entry(faults, proof))
+            self._plans = endpoint.plans
+            self._queues = {}
+            self._parked = []
+            for faults, evidence in endpoint.proofs.items():
+                if endpoint.is_open(faults, evidence):
+                    self._queues.setdefault(endpoint.field.turn_of(faults), []).append(self._entry(faults, evidence))
             for queue in self._queues.values():
                 heapify(queue)
 
-    def _entry(self, faults: Faults, proof: Proof) -> _Entry:
-        return self._rank(faults, proof), len(faults) << 20 | self._chance.below(1 << 20), faults
+    def _entry(self, faults: Faults, evidence: Proof) -> _Entry:
+        tie_breaker = len(faults) << _TIE_BREAKER_BITS | self._chance.below(1 << _TIE_BREAKER_BITS)
+        return self._rank(faults, evidence), tie_breaker, faults
 
-    def _rank(self, faults: Faults, proof: Proof, more: int = 0) -> float:
-        """Sets that break a fallback, or whose delays add up to too much, are the likeliest weak spots."""
-        endpoint, examined = self.endpoint, proof.examined + more
-        if len(faults) == 1 or proof.streak >= SWEPT:
+    def _rank(self, faults: Faults, evidence: Proof, extra_trials: int = 0) -> float:
+        """Return how well a set has been examined, discounted if it is a likely weak spot.
+
+        The likeliest weak spots are sets that break a fallback, and sets whose delays add up to too much.
+        """
+        endpoint = self.endpoint
+        examined = evidence.examined + extra_trials
+        if len(faults) == 1 or evidence.streak >= SWEPT:
             return examined
-        took_ms = endpoint.baseline.usual_ms + sum(endpoint.extra_ms.get(fault, 0.0) for fault in faults)
-        slow = took_ms > _MOST_TIME * (endpoint.field.exploration.late_ms or inf)
-        return examined / 6 if slow or not all(endpoint.routes.lead((), fault) for fault in faults) else examined
+        expected_ms = endpoint.baseline.usual_ms + sum(endpoint.extra_ms.get(fault, 0.0) for fault in faults)
+        is_slow = expected_ms > _MAX_LATENCY_SHARE * (endpoint.field.exploration.late_ms or inf)
+        if is_slow or not all(endpoint.routes.lead((), fault) for fault in faults):
+            return examined / _LIKELY_WEAK_SPOT_BOOST
+        return examined
 
-    def open(self, turn: int | None) -> bool:
-        """Whether any set needs tickets in this turn."""
-        queue, endpoint = self._queues.get(turn, []), self.endpoint
+    def open(self, global_fault: int | None) -> bool:
+        """Return whether any set needs trials under this global fault."""
+        queue = self._queues.get(global_fault, [])
+        endpoint = self.endpoint
         while queue and not self._is_open(queue[0][2]):
             heappop(queue)
-        aside = (faults for _, _, faults in (*self._waiting, *self._parked))
-        return bool(queue) or any(endpoint.field.turn_of(one) == turn and self._is_open(one) for one in aside)
-
-    def _is_open(self, faults: Faults) -> bool:
-        proof = self.endpoint.proofs.get(faults)
-        return proof is not None and self.endpoint.is_open(faults, proof)
-
-    def least(self, turn: int | None) -> float:
-        """About how often the least examined open set of this turn was met."""
-        queue = self._queues.get(turn)
-        return queue[0][0] if queue else 0.0
-
-    def swept(self, turn: int | None) -> bool:
-        """Whether no weak spot is likely to be left among the sets of this turn."""
-        endpoint = self.endpoint
-        return not any(
-            proof.touched < SWEPT and endpoint.field.turn_of(faults) == turn and endpoint.is_open(faults, proof)
-            for faults, proof in endpoint.proofs.items()
+        deferred = (faults for _, _, faults in (*self._waiting, *self._parked))
+        return bool(queue) or any(
+            endpoint.field.turn_of(faults) == global_fault and self._is_open(faults) for faults in deferred
         )
 
-    def draw(self, turn: int | None, blank_every: int) -> Faults:
-        """The faults of a ticket, with that of the turn. One in `blank_every` has no others."""
-        endpoint, nothing = self.endpoint, () if turn is None else (turn,)
+    def _is_open(self, faults: Faults) -> bool:
+        evidence = self.endpoint.proofs.get(faults)
+        return evidence is not None and self.endpoint.is_open(faults, evidence)
+
+    def least(self, global_fault: int | None) -> float:
+        """Return roughly how many trials the least examined open set has had under this global fault."""
+        queue = self._queues.get(global_fault)
+        return queue[0][0] if queue else 0.0
+
+    def swept(self, global_fault: int | None) -> bool:
+        """Return whether all sets under this global fault have had enough trials to make a weak spot unlikely."""
+        endpoint = self.endpoint
+        return not any(
+            evidence.touched < SWEPT
+            and endpoint.field.turn_of(faults) == global_fault
+            and endpoint.is_open(faults, evidence)
+            for faults, evidence in endpoint.proofs.items()
+        )
+
+    def draw(self, global_fault: int | None, control_interval: int) -> Faults:
+        """Return the faults of the next trial, including the active global fault.
+
+        On average, one trial in `control_interval` gets no other fault.
+        """
+        endpoint = self.endpoint
+        control = () if global_fault is None else (global_fault,)
         self._count += 1
-        if self._chance.below(blank_every) == 0:
-            return nothing
+        if self._chance.below(control_interval) == 0:
+            return control
         while self.returned:
             faults = self.returned.popleft()
-            if endpoint.field.turn_of(faults) == turn and self._allowed(faults) and self._ready(faults):
+            if endpoint.field.turn_of(faults) == global_fault and self._allowed(faults) and self._ready(faults):
                 return faults
-        if self._count % 8 == 0 and (faults := self._unmeasured(turn)):
+        if self._count % _MEASUREMENT_INTERVAL == 0 and (faults := self._unmeasured(global_fault)):
             return faults
-        faults = self._wanted(turn)
-        if not faults or any(fault not in endpoint.extra_ms for fault in faults) or endpoint.field.odd.hit(faults):
-            return faults or nothing
-        return faults if endpoint.proofs[faults].wanted_alone else self._filled(faults)
+        faults = self._wanted(global_fault)
+        if not faults:
+            return control
+        has_unknown_latency = any(fault not in endpoint.extra_ms for fault in faults)
+        if has_unknown_latency or endpoint.field.odd.hit(faults) or endpoint.proofs[faults].wanted_alone:
+            return faults
+        return self._filled(faults)
 
     def _allowed(self, faults: Faults) -> bool:
         return not self._shunned.hit(faults) and not self.endpoint.field.broken.hit(faults)
 
     def _ready(self, faults: Faults) -> bool:
-        proofs = self.endpoint.proofs
-        return all(proofs[part].ready for part in parts(faults, 3 if len(faults) == 3 else 2) if part in proofs)
+        """Return whether the set and its subsets may all have another trial in flight."""
+        evidence = self.endpoint.proofs
+        return all(
+            evidence[subset].ready for subset in parts(faults, 3 if len(faults) == 3 else 2) if subset in evidence
+        )
 
-    def _unmeasured(self, turn: int | None) -> Faults:
-        """A fault that has been alone too seldom, with what leads to it."""
+    def _unmeasured(self, global_fault: int | None) -> Faults:
+        """Return a fault that lacks latency samples, with the faults that lead to its proxy, or the empty set."""
         endpoint = self.endpoint
         sets = (
             plus(routes[0], fault)
@@ -124,80 +168,96 @@ class Drawing:
             for fault in endpoint.field.at[proxy]
             if len(endpoint.baseline.alone.get(fault, ())) < SAMPLES
         )
-        few = [faults for faults in sets if faults in endpoint.proofs and endpoint.field.turn_of(faults) == turn]
-        faults = few[self._chance.below(len(few))] if few else ()
+        eligible = [
+            faults for faults in sets if faults in endpoint.proofs and endpoint.field.turn_of(faults) == global_fault
+        ]
+        faults = eligible[self._chance.below(len(eligible))] if eligible else ()
         return faults if self._allowed(faults) and self._ready(faults) else ()
 
-    def _wanted(self, turn: int | None) -> Faults:
-        queue = self._queues.get(turn, [])
-        while queue and len(self._waiting) < _MOST_WAITING:
-            entry = rank, _, faults = heappop(queue)
+    def _wanted(self, global_fault: int | None) -> Faults:
+        """Return the least examined open set that may have a trial now, or the empty set."""
+        queue = self._queues.get(global_fault, [])
+        while queue and len(self._waiting) < _MAX_THROTTLED_SETS:
+            entry = heappop(queue)
+            queued_rank, tie_breaker, faults = entry
             if not self._is_open(faults):
                 continue
-            proof = self.endpoint.proofs[faults]
-            if self._rank(faults, proof) > rank * 1.1 + 0.1:  # other tickets had it meanwhile
-                heappush(queue, self._entry(faults, proof))
+            evidence = self.endpoint.proofs[faults]
+            if self._rank(faults, evidence) > queued_rank * (1 + _RANK_TOLERANCE) + _RANK_TOLERANCE:
+                # Other trials have covered the set since it was queued.
+                heappush(queue, self._entry(faults, evidence))
             elif self._shunned.hit(faults):
                 self._parked.append(entry)
             elif not self._ready(faults):
                 self._waiting.append(entry)
             else:
-                heappush(queue, (self._rank(faults, proof, 1), entry[1], faults))
+                heappush(queue, (self._rank(faults, evidence, 1), tie_breaker, faults))
                 return faults
         return ()
 
     def _filled(self, faults: Faults) -> Faults:
-        """These, and one after another the fault that adds most open pairs."""
-        endpoint, field = self.endpoint, self.endpoint.field
-        if field.exploration.at_once == 1:
+        """Extend a set greedily by the faults that cover the most open pairs, within the risk and latency budgets."""
+        endpoint = self.endpoint
+        space = endpoint.field
+        if space.exploration.at_once == 1:
             return faults
-        extra, late_ms = endpoint.extra_ms, field.exploration.late_ms or inf
-        time = _MOST_TIME * late_ms - endpoint.baseline.usual_ms - sum(extra[fault] for fault in faults)
-        risk = _MOST_RISK - sum(_risk(part, endpoint.proofs.get(part)) for part in parts(faults, 2))
-        offers = {}
-        for fault in extra:
-            proof = endpoint.proofs.get((fault,))
-            if fault not in field.everybody and (proof is None or self._harmless(proof)):
-                offers[fault] = 0.0, _risk((fault,), proof)
+        extra_ms = endpoint.extra_ms
+        late_ms = space.exploration.late_ms or inf
+        budget_ms = _MAX_LATENCY_SHARE * late_ms - endpoint.baseline.usual_ms - sum(extra_ms[fault] for fault in faults)
+        risk_budget = _MAX_FAILURE_RISK - sum(_risk(subset, endpoint.proofs.get(subset)) for subset in parts(faults, 2))
+        scores = {}  # The gain in coverage and the risk of failure that each further fault would add.
+        for fault in extra_ms:
+            evidence = endpoint.proofs.get((fault,))
+            if fault not in space.everybody and (evidence is None or self._harmless(evidence)):
+                scores[fault] = 0.0, _risk((fault,), evidence)
         for fault in faults:
-            offers = self._beside(offers, fault)
+            scores = self._beside(scores, fault)
         while len(faults) < int(endpoint.suspects.room):
-            best, most = None, 0.0
-            for fault, (gain, danger) in offers.items():
-                if gain > most and danger <= risk and extra[fault] <= max(time, 0.02 * late_ms if time > 0 else -1):
-                    best, most = fault, gain
-            if best is None:
+            allowed_ms = max(budget_ms, _NEGLIGIBLE_LATENCY_SHARE * late_ms) if budget_ms > 0 else budget_ms
+            best_fault = None
+            best_gain = 0.0
+            for fault, (gain, risk) in scores.items():
+                if gain > best_gain and risk <= risk_budget and extra_ms[fault] <= allowed_ms:
+                    best_fault = fault
+                    best_gain = gain
+            if best_fault is None:
                 break
-            danger = offers.pop(best)[1]
-            banned = any(bans.completes(faults, best) for bans in (field.broken, self._shunned, field.odd))
-            if not banned and endpoint.routes.lead(faults, best):
-                faults, risk, time = plus(faults, best), risk - danger, time - extra[best]
-                offers = self._beside(offers, best)
+            _, risk = scores.pop(best_fault)
+            excluded = any(index.completes(faults, best_fault) for index in (space.broken, self._shunned, space.odd))
+            if not excluded and endpoint.routes.lead(faults, best_fault):
+                faults = plus(faults, best_fault)
+                risk_budget -= risk
+                budget_ms -= extra_ms[best_fault]
+                scores = self._beside(scores, best_fault)
         return faults
 
-    def _harmless(self, proof: Proof) -> bool:
-        """Whether a set may go with others: it neither fails often, nor does one of its faults hide the other."""
-        if proof.streak >= SWEPT:
-            return proof.ready
-        often = proof.failed >= 3 and proof.failed > proof.touched * (0.1 + 2 * self.endpoint.baseline.failing)
-        return proof.ready and not often and proof.drawn < 4 + 8 * proof.touched
+    def _harmless(self, evidence: Proof) -> bool:
+        """Return whether a set may share a trial: it does not fail often, and none of its faults masks another."""
+        if evidence.streak >= SWEPT:
+            return evidence.ready
+        tolerated_failure_rate = 0.1 + 2 * self.endpoint.baseline.failing
+        fails_often = evidence.failed >= 3 and evidence.failed > evidence.touched * tolerated_failure_rate
+        is_masked = evidence.drawn >= 4 + 8 * evidence.touched  # Few of its trials reach all of its proxies.
+        return evidence.ready and not fails_often and not is_masked
 
-    def _beside(self, offers: dict[int, tuple[float, float]], chosen: int) -> dict[int, tuple[float, float]]:
-        """What each fault would gain and risk once this one is chosen, too."""
-        proofs, proxy = self.endpoint.proofs, self.endpoint.field.proxy
-        found = {}
-        for fault, (gain, danger) in offers.items():
-            pair = (fault, chosen) if fault < chosen else (chosen, fault)
-            proof = proofs.get(pair)
-            if proof is None or proof.won:
-                if proxy[fault] != proxy[chosen]:
-                    found[fault] = gain, danger
-            elif self._harmless(proof):
-                found[fault] = gain + 1 / (1 + proof.examined), danger + _risk(pair, proof)
-        return found
+    def _beside(self, scores: dict[int, tuple[float, float]], added: int) -> dict[int, tuple[float, float]]:
+        """Return the gain and risk of each fault that remains eligible once `added` is part of the trial."""
+        evidence_by_set = self.endpoint.proofs
+        proxy_of = self.endpoint.field.proxy
+        new_scores = {}
+        for fault, (gain, risk) in scores.items():
+            pair = (fault, added) if fault < added else (added, fault)
+            evidence = evidence_by_set.get(pair)
+            if evidence is None or evidence.won:
+                if proxy_of[fault] != proxy_of[added]:
+                    new_scores[fault] = gain, risk
+            elif self._harmless(evidence):
+                new_scores[fault] = gain + 1 / (1 + evidence.examined), risk + _risk(pair, evidence)
+        return new_scores
 
 
-def _risk(faults: Faults, proof: Proof | None) -> float:
-    if proof is None or proof.streak >= len(UNREFUTED):
+def _risk(faults: Faults, evidence: Proof | None) -> float:
+    """Return the odds that a set is a weak spot, given its current streak of successes."""
+    if evidence is None or evidence.streak >= len(UNREFUTED):
         return 0.0
-    return PRIOR[len(faults)] * UNREFUTED[proof.streak]
+    return PRIOR[len(faults)] * UNREFUTED[evidence.streak]

@@ -1,6 +1,7 @@
-"""The latest requests of an endpoint, as one bit for each in a number for each fault: what explains a failure?
+"""A bitmap index of an endpoint's latest trials, and the Bayesian odds that a set of faults explains their failures.
 
-Nothing here proves anything. It only chooses what is asked next.
+A group of trials is an integer *mask* with one bit for each trial. The odds only guide which set is tried next; they
+prove nothing.
 """
 
 from __future__ import annotations
@@ -11,16 +12,19 @@ from typing import Final
 
 from raftchaos.model.weak_spots import Faults
 
-_KEPT: Final = 1024  # requests, at least; twice as many at most
+_KEPT: Final = 1024
+"""The history holds between this many trials and twice as many."""
 PRIOR: Final = (0.0, 0.15, 0.03, 0.004)
-"""The odds that a set of this size is a weak spot, before anything is known."""
-_SEVERITIES: Final = ((0.95, 0.7), (0.5, 0.2), (0.2, 0.1))  # share that a weak spot fails, share of such weak spots
-UNREFUTED: Final = tuple(sum(weight * (1 - share) ** good for share, weight in _SEVERITIES) for good in range(32))
-"""The share of weak spots that let this many requests in a row pass."""
+"""The prior odds that a set is a weak spot, indexed by its size."""
+_SEVERITIES: Final = ((0.95, 0.7), (0.5, 0.2), (0.2, 0.1))
+"""The prior distribution of weak spots, as pairs of a failure rate and the share of weak spots that have it."""
+UNREFUTED: Final = tuple(sum(weight * (1 - rate) ** streak for rate, weight in _SEVERITIES) for streak in range(32))
+"""The probability that a weak spot lets a streak of requests succeed, indexed by the length of the streak."""
+_MAX_LOG_LIKELIHOOD_RATIO: Final = 200.0  # This keeps `exp` from overflowing.
 
 
 class History:
-    """Which faults touched each request, which proxies it reached, and whether it failed."""
+    """The faults that touched each recent trial, the proxies that it reached, and whether it failed."""
 
     def __init__(self) -> None:
         self._count = 0
@@ -28,12 +32,12 @@ class History:
         self._reached: dict[str, int] = {}
         self._bad = 0
 
-    def add(self, touched: Faults, reached: Iterable[str], bad: bool) -> None:
-        """One more request."""
+    def add(self, touched: Faults, reached: Iterable[str], failed: bool) -> None:
+        """Record a trial, and drop the older half of the history if it is full."""
         if self._count == 2 * _KEPT:
             self._count = _KEPT
-            self._touched = {fault: bits >> _KEPT for fault, bits in self._touched.items()}
-            self._reached = {proxy: bits >> _KEPT for proxy, bits in self._reached.items()}
+            self._touched = {fault: mask >> _KEPT for fault, mask in self._touched.items()}
+            self._reached = {proxy: mask >> _KEPT for proxy, mask in self._reached.items()}
             self._bad >>= _KEPT
         bit = 1 << self._count
         self._count += 1
@@ -41,40 +45,48 @@ class History:
             self._touched[fault] = self._touched.get(fault, 0) | bit
         for proxy in reached:
             self._reached[proxy] = self._reached.get(proxy, 0) | bit
-        if bad:
+        if failed:
             self._bad |= bit
 
     def having(self, faults: Faults) -> int:
-        """The requests that all of these touched."""
-        bits = (1 << self._count) - 1
+        """Return the mask of the trials that all of these faults touched. The empty set selects all trials."""
+        mask = (1 << self._count) - 1
         for fault in faults:
-            bits &= self._touched.get(fault, 0)
-        return bits
+            mask &= self._touched.get(fault, 0)
+        return mask
 
     def without(self, sets: Iterable[Faults]) -> int:
-        """The requests that none of these sets touched."""
-        bits = self.having(())
+        """Return the mask of the trials that none of these sets touched in full."""
+        mask = self.having(())
         for faults in sets:
-            bits &= ~self.having(faults)
-        return bits
+            mask &= ~self.having(faults)
+        return mask
 
-    def failed(self, requests: int) -> int:
-        """How many of these failed."""
-        return (requests & self._bad).bit_count()
+    def failed(self, mask: int) -> int:
+        """Return how many trials of a mask failed."""
+        return (mask & self._bad).bit_count()
 
-    def reaching(self, requests: int, proxies: Iterable[str]) -> int:
-        """How many of these reached all of the proxies."""
+    def reaching(self, mask: int, proxies: Iterable[str]) -> int:
+        """Return how many trials of a mask reached all of these proxies."""
         for proxy in proxies:
-            requests &= self._reached.get(proxy, 0)
-        return requests.bit_count()
+            mask &= self._reached.get(proxy, 0)
+        return mask.bit_count()
 
-    def odds(self, faults: Faults, among: int, usual: float) -> float:
-        """That this set is a weak spot, by these requests, if a share of `usual` (0 < usual < 0.9) fails otherwise."""
-        requests = self.having(faults) & among
-        bad = self.failed(requests)
-        good = requests.bit_count() - bad
-        return PRIOR[len(faults)] * sum(
-            weight * exp(min(200.0, bad * log(share / usual) + good * log((1 - share) / (1 - usual))))
-            for share, weight in _SEVERITIES
-            if share > usual
-        )
+    def odds(self, faults: Faults, mask: int, background_rate: float) -> float:
+        """Return the posterior odds that a set is a weak spot.
+
+        Args:
+            faults: The set.
+            mask: The trials to take into account.
+            background_rate: The failure rate if the set is harmless, strictly between 0 and 0.9.
+        """
+        trials = self.having(faults) & mask
+        failures = self.failed(trials)
+        successes = trials.bit_count() - failures
+
+        def likelihood_ratio(rate: float) -> float:
+            log_ratio = failures * log(rate / background_rate) + successes * log((1 - rate) / (1 - background_rate))
+            return exp(min(_MAX_LOG_LIKELIHOOD_RATIO, log_ratio))
+
+        bayes_factor = sum(weight * likelihood_ratio(rate) for rate, weight in _SEVERITIES if rate > background_rate)
+        return PRIOR[len(faults)] * bayes_factor

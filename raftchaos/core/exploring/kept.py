@@ -1,4 +1,7 @@
-"""What the summary of a task that has ended keeps of its search, if it has no room for all."""
+"""Limits how much of a search's findings the replicated state stores.
+
+When the summary of a finished task is too large, it keeps only the totals and the first weak spots.
+"""
 
 from __future__ import annotations
 
@@ -8,24 +11,31 @@ from raftchaos.model.weak_spots import Exploration, Faults, Findings
 
 
 def without_parameters(exploration: Exploration) -> Exploration:
-    """Its candidates by their names and types alone."""
-    return replace(exploration, candidates=tuple(replace(one, parameters={}) for one in exploration.candidates))
+    """Return the exploration with its candidates reduced to their names and types."""
+    return replace(
+        exploration, candidates=tuple(replace(candidate, parameters={}) for candidate in exploration.candidates)
+    )
 
 
 def only(exploration: Exploration, findings: Findings, count: int) -> tuple[Exploration, Findings]:
-    """The totals and the first `count` weak spots, with no other candidates than theirs, which get new places."""
+    """Keep only the totals, the first `count` weak spots and their candidates, which are renumbered."""
     spots = findings.weak_spots[:count]
     sets = (faults for spot in spots for faults in (spot.faults, *(arm.faults for arm in spot.arms)))
-    places = sorted({place for faults in sets for place in faults}) or [0]  # a search has at least one
+    # An exploration must have at least one candidate.
+    kept_indexes = sorted({index for faults in sets for index in faults}) or [0]
 
-    def moved(faults: Faults) -> Faults:
-        return tuple(map(places.index, faults))
+    def renumber(faults: Faults) -> Faults:
+        return tuple(map(kept_indexes.index, faults))
 
     spots = tuple(
-        replace(one, faults=moved(one.faults), arms=tuple(replace(arm, faults=moved(arm.faults)) for arm in one.arms))
-        for one in spots
+        replace(
+            spot,
+            faults=renumber(spot.faults),
+            arms=tuple(replace(arm, faults=renumber(arm.faults)) for arm in spot.arms),
+        )
+        for spot in spots
     )
-    candidates = tuple(exploration.candidates[place] for place in places)
+    candidates = tuple(exploration.candidates[index] for index in kept_indexes)
     return (
         replace(exploration, candidates=candidates, known=(), error_texts=()),
         replace(findings, weak_spots=spots, cells=(), reach=(), strains=(), turn=None),

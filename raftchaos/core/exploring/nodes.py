@@ -1,4 +1,7 @@
-"""Which nodes take part in a search for weak spots: each with those of its proxies that it has."""
+"""Decides which nodes take part in a search for weak spots, and how long to wait for missing ones.
+
+Each node takes part with those of the search's proxies that it runs.
+"""
 
 from __future__ import annotations
 
@@ -16,8 +19,10 @@ from raftchaos.model.statuses import TaskStatus
 from raftchaos.model.tasks import Task
 from raftchaos.model.weak_spots import Exploration
 
-_PATIENCE: Final = 60_000  # ms in which a peer is restarted, or a node comes back
-_JOINING: Final = 10_000  # ms in which a node that can begins its run
+_RECOVERY_TIMEOUT_MS: Final = 60_000
+"""The time allowed for a peer to restart, or for a lost node to return."""
+_START_TIMEOUT_MS: Final = 10_000
+"""The time allowed for a healthy node to start its run."""
 
 
 def _proxies(exploration: Exploration) -> set[str]:
@@ -25,48 +30,54 @@ def _proxies(exploration: Exploration) -> set[str]:
 
 
 def taking_part(nodes: Mapping[str, Node], names: Sequence[str], exploration: Exploration) -> tuple[str, ...]:
-    """Those of these nodes that have any of its proxies. An entry has nothing to do without tickets."""
-    wanted = _proxies(exploration) - ({exploration.entry} if exploration.one_by_one else set())
-    return tuple(name for name in names if not wanted.isdisjoint(nodes[name].proxies))
+    """Return the named nodes that run one of the search's proxies. A search without a header needs no entry."""
+    needed = _proxies(exploration) - ({exploration.entry} if exploration.one_by_one else set())
+    return tuple(name for name in names if not needed.isdisjoint(nodes[name].proxies))
 
 
 def refusals(nodes: Mapping[str, Node], names: Sequence[str], exploration: Exploration) -> list[Answer]:
-    """Refuses a search with a proxy that none of these nodes has."""
-    there = {proxy for name in names for proxy in nodes[name].proxies}
-    missing = sorted(_proxies(exploration) - there)
+    """Return a refusal if the search needs a proxy that none of the named nodes runs, and otherwise an empty list."""
+    available = {proxy for name in names for proxy in nodes[name].proxies}
+    missing = sorted(_proxies(exploration) - available)
     if not missing:
         return []
-    has = f"they have: {answers.listing(sorted(there))}" if there else "they have none"
-    told = f"no target of the search has the proxy {answers.listing(missing)} ({has})"
+    alternatives = f"they have: {answers.listing(sorted(available))}" if available else "they have none"
+    message = f"no target of the search has the proxy {answers.listing(missing)} ({alternatives})"
     hint = RunCommand("correct the name or targetNodes, or add the proxy", "raftchaos proxy add")
-    return [answers.refuse(answers.REFUSED, told, hint=hint)]
+    return [answers.refuse(answers.REFUSED, message, hint=hint)]
 
 
 def absent(exploration: Exploration, runs: Iterable[Run]) -> tuple[str, ...]:
-    """Its proxies that take part on no node now, sorted."""
-    there = {name.removeprefix(ON_PROXY) for run in runs if run.status is RunStatus.ACTIVE for name in run.targets}
-    return tuple(sorted(_proxies(exploration) - there))
+    """Return the sorted names of the search's proxies that are currently active on no node."""
+    active = {name.removeprefix(ON_PROXY) for run in runs if run.status is RunStatus.ACTIVE for name in run.targets}
+    return tuple(sorted(_proxies(exploration) - active))
 
 
 def may_deal(task: Task, runs: Sequence[Run], now_ms: int) -> bool:
-    """Whether requests may get tickets now. The proxies of a node that does not take part would seem to be unused, so
-    it is waited for: if it is about to, and for longer if it was lost and no other node has them."""
+    """Return whether the leader may assign trials now.
+
+    The proxies of a missing node would appear to be unused. The search therefore waits briefly for a node that is
+    about to start, and longer for a lost node whose proxies no other node runs.
+    """
     if task.orchestration.explore is None or task.status is not TaskStatus.RUNNING or task.searched.over:
         return False
-    if any(run.status in (RunStatus.PLANNED, RunStatus.GRANTED) and now_ms - run.planned_ms < _JOINING for run in runs):
+    starting = (run for run in runs if run.status in (RunStatus.PLANNED, RunStatus.GRANTED))
+    if any(now_ms - run.planned_ms < _START_TIMEOUT_MS for run in starting):
         return False
-    lost_ms = max((run.ended_ms for run in runs), default=0)
-    return now_ms - lost_ms >= _PATIENCE or not absent(task.orchestration.explore, runs)
+    last_loss_ms = max((run.ended_ms for run in runs), default=0)
+    return now_ms - last_loss_ms >= _RECOVERY_TIMEOUT_MS or not absent(task.orchestration.explore, runs)
 
 
 def entry_is_gone(state: ClusterState, progress: Progress, now_ms: int) -> bool:
-    """Whether no node with the entry of a search takes part, and none has come back in time."""
+    """Return whether all nodes that run the entry proxy have dropped out, and none has returned in time."""
     task = progress.task
     assert task.orchestration.explore is not None
     entry = task.orchestration.explore.entry
-    entries = [name for name in task.targets if name in state.nodes and entry in state.nodes[name].proxies]
-    waited = {name: found for name in entries if (found := progress.state(0, name)) in UNSETTLED}
-    if any(found is SlotState.OPEN or state.nodes[name].schedulable for name, found in waited.items()):
+    entry_nodes = [name for name in task.targets if name in state.nodes and entry in state.nodes[name].proxies]
+    unsettled = {name: slot for name in entry_nodes if (slot := progress.state(0, name)) in UNSETTLED}
+    if any(slot is SlotState.OPEN or state.nodes[name].schedulable for name, slot in unsettled.items()):
         return False
-    ends = (run.ended_ms for run in progress.runs if run.node in waited)
-    return not waited or now_ms - max(task.started_ms, task.resting_ms, state.leader_ms, *ends) >= _PATIENCE
+    if not unsettled:
+        return True
+    run_ends_ms = (run.ended_ms for run in progress.runs if run.node in unsettled)
+    return now_ms - max(task.started_ms, task.resting_ms, state.leader_ms, *run_ends_ms) >= _RECOVERY_TIMEOUT_MS

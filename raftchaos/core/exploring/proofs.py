@@ -1,4 +1,9 @@
-"""What the requests of one endpoint have shown of one set."""
+"""The evidence that one set of faults is harmless at one endpoint.
+
+A set *touches* a request that carries it and reaches the proxies of all its faults. The set *holds* when its hold test
+(`raftchaos.core.judging.duel`) is significant and it has also passed in a few *solo* trials, which no other fault
+touched. Solo trials are needed because another fault may mask the set's effect, or be the only way to its proxies.
+"""
 
 from __future__ import annotations
 
@@ -10,92 +15,133 @@ from raftchaos.core.judging.duel import FIRST_MONEY, GOOD, after_failure
 from raftchaos.model.weak_spots import Doubt
 
 SWEPT: Final = 8
-"""After this many good requests a set is unlikely to be a weak spot."""
-_ALONE: Final = 3  # good requests
-_DUE: Final = 5  # requests that would have met a set by chance: if none has, none does
+"""The number of successful trials after which a set is unlikely to be a weak spot."""
+_SOLO_SUCCESSES: Final = 3
+_SOLO_SUCCESSES_WITH_GLOBAL_FAULT: Final = 12
+_SOLO_TRIALS_BEGIN_AFTER: Final = 4 * SWEPT
+"""The number of touched requests before a set gets solo trials. Until then, full trials find weak spots sooner."""
+_EXPECTED_TOUCHES_TO_RULE_OUT: Final = 5
+"""If a set should have touched this many requests by chance and has touched none, it is assumed that it never will."""
+
+# A set remains undecided when it exceeds one of the following limits.
+_MAX_TOUCHED: Final = 500
+_MAX_TOUCHED_IF_NOISY: Final = 30
+_EXTRA_TOUCHED_PER_EXPECTED_SUSPICIOUS: Final = 30
+_MAX_EXTRA_TOUCHED: Final = 1000
+_MAX_FAILURES: Final = 20
+_MAX_FAILURE_RATE: Final = 0.07
+_MAX_SOLO_MISSES_PER_SUCCESS: Final = 40
+_MAX_ISSUED: Final = 1000
+_MAX_ISSUED_WITHOUT_TOUCH: Final = 40
+_MAX_ISSUED_PER_TOUCH: Final = 7
+_CACHE_ALLOWANCE: Final = 4
+"""The factor on the limits for issued trials if few requests reach the set's proxies, as behind a cache."""
 
 
 class Proof(Struct, array_like=True, gc=False):
-    """Counts of the tickets that were drawn with a set, and the bet that it holds."""
+    """The counts of the coverage trials that included a set, and the state of its hold test."""
 
     drawn: int = 0
+    """The number of evaluated trials that included the set, whether it touched their requests or not."""
     touched: int = 0
     failed: int = 0
     odd: int = 0
-    """Responses that looked like errors."""
+    """The number of suspicious responses."""
     streak: int = 0
-    """Good requests since the last other one."""
+    """The number of consecutive successes."""
     money: float = FIRST_MONEY
     falls: int = 0
     won: bool = False
     alone: int = 0
-    """Good requests that no other fault touched: one may hide what the set does, or lead to its proxies."""
+    """The number of successful requests that this set touched and no other fault did."""
     missed: int = 0
-    """The other requests that had drawn nothing else."""
+    """The number of trials with exactly this set that failed, or that it did not touch."""
     out: int = 0
-    """Tickets with it that are not closed."""
+    """The number of unclosed trials that include the set."""
     out_alone: int = 0
     usual: float = 0.0
-    """How many would have looked like errors without faults."""
+    """The number of suspicious responses that would be expected without faults."""
     reach: float = 1.0
-    """Below 1 if few requests reach some of its proxies, whatever they have drawn, as behind caches: the share that
-    would reach them all, if they had nothing to do with each other."""
+    """The probability that a request reaches all of the set's proxies, assuming that they are independent. It is below
+    1 only if few requests reach one of them whatever their faults are, as behind a cache.
+    """
     unseen: bool = False
-    """It has a fault for everybody: nobody sees whether the others of a ticket keep a request from that."""
+    """Whether the set includes a global fault. It cannot be observed whether other faults keep a request from that one.
+    """
 
-    def bet(self, bad: bool, goal: float, usual: float = 0.0) -> None:
-        """Count a request that it touched. They must come in the order in which they were dealt: failures that end
-        late would be counted too late."""
+    def bet(self, failed: bool, threshold: float, baseline_rate: float = 0.0) -> None:
+        """Update the hold test with a request that the set touched.
+
+        Requests must be observed in the order in which their trials were issued. In order of completion, slow failures
+        would be counted too late.
+        """
         if self.won:
             return
-        if bad:
+        if failed:
             self.falls += 1
-            self.money = after_failure(self.money, self.falls, usual)
+            self.money = after_failure(self.money, self.falls, baseline_rate)
         else:
             self.money *= GOOD
-            self.won = self.money >= goal
+            self.won = self.money >= threshold
 
     @property
     def _lacking(self) -> int:
-        return _ALONE * (4 if self.unseen else 1) - self.alone
+        required = _SOLO_SUCCESSES_WITH_GLOBAL_FAULT if self.unseen else _SOLO_SUCCESSES
+        return required - self.alone
 
     @property
     def held(self) -> bool:
-        """Whether the bet is won, and not only thanks to other faults."""
+        """Whether the hold test is significant, and the set has passed enough solo trials."""
         return self.won and self._lacking <= 0
 
     @property
     def wanted_alone(self) -> bool:
-        """Whether its next ticket is to have no other faults. Not at first: full tickets find weak spots sooner."""
-        return self.touched >= 4 * SWEPT and self.out_alone < self._lacking
+        """Whether the set's next trial should have no other faults."""
+        return self.touched >= _SOLO_TRIALS_BEGIN_AFTER and self.out_alone < self._lacking
 
     @property
     def apart(self) -> bool:
-        """Whether requests hardly meet it without the help of another fault, once there is a `doubt`."""
+        """Whether the set hardly touches a request without help from another fault. Valid once trials have stopped."""
         if not self.touched:
-            return self.drawn * self.reach >= _DUE
+            return self.drawn * self.reach >= _EXPECTED_TOUCHES_TO_RULE_OUT
         return self.won and not self.failed and self.odd <= 2 * self.usual
 
     @property
     def examined(self) -> float:
-        """The open set with the least of this is drawn next."""
+        """The number of trials that the set has had, in which a trial that it did not touch counts as a third."""
         return self.touched + self.out + (self.drawn - self.touched) / 3
 
     @property
     def ready(self) -> bool:
-        """Whether another ticket may have it. What is out doubles with each round trip, so that a weak spot fails
-        once before it is suspected, however fast requests come."""
+        """Whether another trial may include the set.
+
+        As in TCP's slow start, the number of trials in flight doubles with each round trip. A weak spot therefore fails
+        about once before it is suspected, however fast requests arrive.
+        """
         return self.out <= self.touched - self.failed + (self.drawn - self.touched) // 2
 
     def doubt(self, noisy: bool) -> Doubt:
-        """Why more tickets are not worth it, if so. `noisy`: too many requests fail without any fault."""
-        patience = 4 if self.reach < 1 else 1
+        """Return why more trials of the set are not worthwhile, or `Doubt.NONE` if they are.
+
+        Args:
+            noisy: Whether too many of the endpoint's requests fail without any fault.
+        """
+        allowance = _CACHE_ALLOWANCE if self.reach < 1 else 1
         if self.won:
-            return Doubt.RARE if self.missed > patience * 40 * (1 + self.alone) else Doubt.NONE
-        bad = self.failed + max(0.0, self.odd - self.usual)
-        most = 30 if noisy else 500 + min(1000, 30 * self.usual)
-        if self.touched >= most or (bad >= 20 and bad >= 0.07 * self.touched and self.money < 1):
+            max_solo_misses = allowance * _MAX_SOLO_MISSES_PER_SUCCESS * (1 + self.alone)
+            return Doubt.RARE if self.missed > max_solo_misses else Doubt.NONE
+
+        failures = self.failed + max(0.0, self.odd - self.usual)
+        fails_too_often = failures >= _MAX_FAILURES and failures >= _MAX_FAILURE_RATE * self.touched and self.money < 1
+        extra_touched = min(_MAX_EXTRA_TOUCHED, _EXTRA_TOUCHED_PER_EXPECTED_SUSPICIOUS * self.usual)
+        max_touched = _MAX_TOUCHED_IF_NOISY if noisy else _MAX_TOUCHED + extra_touched
+        if self.touched >= max_touched or fails_too_often:
             return Doubt.ERROR_TEXT if self.odd > self.failed else Doubt.FAILS_SOMETIMES
-        if not self.touched and self.drawn * self.reach < _DUE <= patience * 1000 * self.reach:
+
+        # A set that has touched nothing continues until chance is ruled out, if that is possible within the limit.
+        expected_touches = self.drawn * self.reach
+        attainable_touches = allowance * _MAX_ISSUED * self.reach
+        if not self.touched and expected_touches < _EXPECTED_TOUCHES_TO_RULE_OUT <= attainable_touches:
             return Doubt.NONE
-        return Doubt.RARE if self.drawn > patience * min(1000, 40 + 7 * self.touched) else Doubt.NONE
+        max_issued = allowance * min(_MAX_ISSUED, _MAX_ISSUED_WITHOUT_TOUCH + _MAX_ISSUED_PER_TOUCH * self.touched)
+        return Doubt.RARE if self.drawn > max_issued else Doubt.NONE

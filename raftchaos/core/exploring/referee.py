@@ -1,4 +1,4 @@
-"""Begins and ends the duels of all endpoints, and keeps the weak spots."""
+"""`WeakSpotConfirmer` starts and ends the tests of all endpoints, and keeps the confirmed weak spots."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from raftchaos import limits
+from raftchaos.core.exploring.baseline import MAJORITY
 from raftchaos.core.exploring.chance import Chance
 from raftchaos.core.exploring.contests import Contest, Numbers, Standing, Tally
 from raftchaos.core.exploring.endpoint import Endpoint
@@ -14,82 +15,98 @@ from raftchaos.core.exploring.traffic import SILENT
 from raftchaos.model.weak_spots import WeakSpot
 from raftchaos.records.record import pack
 
-_MOST_AT_AN_ENDPOINT: Final = 5
-_MOST_ENDPOINTS: Final = 4  # that a weak spot names
+_MAX_TESTS_PER_ENDPOINT: Final = 5
+_MAX_ENDPOINTS_PER_WEAK_SPOT: Final = 4
+_FAILURES_PER_BASELINE_RATE: Final = 20
+"""To be listed with a weak spot, another endpoint needs one failure with it, plus this many times its failure rate."""
 
 
 class Referee:
-    """No set is in two duels at a time, nor in one while a set within it is."""
+    """The paired tests in progress, and the weak spots that tests have confirmed.
 
-    def __init__(self, field: Field, numbers: Numbers, spots: Sequence[WeakSpot], chance: Chance) -> None:
-        self._field, self._chance = field, chance
-        self.numbers = numbers
-        self.spots = list(spots)
+    A set is in at most one test at a time, and in none while one of its subsets is being tested.
+    """
+
+    def __init__(self, space: Field, alpha_budget: Numbers, weak_spots: Sequence[WeakSpot], rng: Chance) -> None:
+        self._field = space
+        self._chance = rng
+        self.numbers = alpha_budget
+        self.spots = list(weak_spots)
         self.contests: list[Contest] = []
         self.contested = Bans()
         self.full = False
-        """The log has no room for more weak spots."""
+        """Whether the findings have reached their size limit for weak spots."""
 
-    def resume(self, standing: Standing) -> None:
-        """Fight this duel, in place of those of larger sets."""
-        contest = Contest(standing, self._chance, self._field.exploration.at_once)
-        self._keep([*(one for one in self.contests if not within(contest.faults, one.faults)), contest])
+    def resume(self, state: Standing) -> None:
+        """Start or resume a test, and cancel the tests of its supersets."""
+        test = Contest(state, self._chance, self._field.exploration.at_once)
+        self._keep([*(other for other in self.contests if not within(test.faults, other.faults)), test])
 
-    def _keep(self, contests: list[Contest]) -> None:
-        self.contests = contests
-        self.contested = Bans(one.faults for one in contests)
+    def _keep(self, tests: list[Contest]) -> None:
+        self.contests = tests
+        self.contested = Bans(test.faults for test in tests)
 
     def at(self, endpoint: str) -> list[Contest]:
-        """The duels of an endpoint, the oldest first."""
-        return [one for one in self.contests if one.standing.endpoint == endpoint]
+        """Return the tests of an endpoint, oldest first."""
+        return [test for test in self.contests if test.standing.endpoint == endpoint]
 
     def think(self, now_ms: float, endpoints: Mapping[str, Endpoint]) -> None:
-        """Count what has ended, and challenge what is suspected."""
-        for contest in list(self.contests):
-            contest.count()
-            if contest in self.contests and (contest.won or contest.lost):
-                self._end(now_ms, contest, endpoints)
-        field = self._field
-        for endpoint in sorted(endpoints.values(), key=lambda one: -one.participants):
+        """Observe finished blocks, conclude the tests that are decided, and start tests for new suspects."""
+        for test in list(self.contests):
+            test.count()
+            if test in self.contests and (test.won or test.lost):
+                self._end(now_ms, test, endpoints)
+        space = self._field
+        for endpoint in sorted(endpoints.values(), key=lambda endpoint: -endpoint.participants):
             baseline = endpoint.baseline
-            usual = baseline.failing + (baseline.odd if baseline.odd < 0.5 else 0)
-            for faults, odd in endpoint.suspects.think(self.contested, usual):
-                free = endpoint.usable and len(self.at(endpoint.name)) < _MOST_AT_AN_ENDPOINT
-                if free and endpoint.participants >= SILENT and not self.contested.hit(faults):
-                    turn, promise = field.turn_of(faults), field.exploration.error_share
-                    self.resume(Standing.begin(endpoint.name, faults, self.numbers.take(), odd, turn, promise))
+            background_rate = baseline.failing + (baseline.odd if baseline.odd < MAJORITY else 0)
+            for faults, suspicious in endpoint.suspects.think(self.contested, background_rate):
+                has_capacity = endpoint.usable and len(self.at(endpoint.name)) < _MAX_TESTS_PER_ENDPOINT
+                if has_capacity and endpoint.participants >= SILENT and not self.contested.hit(faults):
+                    global_fault = space.turn_of(faults)
+                    tolerance = space.exploration.error_share
+                    test_number = self.numbers.take()
+                    self.resume(Standing.begin(endpoint.name, faults, test_number, suspicious, global_fault, tolerance))
 
-    def _end(self, now_ms: float, contest: Contest, endpoints: Mapping[str, Endpoint]) -> None:
-        standing = contest.standing
-        self._keep([one for one in self.contests if one is not contest])
-        if not contest.won:
-            if standing.endpoint in endpoints:
-                endpoints[standing.endpoint].suspects.clear(contest.faults)
-        elif standing.odd:  # no weak spot, so its number is not known to be unused
-            self._field.odd.add(contest.faults)
+    def _end(self, now_ms: float, test: Contest, endpoints: Mapping[str, Endpoint]) -> None:
+        state = test.standing
+        self._keep([other for other in self.contests if other is not test])
+        if not test.won:
+            if state.endpoint in endpoints:
+                endpoints[state.endpoint].suspects.clear(test.faults)
+        elif state.odd:
+            # This is not a weak spot, so the test's part of the error budget may have been spent and is not released.
+            self._field.odd.add(test.faults)
         else:
-            self.find(now_ms, standing.endpoint, standing.number, standing.tallies, endpoints)
+            self.find(now_ms, state.endpoint, state.number, state.tallies, endpoints)
 
     def find(
-        self, now_ms: float, where: str, number: int, tallies: Sequence[Tally], endpoints: Mapping[str, Endpoint]
+        self,
+        now_ms: float,
+        tested_endpoint: str,
+        test_number: int,
+        arms: Sequence[Tally],
+        endpoints: Mapping[str, Endpoint],
     ) -> None:
-        """The set of the first arm is a weak spot. Those that contain it are no longer the least."""
-        faults, names = tallies[0].faults, [where]
+        """Record the set of the first arm as a weak spot. It replaces its supersets, which are not minimal."""
+        faults = arms[0].faults
+        affected = [tested_endpoint]
         for name, endpoint in endpoints.items():
-            requests = endpoint.history.having(faults) & endpoint.history.without(self._field.broken.sets)
-            failed = endpoint.history.failed(requests)
-            if name != where and failed >= 1 + 20 * endpoint.baseline.failing and 2 * failed > requests.bit_count():
-                names.append(name)
+            trials = endpoint.history.having(faults) & endpoint.history.without(self._field.broken.sets)
+            failures = endpoint.history.failed(trials)
+            min_failures = 1 + _FAILURES_PER_BASELINE_RATE * endpoint.baseline.failing
+            if name != tested_endpoint and failures >= min_failures and 2 * failures > trials.bit_count():
+                affected.append(name)
             endpoint.explain(faults)
-        self.numbers.give_back(number)
+        self.numbers.give_back(test_number)
         self._field.broken.add(faults)
-        self._keep([one for one in self.contests if not within(faults, one.faults)])
-        arms = tuple(tally.arm() for tally in tallies)
-        spot = WeakSpot(faults, tuple(names[:_MOST_ENDPOINTS]), arms, round(now_ms / 1000, 1))
-        self.spots = [*(one for one in self.spots if not within(faults, one.faults)), spot]
+        self._keep([test for test in self.contests if not within(faults, test.faults)])
+        summaries = tuple(arm.arm() for arm in arms)
+        spot = WeakSpot(faults, tuple(affected[:_MAX_ENDPOINTS_PER_WEAK_SPOT]), summaries, round(now_ms / 1000, 1))
+        self.spots = [*(other for other in self.spots if not within(faults, other.faults)), spot]
         self.full = len(pack(self.spots)) > limits.EXPLORE_FINDINGS // 2
 
     def leave(self, endpoint: str) -> None:
-        """End the duels of an endpoint that has no more requests, so that others can fight them."""
+        """Cancel the tests of an endpoint that has no more traffic, so that other endpoints can test those sets."""
         if self.at(endpoint):
-            self._keep([one for one in self.contests if one.standing.endpoint != endpoint])
+            self._keep([test for test in self.contests if test.standing.endpoint != endpoint])

@@ -1,4 +1,7 @@
-"""Sets of faults: what they consist of, and which must not be drawn."""
+"""Operations on sets of faults, and the search space that all endpoints share.
+
+A fault is an index into `Exploration.candidates`, and a set of faults is a sorted tuple of such indexes.
+"""
 
 from __future__ import annotations
 
@@ -8,29 +11,29 @@ from itertools import combinations
 from raftchaos.model.weak_spots import RISK, Exploration, Faults
 
 
-def parts(faults: Faults, largest: int) -> Iterator[Faults]:
-    """All sets within this one of 1 to `largest` faults, the smaller ones first."""
-    for size in range(1, min(largest, len(faults)) + 1):
+def parts(faults: Faults, max_size: int) -> Iterator[Faults]:
+    """Yield all subsets of 1 to `max_size` faults, smallest first."""
+    for size in range(1, min(max_size, len(faults)) + 1):
         yield from combinations(faults, size)
 
 
-def within(part: Faults, whole: Collection[int]) -> bool:
-    """Whether the second has all faults of the first."""
-    return all(fault in whole for fault in part)
+def within(faults: Faults, superset: Collection[int]) -> bool:
+    """Return whether `superset` contains all of `faults`."""
+    return all(fault in superset for fault in faults)
 
 
 def plus(faults: Faults, fault: int) -> Faults:
-    """The set with one more."""
+    """Return the set with `fault` added."""
     return tuple(sorted((*faults, fault)))
 
 
 def minus(faults: Faults, fault: int | None) -> Faults:
-    """The set without this one."""
-    return tuple(one for one in faults if one != fault)
+    """Return the set with `fault` removed."""
+    return tuple(other for other in faults if other != fault)
 
 
 class Bans:
-    """Sets that no other may contain."""
+    """A collection of fault sets, indexed to find quickly whether another set contains one of them."""
 
     def __init__(self, sets: Iterable[Faults] = ()) -> None:
         self.sets: list[Faults] = []
@@ -39,46 +42,50 @@ class Bans:
             self.add(faults)
 
     def add(self, faults: Faults) -> None:
-        """Ban one more."""
+        """Add a set to the index."""
         self.sets.append(faults)
         for fault in faults:
             self._with.setdefault(fault, []).append(frozenset(faults) - {fault})
 
     def completes(self, faults: Faults, fault: int) -> bool:
-        """Whether these with one more contain a banned set that has this one."""
-        return any(rest.issubset(faults) for rest in self._with.get(fault, ()))
+        """Return whether `faults` plus `fault` contains an indexed set that includes `fault`."""
+        return any(remainder.issubset(faults) for remainder in self._with.get(fault, ()))
 
     def hit(self, faults: Faults) -> bool:
-        """Whether these contain a banned set."""
+        """Return whether `faults` contains an indexed set."""
         return any(self.completes(faults, fault) for fault in faults if fault in self._with)
 
 
 class Field:
-    """What all endpoints share: the candidates, and the sets that are settled for all."""
+    """The candidate faults, and the sets that are settled for all endpoints."""
 
     def __init__(self, exploration: Exploration) -> None:
         self.exploration = exploration
         self.proxy = [candidate.proxy for candidate in exploration.candidates]
-        """Of each fault."""
+        """The proxy of each fault."""
         self.at: dict[str, list[int]] = {}
         """The faults of each proxy."""
         for fault, proxy in enumerate(self.proxy):
             self.at.setdefault(proxy, []).append(fault)
-        self.everybody = frozenset(fault for fault, one in enumerate(exploration.candidates) if one.everybody)
+        self.everybody = frozenset(
+            fault for fault, candidate in enumerate(exploration.candidates) if candidate.everybody
+        )
+        """The faults that cannot be limited to single requests."""
         self.broken = Bans(exploration.known)
+        """The weak spots, whether found by the search or accepted by the document."""
         self.odd = Bans()
-        """Sets whose responses look like errors."""
-        count = len(self.proxy)
-        pairs = (count**2 - sum(len(faults) ** 2 for faults in self.at.values())) // 2
-        self.goal = (count + (pairs if exploration.at_once > 1 else 0)) / RISK
-        """The money that proves that a set holds: all cells share the risk."""
+        """The sets that are confirmed to cause suspicious responses."""
+        fault_count = len(self.proxy)
+        pair_count = (fault_count**2 - sum(len(faults) ** 2 for faults in self.at.values())) // 2
+        self.goal = (fault_count + (pair_count if exploration.at_once > 1 else 0)) / RISK
+        """The e-value that proves that a set holds, with a Bonferroni correction for all single faults and pairs."""
 
     def turn_of(self, faults: Faults) -> int | None:
-        """The fault among these that everybody has to get."""
+        """Return the global fault in a set, or None if it has none."""
         return next((fault for fault in faults if fault in self.everybody), None) if self.everybody else None
 
     def fits(self, faults: Faults, fault: int) -> bool:
-        """Whether one request can have these and one more."""
+        """Return whether `fault` can join a set, which may have one fault per proxy and one global fault."""
         if fault in self.everybody and self.turn_of(faults) is not None:
             return False
-        return all(self.proxy[one] != self.proxy[fault] for one in faults)
+        return all(self.proxy[other] != self.proxy[fault] for other in faults)

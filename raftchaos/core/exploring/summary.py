@@ -1,4 +1,8 @@
-"""What people read of a search: a cell for each fault and pair, what each proxy sees, what faults multiply."""
+"""Summarizes the state of a search for its users.
+
+The summary has a *cell* with the status of each fault and each pair, the *reach* of the trial header at each proxy, and
+the *strains*: faults that multiply retries or concurrent requests.
+"""
 
 from __future__ import annotations
 
@@ -18,177 +22,244 @@ from raftchaos.core.judging.duel import good_needed
 from raftchaos.model.weak_spots import Cell, Doubt, Faults, Findings, Passing, Reach, State, Strain, WeakSpot, to_settle
 
 _BLIND: Final = (Passing.DROPPED, Passing.REWRITTEN, Passing.NOT_HTTP)
+"""The conditions under which a proxy cannot see trial tokens."""
 _ORDER: Final = (State.NEVER_TOGETHER, State.HELD, State.UNDECIDED, State.OPEN)
-"""Of the states that a set has at the endpoints, its cell has the last."""
+"""If a set has different states at different endpoints, its cell shows the one that comes last here."""
+
+# A proxy is reported to lose the header if it gets more unexplained requests than these tolerances allow.
+_LOSS_STANDARD_DEVIATIONS: Final = 3
+_LOSS_TOLERANCE_REQUESTS: Final = 5
+_LOSS_TOLERANCE_SHARE: Final = 0.1
+
+_MIN_STRAIN_SAMPLES: Final = 2
+_MIN_STRAIN_DELAY_MS: Final = 20
+_MIN_RETRY_FACTOR: Final = 1.5
+_MIN_CONCURRENCY_FACTOR: Final = 2
+
+_MIN_REQUESTS_TO_LIST: Final = 3
+_MAX_LISTED_ENDPOINTS: Final = 4
+
+# These are the assumptions behind the estimate of the remaining time.
+_TYPICAL_FAULTS_PER_TRIAL: Final = 4
+_USEFUL_SHARE_OF_SETS: Final = 0.6
+_TRIAL_OVERHEAD: Final = 1.2
+_SMOOTHING_TRIALS: Final = 4
 
 
-def reach(field: Field, counts: Mapping[str, Counts], endpoints: Sequence[Endpoint]) -> tuple[Reach, ...]:
-    """What becomes of the header on the way to each proxy; nothing before enough requests had it."""
-    found = []
-    for proxy in field.at:
-        at = counts.get(proxy, Counts())
-        if not at.requests:
-            passing = Passing.NOT_HTTP if at.other else Passing.UNUSED
-        elif not at.marked:
-            passing = Passing.REWRITTEN if at.rewritten else Passing.DROPPED
+def reach(space: Field, totals_by_proxy: Mapping[str, Counts], endpoints: Sequence[Endpoint]) -> tuple[Reach, ...]:
+    """Return how well the trial header propagates to each proxy. This is meaningful only after enough trials."""
+    entries = []
+    for proxy in space.at:
+        totals = totals_by_proxy.get(proxy, Counts())
+        if not totals.requests:
+            passing = Passing.NOT_HTTP if totals.other else Passing.UNUSED
+        elif not totals.marked:
+            passing = Passing.REWRITTEN if totals.rewritten else Passing.DROPPED
         else:
-            passing = Passing.SOMETIMES if _loses(proxy, at, endpoints) else Passing.ARRIVES
-        found.append(Reach(proxy, passing, at.requests, at.marked, at.calls))
-    return tuple(found)
+            passing = Passing.SOMETIMES if _loses(proxy, totals, endpoints) else Passing.ARRIVES
+        entries.append(Reach(proxy, passing, totals.requests, totals.marked, totals.calls))
+    return tuple(entries)
 
 
-def _loses(proxy: str, at: Counts, endpoints: Sequence[Endpoint]) -> bool:
-    """Whether more requests come without a ticket than the others would send if they did as participants do."""
-    if not at.rewritten and any(one.detours.certain and proxy not in one.baseline.untouched for one in endpoints):
-        return False  # an open breaker has sent the others there, while participants were not counted
+def _loses(proxy: str, totals: Counts, endpoints: Sequence[Endpoint]) -> bool:
+    """Return whether a proxy gets more requests without a token than the non-participants can account for."""
+    if not totals.rewritten and any(
+        endpoint.detours.certain and proxy not in endpoint.baseline.untouched for endpoint in endpoints
+    ):
+        # An open breaker has sent non-participants to this fallback, while the trials of that time were discarded.
+        return False
     expected = variance = 0.0
     for baseline in (endpoint.baseline for endpoint in endpoints):
-        looked, calls = max(1, baseline.looked), baseline.calls.get(proxy, 0)
-        missed = 1 - baseline.users.get(proxy, 0) / looked
-        expected += baseline.others * calls / looked
-        variance += (baseline.others / looked) ** 2 * (calls * missed + 1)
-    beyond = at.requests - at.marked - expected
-    return max(beyond - 3 * sqrt(variance), at.rewritten) > 5 + 0.1 * at.requests
+        controls = max(1, baseline.looked)
+        calls = baseline.calls.get(proxy, 0)
+        share_not_reaching = 1 - baseline.users.get(proxy, 0) / controls
+        expected += baseline.others * calls / controls
+        variance += (baseline.others / controls) ** 2 * (calls * share_not_reaching + 1)
+    unexplained = totals.requests - totals.marked - expected
+    lower_bound = unexplained - _LOSS_STANDARD_DEVIATIONS * sqrt(variance)
+    return max(lower_bound, totals.rewritten) > _LOSS_TOLERANCE_REQUESTS + _LOSS_TOLERANCE_SHARE * totals.requests
 
 
 def cells(
-    field: Field,
+    space: Field,
     endpoints: Sequence[Endpoint],
     spots: Sequence[WeakSpot],
     suspected: Mapping[Faults, tuple[int, int]],
     passing: Mapping[str, Passing],
     ended: bool,
 ) -> Iterator[Cell]:
-    """`suspected`: with the requests and failures of their duels. `ended`: nothing is open any longer."""
-    largest = min(2, field.exploration.at_once)
-    proofs: dict[Faults, list[tuple[Endpoint, Proof]]] = {}
+    """Yield the cell of each fault and pair that needs a result.
+
+    Args:
+        space: The search space.
+        endpoints: All known endpoints.
+        spots: The confirmed weak spots.
+        suspected: The sets under test, each with its numbers of requests and failures.
+        passing: How the header propagates to each proxy, or nothing if that is not known yet.
+        ended: Whether the search has settled, so that no set is open any longer.
+    """
+    max_size = min(2, space.exploration.at_once)
+    evidence_by_set: dict[Faults, list[tuple[Endpoint, Proof]]] = {}
     for endpoint in endpoints:
-        for faults, proof in _proofs(endpoint, largest):
-            proofs.setdefault(faults, []).append((endpoint, proof))
+        for faults, evidence in _proofs(endpoint, max_size):
+            evidence_by_set.setdefault(faults, []).append((endpoint, evidence))
     broken = {spot.faults: spot.arms[0] for spot in spots}
-    for faults in (cell.faults for cell in to_settle(field.exploration, Findings(weak_spots=tuple(spots)))):
+    for faults in (cell.faults for cell in to_settle(space.exploration, Findings(weak_spots=tuple(spots)))):
         if faults in broken:
             yield Cell(faults, State.BROKEN, broken[faults].requests, broken[faults].failed)
-        elif field.odd.hit(faults):
-            yield Cell(faults, State.UNDECIDED, *_sums(proofs.get(faults, ())), Doubt.ERROR_TEXT)
+        elif space.odd.hit(faults):
+            yield Cell(faults, State.UNDECIDED, *_sums(evidence_by_set.get(faults, ())), Doubt.ERROR_TEXT)
         elif faults in suspected and not ended:
             yield Cell(faults, State.SUSPECTED, *suspected[faults])
-        elif faults in proofs:
-            yield _cell(faults, proofs[faults], ended)
+        elif faults in evidence_by_set:
+            yield _cell(faults, evidence_by_set[faults], ended)
         elif passing:
-            yield _unmet(field, faults, passing)
+            yield _unmet(space, faults, passing)
 
 
-def _proofs(endpoint: Endpoint, largest: int) -> Iterator[tuple[Faults, Proof]]:
-    """Of its sets up to this size. One that has had no faults yet has settled nothing that it uses."""
+def _proofs(endpoint: Endpoint, max_size: int) -> Iterator[tuple[Faults, Proof]]:
+    """Return an endpoint's sets of up to `max_size` faults, with empty evidence if it has had no faults yet."""
     if endpoint.baseline.looked < LOOK:
-        return ((faults, Proof()) for faults in takewhile(lambda one: len(one) <= largest, endpoint.routes.sets()))
-    return ((faults, proof) for faults, proof in endpoint.proofs.items() if len(faults) <= largest)
+        small_sets = takewhile(lambda faults: len(faults) <= max_size, endpoint.routes.sets())
+        return ((faults, Proof()) for faults in small_sets)
+    return ((faults, evidence) for faults, evidence in endpoint.proofs.items() if len(faults) <= max_size)
 
 
-def _sums(proofs: Sequence[tuple[Endpoint, Proof]]) -> tuple[int, int]:
-    return sum(proof.touched for _, proof in proofs), sum(proof.failed for _, proof in proofs)
+def _sums(results: Sequence[tuple[Endpoint, Proof]]) -> tuple[int, int]:
+    """Return the numbers of touched and of failed requests, summed over the endpoints."""
+    return sum(evidence.touched for _, evidence in results), sum(evidence.failed for _, evidence in results)
 
 
 def if_injected(injected: Mapping[int, tuple[int, int]], cell: Cell) -> Cell:
-    """A set does not hold if one of its faults has changed nothing, or left most requests that drew it as they were."""
+    """Turn a held cell into an undecided one if one of its faults changed at most half of its requests."""
     counts = (injected.get(fault, (0, 0)) for fault in cell.faults)
     if cell.state is State.HELD and any(2 * changed <= answered for changed, answered in counts):
         return Cell(cell.faults, State.UNDECIDED, cell.touched, cell.failed, Doubt.NO_EFFECT)
     return cell
 
 
-def _cell(faults: Faults, proofs: list[tuple[Endpoint, Proof]], ended: bool) -> Cell:
-    healthy = [one for one in proofs if one[1].held or not one[0].baseline.sick] or proofs
-    rank, doubt = 0, Doubt.NONE
-    for endpoint, proof in healthy:
-        if proof.held:
+def _cell(faults: Faults, results: list[tuple[Endpoint, Proof]], ended: bool) -> Cell:
+    """Combine a set's evidence at all endpoints. Unhealthy endpoints count only if there is no other."""
+    relevant = [(endpoint, evidence) for endpoint, evidence in results if evidence.held or not endpoint.baseline.sick]
+    relevant = relevant or results
+    cell_state = _ORDER[0]
+    reason = Doubt.NONE
+    for endpoint, evidence in relevant:
+        if evidence.held:
             state = State.HELD
-        elif not ended and not endpoint.baseline.sick and endpoint.is_open(faults, proof):
+        elif not ended and not endpoint.baseline.sick and endpoint.is_open(faults, evidence):
             state = State.OPEN
-        elif proof.apart and proof.doubt(endpoint.noisy):
+        elif evidence.apart and evidence.doubt(endpoint.noisy):
             state = State.NEVER_TOGETHER
         else:
             state = State.UNDECIDED
-            doubt = endpoint.doubt(proof) if doubt in (Doubt.NONE, Doubt.RARE) else doubt
-        rank = max(rank, _ORDER.index(state))
-    if _ORDER[rank] is State.NEVER_TOGETHER and len(faults) == 1:  # requests without faults have reached its proxy
+            if reason in (Doubt.NONE, Doubt.RARE):
+                reason = endpoint.doubt(evidence)
+        cell_state = max(cell_state, state, key=_ORDER.index)
+    if cell_state is State.NEVER_TOGETHER and len(faults) == 1:
+        # The fault's proxy is in use, because requests without faults have reached it.
         return Cell(faults, State.UNDECIDED, 0, 0, Doubt.RARE)
-    return Cell(faults, _ORDER[rank], *_sums(healthy), doubt if _ORDER[rank] is State.UNDECIDED else Doubt.NONE)
+    return Cell(faults, cell_state, *_sums(relevant), reason if cell_state is State.UNDECIDED else Doubt.NONE)
 
 
-def _unmet(field: Field, faults: Faults, passing: Mapping[str, Passing]) -> Cell:
-    """The cell of a set that no endpoint examines. Requests may use it unseen, if it cannot be told or dealt."""
-    blind = any(fault not in field.everybody and passing[field.proxy[fault]] in _BLIND for fault in faults)
-    unused = any(passing[field.proxy[fault]] is Passing.UNUSED for fault in faults)
-    if not unused and (blind or field.everybody.issuperset(faults)):
+def _unmet(space: Field, faults: Faults, passing: Mapping[str, Passing]) -> Cell:
+    """Return the cell of a set that no endpoint examines.
+
+    The set is undecided if requests might use its proxies unnoticed: tokens do not arrive there, or all its faults are
+    global.
+    """
+    tokens_invisible = any(fault not in space.everybody and passing[space.proxy[fault]] in _BLIND for fault in faults)
+    unused = any(passing[space.proxy[fault]] is Passing.UNUSED for fault in faults)
+    if not unused and (tokens_invisible or space.everybody.issuperset(faults)):
         return Cell(faults, State.UNDECIDED, 0, 0, Doubt.RARE)
     return Cell(faults, State.NEVER_TOGETHER, 0, 0)
 
 
-def used_together(field: Field, endpoints: Sequence[Endpoint], cell: Cell) -> Cell:
-    """The cell of a search that only looks: it counts the requests that reached all of its proxies."""
+def used_together(space: Field, endpoints: Sequence[Endpoint], cell: Cell) -> Cell:
+    """Return the cell for a search that injects nothing, which counts the requests that reached all its proxies."""
     if cell.state is not State.OPEN:
         return cell
-    proxies = [field.proxy[fault] for fault in cell.faults if fault not in field.everybody]
-    count = sum(one.history.reaching(one.history.having(()), proxies) for one in endpoints)
+    proxies = [space.proxy[fault] for fault in cell.faults if fault not in space.everybody]
+    count = sum(endpoint.history.reaching(endpoint.history.having(()), proxies) for endpoint in endpoints)
     return Cell(cell.faults, State.OPEN if count else State.NEVER_TOGETHER, count, 0)
 
 
-def strains(field: Field, endpoints: Sequence[Endpoint]) -> Iterator[Strain]:
-    """The faults that bring half as many calls again to their proxy, keep twice as many requests open, or make them
-    wait long."""
-    weights = [(one.baseline, one.baseline.others + one.baseline.looked) for one in endpoints]
-    usual_ms = sum(weight * baseline.usual_ms for baseline, weight in weights)
-    for fault, proxy in enumerate(field.proxy):
-        without = calls = 1.0
-        extra_ms = wait_ms = 0.0
-        for baseline, weight in weights:
-            samples, users = baseline.alone.get(fault, ()), baseline.users.get(proxy, 0)
-            if len(samples) < 2:
+def strains(space: Field, endpoints: Sequence[Endpoint]) -> Iterator[Strain]:
+    """Yield the faults that multiply the calls to their proxy or the concurrent requests, or cause long waits.
+
+    By Little's law, the number of concurrent requests grows in proportion to their duration.
+    """
+    weighted = [(endpoint.baseline, _request_count(endpoint)) for endpoint in endpoints]
+    total_normal_ms = sum(weight * baseline.usual_ms for baseline, weight in weighted)
+    for fault, proxy in enumerate(space.proxy):
+        calls_without = calls_with = 1.0  # These are taken from the endpoint with the highest ratio.
+        total_extra_ms = wait_ms = 0.0
+        for baseline, weight in weighted:
+            samples = baseline.alone.get(fault, ())
+            controls_reaching = baseline.users.get(proxy, 0)
+            if len(samples) < _MIN_STRAIN_SAMPLES:
                 continue
-            before, now = baseline.calls[proxy] / users if users else 1.0, median(count for _, count in samples)
-            if now / before > calls / without or calls == without:
-                without, calls = before, max(before, now)
-            # on a busy machine any request may take long, also those without faults that a sample was compared with
-            least_ms = sorted(ms for ms, _ in samples)[len(samples) // 4]
-            if least_ms >= 20:
-                share = 1.0 if fault in field.everybody else users / baseline.looked
-                extra_ms += weight * share * baseline.extra_ms(fault)
-                if 2 * share * least_ms >= baseline.usual_ms:
-                    wait_ms = max(wait_ms, share * least_ms)
-        factor = 1 + extra_ms / usual_ms if usual_ms else 1.0
-        strain = Strain(fault, round(without, 1), round(float(calls), 1), round(factor, 1), round(wait_ms, 1))
-        if calls >= 1.5 * without or factor >= 2 or strain.piles_up:
+            normal_calls = baseline.calls[proxy] / controls_reaching if controls_reaching else 1.0
+            faulty_calls = median(calls for _, calls in samples)
+            if faulty_calls / normal_calls > calls_with / calls_without or calls_with == calls_without:
+                calls_without = normal_calls
+                calls_with = max(normal_calls, faulty_calls)
+            # The lower quartile is robust on a busy machine, where any request may be slow, including the controls.
+            delay_ms = sorted(added_ms for added_ms, _ in samples)[len(samples) // 4]
+            if delay_ms >= _MIN_STRAIN_DELAY_MS:
+                share = 1.0 if fault in space.everybody else controls_reaching / baseline.looked
+                total_extra_ms += weight * share * baseline.extra_ms(fault)
+                if 2 * share * delay_ms >= baseline.usual_ms:
+                    wait_ms = max(wait_ms, share * delay_ms)
+        concurrency_factor = 1 + total_extra_ms / total_normal_ms if total_normal_ms else 1.0
+        strain = Strain(
+            fault, round(calls_without, 1), round(float(calls_with), 1), round(concurrency_factor, 1), round(wait_ms, 1)
+        )
+        causes_retries = calls_with >= _MIN_RETRY_FACTOR * calls_without
+        if causes_retries or concurrency_factor >= _MIN_CONCURRENCY_FACTOR or strain.piles_up:
             yield strain
 
 
+def _request_count(endpoint: Endpoint) -> int:
+    """Return the number of an endpoint's requests that had no faults of their own."""
+    return endpoint.baseline.others + endpoint.baseline.looked
+
+
 def unsearched(endpoints: Sequence[Endpoint]) -> tuple[str, ...]:
-    """The busiest of the endpoints that get no faults, without those that a stray request has named."""
-    left = [one for one in endpoints if not one.usable and one.baseline.others + one.baseline.looked >= 3]
-    return tuple(one.name for one in sorted(left, key=lambda one: -one.baseline.others - one.baseline.looked)[:4])
+    """Return the names of the busiest endpoints that get no faults, ignoring those with only stray requests."""
+    skipped = [
+        endpoint for endpoint in endpoints if not endpoint.usable and _request_count(endpoint) >= _MIN_REQUESTS_TO_LIST
+    ]
+    skipped.sort(key=_request_count, reverse=True)
+    return tuple(endpoint.name for endpoint in skipped[:_MAX_LISTED_ENDPOINTS])
 
 
 def unsearched_share(endpoints: Sequence[Endpoint], requests: int, participants: int) -> float:
-    """Of all requests, those of the endpoints that were never looked at, known or not."""
-    looked = sum(one.baseline.others for one in endpoints if one.baseline.looked >= LOOK)
-    return round(max(0, requests - participants - looked) / max(1, requests), 2)
+    """Return the share of all requests that went to endpoints without a baseline, including unknown endpoints."""
+    covered = sum(endpoint.baseline.others for endpoint in endpoints if endpoint.baseline.looked >= LOOK)
+    return round(max(0, requests - participants - covered) / max(1, requests), 2)
 
 
-def remaining_seconds(field: Field, endpoints: Sequence[Endpoint]) -> float | None:
-    """About how long the slowest endpoint needs for its open sets, turn after turn; None if that is unknown."""
-    longest: dict[int | None, float] = {}
+def remaining_seconds(space: Field, endpoints: Sequence[Endpoint]) -> float | None:
+    """Estimate the time until all open sets are settled, or return None if that is unknown.
+
+    Endpoints are searched in parallel and global faults one after another, so the estimate adds up the time of the
+    slowest endpoint under each global fault.
+    """
+    slowest_seconds: dict[int | None, float] = {}
     for endpoint in endpoints:
         if endpoint.baseline.looked < LOOK or endpoint.baseline.sick or endpoint.participants < SILENT:
             continue
-        needs: dict[int | None, list[float]] = {}
-        for faults, proof in endpoint.proofs.items():
-            if endpoint.is_open(faults, proof):
-                need = SWEPT if len(faults) > 2 else good_needed(proof.money, field.goal)
-                needs.setdefault(field.turn_of(faults), []).append(need * (proof.drawn + 4) / (proof.touched + 4))
-        at_once = min(4, len(endpoint.routes.to)) if field.exploration.at_once > 1 else 1
-        per_ticket = 0.6 * (at_once + comb(at_once, 2))
-        for turn, some in needs.items():
-            tickets = 1.2 * max(*some, sum(some) / max(1.0, per_ticket))
-            longest[turn] = max(longest.get(turn, 0.0), tickets / endpoint.participants)
-    return float(round(sum(longest.values()))) if longest else None
+        needed_trials: dict[int | None, list[float]] = {}
+        for faults, evidence in endpoint.proofs.items():
+            if endpoint.is_open(faults, evidence):
+                successes = SWEPT if len(faults) > 2 else good_needed(evidence.money, space.goal)
+                trials = successes * (evidence.drawn + _SMOOTHING_TRIALS) / (evidence.touched + _SMOOTHING_TRIALS)
+                needed_trials.setdefault(space.turn_of(faults), []).append(trials)
+        trial_size = min(_TYPICAL_FAULTS_PER_TRIAL, len(endpoint.routes.to)) if space.exploration.at_once > 1 else 1
+        sets_per_trial = _USEFUL_SHARE_OF_SETS * (trial_size + comb(trial_size, 2))
+        for global_fault, counts in needed_trials.items():
+            total_trials = _TRIAL_OVERHEAD * max(*counts, sum(counts) / max(1.0, sets_per_trial))
+            seconds = total_trials / endpoint.participants
+            slowest_seconds[global_fault] = max(slowest_seconds.get(global_fault, 0.0), seconds)
+    return float(round(sum(slowest_seconds.values()))) if slowest_seconds else None

@@ -1,4 +1,8 @@
-"""The tickets that are out: joins what the entry and the other proxies report of each."""
+"""Tracks the trials in flight, and joins what the entry and the other proxies report about each.
+
+The entry reports how a trial's request ended, and the other proxies report that it reached them. These reports may come
+from different nodes, in any order, or not at all. A trial is *closed* when nothing more can be learned about it.
+"""
 
 from __future__ import annotations
 
@@ -10,117 +14,132 @@ from raftchaos import limits
 from raftchaos.core.tickets import Ended, Result, Seen, Ticket
 from raftchaos.model.weak_spots import Faults
 
-_LATELY_MS: Final = 5_000  # nobody waits for a node that has been silent for longer
-_EXPIRED_MS: Final = 1000 * limits.EXPLORE_TICKET_LIFE + 1_500  # with the ways of a deal and a report
-_CROSSING_MS: Final = 50  # a report that arrives sooner after another may have been written before it
-_BUSY_MS: Final = 500  # the same on a busy machine; a failure would be blamed on the faults whose notes have come
+_LATELY_MS: Final = 5_000
+"""Trials do not wait for the report of a node that has been silent for longer than this."""
+_EXPIRED_MS: Final = 1000 * limits.EXPLORE_TICKET_LIFE + 1_500
+"""The lifetime of a trial token, plus the transit times of the assignment and the report."""
+_CROSSING_MS: Final = 50
+"""A report that arrives within this time after another one may have been written before it."""
+_BUSY_MS: Final = 500
+"""The same margin for a busy machine. It protects a failure from being blamed on only the faults reported so far."""
 
 
 class Purpose(Enum):
-    """Why a ticket was dealt."""
+    """The reason for which a trial was issued."""
 
     DRAW = auto()
-    """To examine open sets. Only these count towards what holds."""
+    """The trial examines open sets, or is a control. Only these trials count toward hold tests."""
     QUESTION = auto()
-    """To see what exactly this set does."""
+    """The trial shows what exactly one set does."""
     DUEL = auto()
     WATCH = auto()
-    """It has no faults, and shows what a turn does."""
+    """The trial has no faults of its own, and shows the effect of a global fault."""
 
 
 @dataclass(slots=True, eq=False)
 class Dealt:
-    """A ticket, and what is known of its request."""
+    """One request with a chosen set of faults, and everything that is known about it."""
 
     purpose: Purpose
     faults: Faults
-    """Including the one that everybody has."""
+    """The chosen faults, including the active global fault."""
     endpoint: str = ""
     node: str = ""
     dealt_ms: float = 0.0
     calls: dict[str, int] = field(default_factory=dict)
-    """How often its request came to each proxy."""
+    """The number of times that the request arrived at each proxy."""
     ended: Ended | None = None
     ended_ms: float = 0.0
     unused: bool = False
     closed: bool = False
-    """Nothing more will be learned of it. Without `ended` and `unused`, it was lost."""
+    """Whether the trial is final. A closed trial that has no outcome and is not `unused` was lost."""
     void: bool = False
-    """It is not certain which turn its request met, or it met an open circuit breaker."""
+    """Whether the request met an open circuit breaker, or it is uncertain which global fault it met."""
     ill: bool = False
-    """Many requests without a ticket failed when it was dealt."""
+    """Whether the endpoint was failing without faults when the trial was issued."""
     touched: Faults = ()
+    """The faults whose proxies the request reached, and the global fault. This is set when the trial is closed."""
     bad: bool = False
     usual: float = 0.0
-    """If it only looks wrong: the share of requests without faults that do."""
+    """For a suspicious response, the share of control trials that get one too."""
 
 
 class Table:
-    """Numbers the tickets, and closes each exactly once."""
+    """Numbers the trials, and closes each exactly once."""
 
-    def __init__(self, first: int, open_ms: float) -> None:
-        """`open_ms`: after how long the entry reports a request that has not ended."""
-        self.next = first
+    def __init__(self, last_number: int, request_timeout_ms: float) -> None:
+        """Number trials after `last_number`. The entry reports an unfinished request after `request_timeout_ms`."""
+        self.next = last_number
         self.out: dict[int, Dealt] = {}
         self.harmful = 0
-        """How many of those that are out have faults."""
-        self._patience_ms = open_ms + _EXPIRED_MS
+        """The number of trials in flight that have faults."""
+        self._patience_ms = request_timeout_ms + _EXPIRED_MS
         self._ended: list[int] = []
         self._heard_ms: dict[str, float] = {}
 
-    def put(self, dealt: Dealt, faults: Faults) -> Ticket:
-        """A new ticket with these faults."""
+    def put(self, trial: Dealt, faults: Faults) -> Ticket:
+        """Start tracking a trial, and return its token, which names `faults`."""
         self.next += 1
-        self.out[self.next] = dealt
-        self.harmful += bool(dealt.faults)
+        self.out[self.next] = trial
+        self.harmful += bool(trial.faults)
         return Ticket(self.next, faults)
 
-    def hear(self, now_ms: float, node: str, seen: Seen) -> list[Dealt]:
-        """The tickets that this report closes."""
+    def hear(self, now_ms: float, node: str, report: Seen) -> list[Dealt]:
+        """Apply a node's report, and return the trials that it closes."""
         self._heard_ms[node] = now_ms
-        self._heard_ms = {one: at for one, at in self._heard_ms.items() if now_ms - at <= _LATELY_MS}
-        for at in seen.proxies:
-            for number in at.tickets:
-                if (dealt := self.out.get(number)) is not None:
-                    dealt.calls[at.proxy] = dealt.calls.get(at.proxy, 0) + 1
-        for ended in seen.ended:
-            if (dealt := self.out.get(ended.ticket)) is not None and dealt.ended is None:
-                dealt.ended, dealt.ended_ms = ended, now_ms
-                self._ended.append(ended.ticket)
+        self._heard_ms = {
+            name: report_ms for name, report_ms in self._heard_ms.items() if now_ms - report_ms <= _LATELY_MS
+        }
+        for observation in report.proxies:
+            for number in observation.tickets:
+                if (trial := self.out.get(number)) is not None:
+                    trial.calls[observation.proxy] = trial.calls.get(observation.proxy, 0) + 1
+        for outcome in report.ended:
+            if (trial := self.out.get(outcome.ticket)) is not None and trial.ended is None:
+                trial.ended = outcome
+                trial.ended_ms = now_ms
+                self._ended.append(outcome.ticket)
         closed = []
-        for number in seen.unused:
-            if (dealt := self.out.get(number)) is not None and dealt.ended is None:
-                dealt.unused = True
+        for number in report.unused:
+            if (trial := self.out.get(number)) is not None and trial.ended is None:
+                trial.unused = True
                 closed.append(self._close(number))
-        return [*closed, *map(self._close, [*self._joined(), *self._lost(now_ms, node, seen.open_from or 0)])]
+        joined = self._joined()
+        lost = self._lost(now_ms, node, report.open_from or 0)
+        return [*closed, *map(self._close, joined + lost)]
 
     def _joined(self) -> list[int]:
-        """Those whose requests ended before the latest report of every other node."""
-        slowest = sorted(self._heard_ms.items(), key=lambda heard: heard[1])[:2]
+        """Remove and return the finished trials about which every other node has had time to report."""
+        # Two nodes suffice, because at most one of them is the trial's own.
+        slowest_nodes = sorted(self._heard_ms.items(), key=lambda item: item[1])[:2]
         joined: list[int] = []
         waiting: list[int] = []
         for number in self._ended:
-            dealt = self.out[number]
-            served = dealt.ended is not None and dealt.ended.result is Result.SERVED
-            until_ms = dealt.ended_ms + (_CROSSING_MS if served and dealt.calls else _BUSY_MS)
-            known = all(node == dealt.node or at >= until_ms for node, at in slowest)
-            (joined if known else waiting).append(number)
+            trial = self.out[number]
+            served = trial.ended is not None and trial.ended.result is Result.SERVED
+            until_ms = trial.ended_ms + (_CROSSING_MS if served and trial.calls else _BUSY_MS)
+            if all(node == trial.node or report_ms >= until_ms for node, report_ms in slowest_nodes):
+                joined.append(number)
+            else:
+                waiting.append(number)
         self._ended = waiting
         return joined
 
-    def _lost(self, now_ms: float, node: str, open_from: int) -> list[int]:
-        """Those that this node no longer has, and those of any node that would have been reported by now."""
+    def _lost(self, now_ms: float, node: str, oldest_open_trial: int) -> list[int]:
+        """Return the expired trials that this node no longer has, and those of any node whose report is overdue."""
         lost = []
-        for number, dealt in self.out.items():
-            age_ms = now_ms - dealt.dealt_ms
+        for number, trial in self.out.items():
+            age_ms = now_ms - trial.dealt_ms
             if age_ms <= _EXPIRED_MS:
                 break
-            if dealt.ended is None and (age_ms > self._patience_ms or (dealt.node == node and number < open_from)):
+            if trial.ended is None and (
+                age_ms > self._patience_ms or (trial.node == node and number < oldest_open_trial)
+            ):
                 lost.append(number)
         return lost
 
     def _close(self, number: int) -> Dealt:
-        dealt = self.out.pop(number)
-        dealt.closed = True
-        self.harmful -= bool(dealt.faults)
-        return dealt
+        trial = self.out.pop(number)
+        trial.closed = True
+        self.harmful -= bool(trial.faults)
+        return trial

@@ -1,4 +1,4 @@
-"""How many requests come to each endpoint at each node, and which share of them takes part."""
+"""Estimates the request rates of endpoints, and divides the participants (the requests that get trials) among them."""
 
 from __future__ import annotations
 
@@ -9,14 +9,15 @@ from typing import Final
 from raftchaos import limits
 
 SILENT: Final = 0.05
-"""Participants a second, with which an endpoint is not waited for at all."""
+"""The search does not wait for an endpoint with fewer participants per second than this."""
 _MEMORY_MS: Final = 8_000
 _REPORT_SECONDS: Final = 0.25
-_MOST_PER_SECOND: Final = 300  # participants of all endpoints: more would cost the leader much, and save little time
+_MOST_PER_SECOND: Final = 300
+"""The limit for all endpoints together. More participants would load the leader and save little time."""
 
 
 class Rate:
-    """Events a second, lately."""
+    """An exponentially weighted event rate, corrected for the short history after its creation."""
 
     def __init__(self, now_ms: float) -> None:
         self._since_ms = now_ms - 1000 * _REPORT_SECONDS
@@ -24,30 +25,43 @@ class Rate:
         self._count = 0.0
 
     def add(self, now_ms: float, count: int) -> None:
-        """This many have happened since the last call."""
+        """Record the number of events since the previous call."""
         self._count = self._count * exp((self._at_ms - now_ms) / _MEMORY_MS) + count
         self._at_ms = now_ms
 
     def per_second(self, now_ms: float) -> float:
-        """It falls towards 0 while nothing is added."""
+        """Return the current rate, which decays toward 0 while no events are added."""
         count = self._count * exp((self._at_ms - now_ms) / _MEMORY_MS)
         return 1000 * count / (_MEMORY_MS * (1 - exp((self._since_ms - now_ms) / _MEMORY_MS)))
 
 
 def shares(rates: Mapping[str, float], weights: Mapping[str, float], customers_share: float) -> dict[str, float]:
-    """Which share of each endpoint's requests takes part: their numbers of participants are as their weights, all
-    above 0, as far as their traffic allows."""
-    left = min(_MOST_PER_SECOND, customers_share * sum(rates.values()))
-    most = max(limits.EXPLORE_ENDPOINT_SHARE, customers_share)
-    found, names = {}, sorted(rates, key=lambda name: rates[name] / weights[name])
-    for done, name in enumerate(names):
+    """Return the share of each endpoint's requests that takes part, by weighted max-min fairness.
+
+    Each endpoint gets participants in proportion to its weight, as far as its traffic allows.
+
+    Args:
+        rates: The requests per second of each endpoint.
+        weights: The weight of each endpoint, greater than 0.
+        customers_share: The share of all requests that may take part.
+    """
+    unallocated = min(_MOST_PER_SECOND, customers_share * sum(rates.values()))
+    max_share = max(limits.EXPLORE_ENDPOINT_SHARE, customers_share)
+    allocation = {}
+    names = sorted(rates, key=lambda name: rates[name] / weights[name])
+    for index, name in enumerate(names):
         rate = max(rates[name], 1e-6)
-        found[name] = min(most, left * weights[name] / sum(weights[one] for one in names[done:]) / rate)
-        left = max(0.0, left - found[name] * rate)
-    return found
+        allocation[name] = min(
+            max_share, unallocated * weights[name] / sum(weights[other] for other in names[index:]) / rate
+        )
+        unallocated = max(0.0, unallocated - allocation[name] * rate)
+    return allocation
 
 
-def hand_size(per_second: float) -> int:
-    """How many tickets mostly last until the next deal."""
-    expected = per_second * _REPORT_SECONDS
+def hand_size(participants_per_second: float) -> int:
+    """Return a number of trials that usually lasts until the next assignment.
+
+    This is about the 90th percentile of a Poisson distribution: its mean plus 1.3 standard deviations.
+    """
+    expected = participants_per_second * _REPORT_SECONDS
     return ceil(expected + 1.3 * sqrt(expected) + 0.2)

@@ -1,5 +1,6 @@
-"""When the findings of a search go into the log: soon if the next leader must know them, else as seldom as their size
-asks for."""
+"""While a search runs, changes that the next leader must know are written to the log promptly, and others at a limited
+byte rate.
+"""
 
 from __future__ import annotations
 
@@ -11,20 +12,19 @@ from raftchaos.model.weak_spots import Findings, State
 from raftchaos.records.record import pack
 
 WRITES_APART: Final = 1.0
-"""Seconds between two writes, at least."""
-_BYTES: Final = 8 * 1024  # a second, of counts alone
+_BYTES: Final = 8 * 1024  # This limits the writes that only update counts.
 
 
-def is_due(task: Task, findings: Findings, seconds: float) -> bool:
-    """Whether these are to replace those of the task, which were written `seconds` ago."""
-    known = task.searched.findings
-    if findings == known or seconds < WRITES_APART:
+def is_due(task: Task, findings: Findings, age_seconds: float) -> bool:
+    """Return whether `findings` should replace the task's findings, which were written `age_seconds` ago."""
+    stored = task.searched.findings
+    if findings == stored or age_seconds < WRITES_APART:
         return False
-    rests = task.status is not TaskStatus.RUNNING or bool(task.searched.over)
-    return rests or _essence(findings) != _essence(known) or len(pack(findings)) <= _BYTES * seconds
+    is_stopped = task.status is not TaskStatus.RUNNING or bool(task.searched.over)
+    return is_stopped or _essence(findings) != _essence(stored) or len(pack(findings)) <= _BYTES * age_seconds
 
 
 def _essence(findings: Findings) -> object:
-    """Without it the next leader would harm somebody twice for one answer, or beyond the budget."""
+    """Return the state without which the next leader would repeat harmful trials or exceed the failure budget."""
     suspected = [cell.faults for cell in findings.cells if cell.state is State.SUSPECTED]
     return findings.failed, len(findings.weak_spots), suspected, findings.turn, findings.ending

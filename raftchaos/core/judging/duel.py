@@ -1,6 +1,14 @@
-"""Whether a set of faults breaks a service, or does not: bets that may be looked at at any time.
+"""Anytime-valid tests of whether a set of faults breaks a service, or holds.
 
-The money of a fair game reaches 1/r with a chance of at most r. `raftchaos/core/exploring/DESIGN.md` has the formulas.
+The tests use testing by betting (Ramdas, Grünwald, Vovk and Shafer, 2023). Each keeps an *e-value*: a product of
+factors whose expectation is at most 1 under the null hypothesis. By Ville's inequality it ever reaches 1/r with
+probability at most r, so a test may be evaluated after every observation.
+
+- The *paired test* shows that a set of faults fails more requests than each subset with one fault less.
+- The *randomization test* shows that a global fault, which affects all requests, breaks the service by itself.
+- The *hold test* shows that a set fails less than the share `HELD` of the requests that it touches.
+
+`raftchaos/core/exploring/DESIGN.md` has the formulas.
 """
 
 from __future__ import annotations
@@ -14,99 +22,151 @@ from msgspec import Struct
 from raftchaos.model.weak_spots import HELD, RISK
 
 STAKES: Final = (0.35, 0.95)
-"""Half of the money is bet with each: the first wins beside noise, the second wins fast without."""
-_SPREAD: Final = 8  # the first this many duels share half of the risk
-_MOST_HOPE: Final = 5.0
-_MOST_BLOCKS: Final = 300
+"""The bet fractions of a paired test, mixed equally. The first tolerates noise; the second is fast without noise."""
+_ALPHA_SPENDING_SPREAD: Final = 8
+"""The number of initial tests that share the first half of the error budget."""
+_MAX_BLOCKS: Final = 300
+_MAX_LOOKAHEAD_BLOCKS: Final = 30
+
+# The futility score is a heuristic. Abandoning a test cannot cause a false finding, so it needs no guarantee.
+_MAX_FUTILITY_SCORE: Final = 5.0
+_FUTILITY_THRESHOLD: Final = -3
+_SET_FAILED_REWARD: Final = 2.5
+_SUBSET_FAILED_PENALTY: Final = 1.0
+_SET_PASSED_PENALTY: Final = 0.27
+_SET_NOT_REACHED_PENALTY: Final = 0.05
+
 FIRST_MONEY: Final = 0.5
-"""What the bet that a set holds begins with. The other half is paid in after failures."""
-GOOD: Final = 1 + 0.9 * HELD / (1 - HELD)
-"""What a good request multiplies that money by."""
+"""The initial e-value of a hold test. The other half is added in installments, after failures."""
+_HOLD_BET_FRACTION: Final = 0.9
+GOOD: Final = 1 + _HOLD_BET_FRACTION * HELD / (1 - HELD)
+"""The factor by which a successful request multiplies the e-value of a hold test."""
 
 
-def enough(number: int) -> float:
-    """The money that wins the duel with this number, from 1. The risks of all numbers add up to `RISK`."""
-    return (number + _SPREAD) * (number + _SPREAD - 1) / _SPREAD / RISK
+def enough(test_number: int) -> float:
+    """Return the e-value at which a sequential test rejects its null hypothesis.
+
+    The thresholds spend the search's error budget over an unbounded number of tests (alpha spending), so that the
+    probability of any false finding is at most `RISK`.
+
+    Args:
+        test_number: Position of the test within the search, starting at 1.
+    """
+    spread = _ALPHA_SPENDING_SPREAD
+    return (test_number + spread) * (test_number + spread - 1) / spread / RISK
 
 
 class Duel(Struct, array_like=True):
-    """Requests with a set of faults beside requests with each smaller set, in blocks whose order is drawn.
+    """A sequential test that compares a set of faults with each subset that lacks one of them.
 
-    Whatever else goes wrong hits all arms of a block alike. If the set fails at most `promise` of the requests more
-    than one of the smaller ones, it wins with a chance of at most 1 / `enough`. Blocks must be counted in the order in
-    which they were drawn, and none may be left out for what happened in it.
+    This is a randomized block design. A *block* has one request for each *arm* (the full set and each subset) in random
+    order, so unrelated failures affect all arms alike. The null hypothesis is that the set's failure rate exceeds that
+    of some subset by at most `tolerance`. It is falsely rejected with probability at most 1 / `threshold`.
+
+    Blocks must be observed in the order in which they were created, and none may be omitted because of its outcome.
     """
 
     enough: float
     promise: float
     money: list[list[float]]
-    """Against each smaller set, with each stake."""
+    """The e-value against each subset, split into one component for each bet fraction."""
     blocks: int = 0
     hope: float = 0.0
-    """Says when to give up, which needs no proof."""
+    """A heuristic score that falls while the set appears harmless. The test is abandoned when it is too low."""
 
     @classmethod
-    def begin(cls, smaller: int, number: int, promise: float) -> Duel:
-        """A duel against this many smaller sets."""
-        return cls(enough(number), promise, [[1 / len(STAKES)] * len(STAKES) for _ in range(smaller)])
+    def begin(cls, subset_count: int, test_number: int, tolerance: float) -> Duel:
+        """Create a test against `subset_count` subsets, with an e-value of 1 against each."""
+        e_values = [[1 / len(STAKES)] * len(STAKES) for _ in range(subset_count)]
+        return cls(enough(test_number), tolerance, e_values)
 
-    def see(self, whole: bool, smaller: Sequence[bool], *, touched: bool = True) -> None:
-        """Count a block: which arms failed, and whether the request with the whole set reached all of its proxies."""
+    def see(self, set_failed: bool, subsets_failed: Sequence[bool], *, touched: bool = True) -> None:
+        """Update the test with the outcomes of one block.
+
+        Args:
+            set_failed: Whether the request with the full set failed.
+            subsets_failed: Whether the request with each subset failed.
+            touched: Whether the request with the full set reached the proxies of all its faults.
+        """
         self.blocks += 1
-        for money, failed in zip(self.money, smaller, strict=True):
-            money[:] = self._after(money, whole - failed)
-        if any(smaller):
-            self.hope -= 1.0
-        elif whole:
-            self.hope = min(_MOST_HOPE, self.hope + 2.5)
+        for components, subset_failed in zip(self.money, subsets_failed, strict=True):
+            components[:] = self._after(components, set_failed - subset_failed)
+        if any(subsets_failed):
+            self.hope -= _SUBSET_FAILED_PENALTY
+        elif set_failed:
+            self.hope = min(_MAX_FUTILITY_SCORE, self.hope + _SET_FAILED_REWARD)
         else:
-            self.hope -= 0.27 if touched else 0.05
+            self.hope -= _SET_PASSED_PENALTY if touched else _SET_NOT_REACHED_PENALTY
 
     def interrupt(self) -> None:
-        """Blocks were under way, and nobody will learn how they ended. Slow failures are the likeliest to be among
-        them, so the first one counts as lost."""
-        for money in self.money:
-            money[:] = self._after(money, -1)
+        """Account for blocks in flight whose outcomes will never be known.
 
-    def _after(self, money: list[float], lead: int) -> list[float]:
-        gain = (lead - self.promise) / (1 + self.promise)
-        return [one * (1 + stake * gain) for one, stake in zip(money, STAKES, strict=True)]
+        Slow failures are the most likely to be among them, so the first such block counts as the worst outcome.
+        """
+        for components in self.money:
+            components[:] = self._after(components, -1)
+
+    def _after(self, components: list[float], difference: int) -> list[float]:
+        """Return an e-value's components after a block in which the set failed `difference` more than the subset."""
+        gain = (difference - self.promise) / (1 + self.promise)
+        return [
+            component * (1 + bet_fraction * gain) for component, bet_fraction in zip(components, STAKES, strict=True)
+        ]
 
     @property
     def won(self) -> bool:
-        """Whether the set is proven to break the service, and to be the least that does."""
+        """Whether the set is proven to break the service, and to be minimal."""
         return min(map(sum, self.money)) >= self.enough
 
     @property
     def lost(self) -> bool:
-        """Whether there is nothing more to hope for."""
-        return not self.won and (self.hope < -3 or self.blocks >= _MOST_BLOCKS)
+        """Whether the test should be abandoned without a finding."""
+        return not self.won and (self.hope < _FUTILITY_THRESHOLD or self.blocks >= _MAX_BLOCKS)
 
     @property
     def needed(self) -> int:
-        """How many more blocks it takes at least, up to 30."""
-        money = self.money
-        for blocks in range(30):
-            if min(map(sum, money)) >= self.enough:
+        """The number of further blocks that significance takes in the best case, up to `_MAX_LOOKAHEAD_BLOCKS`."""
+        e_values = self.money
+        for blocks in range(_MAX_LOOKAHEAD_BLOCKS):
+            if min(map(sum, e_values)) >= self.enough:
                 return blocks
-            money = [self._after(one, 1) for one in money]
-        return 30
+            e_values = [self._after(components, 1) for components in e_values]
+        return _MAX_LOOKAHEAD_BLOCKS
 
 
-def lineup(shares: Sequence[float], drawn: int) -> float:
-    """What money is multiplied by after a block of periods, of which one was drawn to have a fault; `shares` of the
-    requests failed in each. If the fault changes nothing, that is 1 on average, however the shares came about."""
-    total = sum(shares)
-    return 1 - STAKES[-1] + STAKES[-1] * len(shares) * shares[drawn] / total if total else 1.0
+def lineup(failure_rates: Sequence[float], faulty_period: int) -> float:
+    """Return the factor by which one block multiplies the e-value of a randomization test.
+
+    If the fault has no effect, the factor averages 1 over the random choice of the period, whatever the rates are.
+
+    Args:
+        failure_rates: The share of requests that failed in each period of the block.
+        faulty_period: The index of the period that was chosen at random to have the fault.
+    """
+    total = sum(failure_rates)
+    if not total:
+        return 1.0
+    bet_fraction = STAKES[-1]
+    return 1 - bet_fraction + bet_fraction * len(failure_rates) * failure_rates[faulty_period] / total
 
 
-def after_failure(money: float, failures: int, usual: float = 0.0) -> float:
-    """The money of the bet that a set holds after its failure with this number, from 1. Another fault may have been
-    the cause, so a new bet begins beside the old one; all of them together cost 1. `usual`: the share of requests
-    that end like this one without faults; the bet is fair if `HELD` more do."""
-    return money * (GOOD - (GOOD - 1) / (HELD + usual)) + (1 - FIRST_MONEY) / (failures * (failures + 1))
+def after_failure(e_value: float, failure_number: int, baseline_rate: float = 0.0) -> float:
+    """Return the e-value of a hold test after a failed request.
+
+    Another fault may have caused the failure, so an installment is added that lets the test recover. The initial
+    e-value and all installments add up to 1, which keeps the test valid.
+
+    Args:
+        e_value: The e-value before the request.
+        failure_number: Position of this failure among the test's failures, starting at 1.
+        baseline_rate: The share of requests without faults that end in the same way. The null hypothesis is that
+            the share with faults is higher by at least `HELD`.
+    """
+    failure_factor = GOOD - (GOOD - 1) / (HELD + baseline_rate)
+    installment = (1 - FIRST_MONEY) / (failure_number * (failure_number + 1))
+    return e_value * failure_factor + installment
 
 
-def good_needed(money: float, goal: float) -> int:
-    """How many good requests in a row take that money to the goal."""
-    return max(0, ceil(log(goal / money) / log(GOOD)))
+def good_needed(e_value: float, threshold: float) -> int:
+    """Return how many consecutive successes raise the e-value of a hold test to `threshold`."""
+    return max(0, ceil(log(threshold / e_value) / log(GOOD)))

@@ -1,12 +1,12 @@
-"""Decides which nodes have failed: the leases of all nodes, as one leader sees them during one term.
+"""The leader's side of the lease protocol: a failure detector with fencing, valid for one term.
 
-The leader keeps no lease ends: it only knows when the last ping arrived that it could still answer. A node's lease ends
-at most `limits.LEASE` after it sent that ping, so `limits.FAILURE_AFTER` later everything it did is reverted, by any
-clock. This object guarantees: once it has named a node in a `NodeFailed`, no ping of that incarnation is answered
-before the node itself has applied that command.
+The leader does not store when leases end. It only records the arrival of each node's last ping that it could answer.
+The node's lease ends at most `limits.LEASE` after it sent that ping, so its faults are certain to be reverted
+`limits.FAILURE_AFTER` after the arrival. Once a `NodeFailed` has been issued for a node, the node is *fenced*: no ping
+of that incarnation is answered until the node itself has applied that command.
 
-A new leader starts from nothing. It has answered no ping, and whatever the leaders before it answered was sent before
-its election; so it waits out the same time from there. All instants are boot seconds of the leader's machine.
+A new leader needs no earlier state. Every ping that its predecessors answered was sent before its election, so it waits
+for the same time from the election. All times are in seconds of the leader's boot clock.
 """
 
 from __future__ import annotations
@@ -24,29 +24,31 @@ from raftchaos.model.nodes import Node, NodeStatus
 from raftchaos.model.runs import Run, RunId, RunStatus
 from raftchaos.records.record import Count, Message, Texts
 
-_PONG_STALL: Final = 6.0  # a node that takes no newer pong this long is no longer answered
-_HEALTH_SETTLE: Final = 2.0  # at most one change of a node's health in this time, however fast its reasons change
+_PONG_STALL: Final = 6.0
+"""The leader stops answering a node whose pings have acknowledged no new pong for this long."""
+_HEALTH_SETTLE: Final = 2.0
+"""The shortest time between two logged changes of a node's health, however fast its problems change."""
 
 
 class PingVerdict(StrEnum):
-    """The leader's verdict on a ping when it arrives."""
+    """The leader's decision about an arriving ping."""
 
     WAITING = "waiting"
-    """It is answered after the next round, unless the node's status changes first."""
+    """The ping will be answered after the next confirmation round, unless the node's status changes first."""
     UNKNOWN = "unknown"
     """No node of this name is registered."""
     FOREIGN = "foreign"
     """Another incarnation or data directory is registered under the name."""
     FAILED = "failed"
-    """The node is failed; it is answered again once it is active."""
+    """The node is marked as failed. Its pings are answered again once it is active."""
     FENCED = "fenced"
-    """Its NodeFailed is proposed, but not applied yet."""
+    """The node's `NodeFailed` has been proposed but not applied yet."""
     STALLED = "stalled"
-    """It pings, but receives no pongs or does not end its runs: the leader lets it fail."""
+    """The node pings, but receives no pongs or does not end its runs. The leader lets its lease expire."""
 
 
 class Ping(Message, frozen=True):
-    """A node asks for a lease, and says how it is."""
+    """A node's request to renew its lease, with a report of its health."""
 
     name: str
     incarnation: Count
@@ -56,25 +58,25 @@ class Ping(Message, frozen=True):
     """The Raft index that the node has applied."""
     newest_pong: Count
     unwell: Texts = ()
-    """Why it is not healthy, in plain words; empty if it is."""
+    """The reasons why the node is unhealthy, as text for users. This is empty if it is healthy."""
     reverting: Texts = ()
-    """Ids of the runs whose faults could not be reverted so far; it is still tried."""
+    """The IDs of the runs whose faults the node is still trying to revert."""
 
 
 class Pong(Message, frozen=True):
-    """The leader's answer to a ping, once a majority has confirmed that it still leads."""
+    """The leader's reply to a ping, sent after a quorum has confirmed its leadership."""
 
     seq: Count
-    """Of the ping."""
+    """The sequence number of the ping."""
     incarnation: Count
     commit: Count
-    """Up to this index everything was committed."""
+    """The leader's commit index, which the node must apply before the pong takes effect."""
     wall_ms: Count
     """The leader's wall clock."""
 
 
 class WaitingPing(NamedTuple):
-    """A ping that a round is to confirm."""
+    """A ping that waits for a confirmation round."""
 
     name: str
     incarnation: int
@@ -83,41 +85,42 @@ class WaitingPing(NamedTuple):
 
 @dataclass(slots=True)
 class _Watch:
-    """What the leader remembers of one incarnation of a node."""
+    """The leader's view of one incarnation of a node."""
 
     incarnation: int
     directory: str
     answerable: float
-    """When its last ping arrived that could be answered; at first, when the leader learnt of the incarnation."""
+    """When its last answerable ping arrived, or initially when the leader learned of the incarnation."""
     pong_at: float
-    """When a ping last showed a newer pong than the one before; at first, when the first ping came."""
+    """When a ping last acknowledged a new pong, or initially when the first ping arrived."""
     newest_pong: int = 0
     waiting: int = 0
-    """The newest ping that no round has taken yet; 0 if there is none. The newest is enough: it ends latest."""
+    """The newest ping that no round has taken yet, or 0. Older pings are dropped, since they give shorter leases."""
     failing: bool = False
     stalled: bool = False
     returned: bool = False
-    """It is failed and a ping has shown that it knows."""
+    """Whether the node is marked as failed, and a ping has shown that it has applied that command."""
     heard: bool = False
     unwell: tuple[str, ...] = ()
     reverting: frozenset[str] = frozenset()
     health_at: float = float("-inf")
-    """When its health was last told to the cluster."""
+    """When a change of its health was last proposed."""
 
 
 class LeaderLeases:
-    """Which pings a leader may answer, and which nodes have failed. Made anew for every term that a peer leads."""
+    """Decides which pings may be answered and which nodes have failed. A leader creates one for each term."""
 
     def __init__(self, term: int, elected_at: float) -> None:
-        """`elected_at`: when this peer learnt that it leads in `term`; later than the election is safe, earlier not."""
+        """Start a term. `elected_at` may be later than the actual election, but must not be earlier."""
         self.term = term
         self._elected_at = elected_at
         self._watches: dict[str, _Watch] = {}
-        self._live: dict[RunId, tuple[Run, float]] = {}  # live runs, and since when they have their present status
+        # Each live run is stored with the time from `_status_since`.
+        self._live: dict[RunId, tuple[Run, float]] = {}
         self._seen: ClusterState | None = None
 
     def observe(self, now: float, state: ClusterState) -> None:
-        """Takes a newly applied state. Cheap if it has not changed."""
+        """Take note of a newly applied state. This is cheap if the state has not changed."""
         if state is self._seen:
             return
         self._seen = state
@@ -125,57 +128,57 @@ class LeaderLeases:
         for name, node in state.nodes.items():
             if node.status is not NodeStatus.FAILED:
                 self._watches[name].returned = False
-        self._live = {key: (run, self._since(now, run)) for key, run in state.runs.items() if run.live}
+        self._live = {run_id: (run, self._since(now, run)) for run_id, run in state.runs.items() if run.live}
 
     def on_ping(self, now: float, ping: Ping, node: Node | None) -> PingVerdict:
-        """A ping has arrived from the peer of its name; `node` is that name's record in the newest applied state."""
+        """Record a ping from an authenticated peer. `node` is that peer's record in the latest applied state."""
         if node is None:
             return PingVerdict.UNKNOWN
         if (node.incarnation, node.directory) != (ping.incarnation, ping.directory):
             return PingVerdict.FOREIGN
-        watch = self._watches[node.name] = self._watch(now, node)
-        self._note_progress(now, watch, ping, node)
-        watch.heard = True
-        watch.unwell = _reasons(ping.unwell)
-        watch.reverting = frozenset(ping.reverting)
-        if not watch.stalled:
-            watch.answerable = now
+        monitor = self._watches[node.name] = self._watch(now, node)
+        self._note_progress(now, monitor, ping, node)
+        monitor.heard = True
+        monitor.unwell = _reasons(ping.unwell)
+        monitor.reverting = frozenset(ping.reverting)
+        if not monitor.stalled:
+            monitor.answerable = now
         if node.status is NodeStatus.FAILED:
             if ping.applied >= node.failed_index:
-                watch.failing = watch.stalled = False
-                watch.returned = True
-                watch.answerable = now
+                monitor.failing = monitor.stalled = False
+                monitor.returned = True
+                monitor.answerable = now
             return PingVerdict.FAILED
-        if watch.failing:
+        if monitor.failing:
             return PingVerdict.FENCED
-        if watch.stalled:
+        if monitor.stalled:
             return PingVerdict.STALLED
-        watch.waiting = max(watch.waiting, ping.seq)
+        monitor.waiting = max(monitor.waiting, ping.seq)
         return PingVerdict.WAITING
 
     @property
     def has_waiting(self) -> bool:
-        """Whether a ping waits for a round."""
-        return any(watch.waiting for watch in self._watches.values())
+        """Whether any ping waits for a confirmation round."""
+        return any(monitor.waiting for monitor in self._watches.values())
 
     def take_waiting(self) -> list[WaitingPing]:
-        """The pings that the round which begins now is to confirm."""
-        taken = []
-        for name, watch in sorted(self._watches.items()):
-            if watch.waiting:
-                taken.append(WaitingPing(name, watch.incarnation, watch.waiting))
-                watch.waiting = 0
-        return taken
+        """Remove and return the pings that the round starting now will confirm."""
+        pings = []
+        for name, monitor in sorted(self._watches.items()):
+            if monitor.waiting:
+                pings.append(WaitingPing(name, monitor.incarnation, monitor.waiting))
+                monitor.waiting = 0
+        return pings
 
     def answered(self, pings: Iterable[WaitingPing], state: ClusterState) -> list[WaitingPing]:
-        """The pings of a confirmed round that may be answered: their nodes have not changed since."""
+        """Return the pings of a confirmed round that may still be answered, because their nodes have not changed."""
         return [ping for ping in pings if self._may_answer(ping, state.nodes.get(ping.name))]
 
     def due(self, now: float, state: ClusterState) -> list[Command]:
-        """The changes of the nodes' status that are to be proposed now, by name.
+        """Return the changes of node status to propose now, ordered by node name.
 
-        It fences the nodes that it names as failed, so the caller may propose late, again or not at all, but does not
-        answer a ping in between. A change is named again until it is applied.
+        Each node that is reported as failed is fenced immediately, so the caller may propose the command late,
+        repeatedly or never. A change is returned again until it has been applied.
         """
         self.observe(now, state)
         self._find_overdue(now)
@@ -187,83 +190,89 @@ class LeaderLeases:
         return commands
 
     def calm(self, until: float, state: ClusterState) -> bool:
-        """Whether nothing becomes due before this instant, as long as no failed or unwell node pings. Call it after
-        `due`, with the same state."""
-        for name, watch in self._watches.items():
-            status, silent = state.nodes[name].status, until - self._last_answerable(watch) > limits.FAILURE_AFTER
-            troubled = status is NodeStatus.DEGRADED or watch.unwell or watch.failing or silent
-            if watch.returned if status is NodeStatus.FAILED else troubled:
+        """Return whether no command can become due before `until`, unless a failed or unhealthy node pings.
+
+        Call this after `due_commands`, with the same state.
+        """
+        for name, monitor in self._watches.items():
+            status = state.nodes[name].status
+            if status is NodeStatus.FAILED:
+                if monitor.returned:
+                    return False
+                continue
+            times_out = until - self._last_answerable(monitor) > limits.FAILURE_AFTER
+            if status is NodeStatus.DEGRADED or monitor.unwell or monitor.failing or times_out:
                 return False
         return not self._live
 
     def silences(self, now: float) -> dict[str, float]:
-        """Seconds since the last ping of every node that could be answered, by name; for people and metrics."""
-        return {name: now - self._last_answerable(watch) for name, watch in sorted(self._watches.items())}
-
-    # ---- steps --------------------------------------------------------------------------------------------------
+        """Return the seconds since each node's last answerable ping, for status output and metrics."""
+        return {name: now - self._last_answerable(monitor) for name, monitor in sorted(self._watches.items())}
 
     def _watch(self, now: float, node: Node) -> _Watch:
-        known = self._watches.get(node.name)
-        if known is not None and (known.incarnation, known.directory) == (node.incarnation, node.directory):
-            return known
+        """Return the monitor of the node's current incarnation, or a new one if there is none."""
+        monitor = self._watches.get(node.name)
+        if monitor is not None and (monitor.incarnation, monitor.directory) == (node.incarnation, node.directory):
+            return monitor
         return _Watch(node.incarnation, node.directory, answerable=now, pong_at=now)
 
     def _since(self, now: float, run: Run) -> float:
-        """When this leader first saw a run live, or reverting: since then its node only has to end it."""
-        before, since = self._live.get(run.id, (run, now))
-        told = run.status is RunStatus.REVERTING and before.status is not RunStatus.REVERTING
-        return now if told else since
+        """Return when this leader first saw a run as live or, once the run is reverting, as reverting."""
+        previous, since = self._live.get(run.id, (run, now))
+        began_reverting = run.status is RunStatus.REVERTING and previous.status is not RunStatus.REVERTING
+        return now if began_reverting else since
 
-    def _last_answerable(self, watch: _Watch) -> float:
-        return max(self._elected_at, watch.answerable)
+    def _last_answerable(self, monitor: _Watch) -> float:
+        return max(self._elected_at, monitor.answerable)
 
     @staticmethod
-    def _note_progress(now: float, watch: _Watch, ping: Ping, node: Node) -> None:
-        if not watch.heard or ping.newest_pong > watch.newest_pong or node.status is NodeStatus.FAILED:
-            watch.newest_pong = max(watch.newest_pong, ping.newest_pong)
-            watch.pong_at = now
-        elif now - watch.pong_at > _PONG_STALL:
-            watch.stalled = True
+    def _note_progress(now: float, monitor: _Watch, ping: Ping, node: Node) -> None:
+        """Mark a node as stalled if its pings show that pongs no longer reach it."""
+        if not monitor.heard or ping.newest_pong > monitor.newest_pong or node.status is NodeStatus.FAILED:
+            monitor.newest_pong = max(monitor.newest_pong, ping.newest_pong)
+            monitor.pong_at = now
+        elif now - monitor.pong_at > _PONG_STALL:
+            monitor.stalled = True
 
     def _find_overdue(self, now: float) -> None:
-        """A node that pings but does not end its runs hangs: its lease must end for the cluster to continue.
+        """Mark the nodes that ping but do not end their runs as stalled, so that their leases expire.
 
-        A node that reports that it is still reverting does not hang: it gets the time to report a failure. If it were
-        failed before that, its run would count as interrupted while its fault is active.
+        A node that reports that it is still reverting gets extra time to report a failure. If it were declared failed
+        earlier, its run would count as interrupted while its fault is still active.
         """
         for run, since in self._live.values():
-            watch = self._watches.get(run.node)
-            if watch is None:
+            monitor = self._watches.get(run.node)
+            if monitor is None:
                 continue
-            patience = limits.RUN_OVERDUE
-            if str(run.id) in watch.reverting:
-                patience += limits.REVERT_GIVE_UP
-            lasts = 0.0 if run.status is RunStatus.REVERTING else run.duration_seconds
-            if now - since > lasts + patience:
-                watch.stalled = True
+            grace_seconds = limits.RUN_OVERDUE
+            if str(run.id) in monitor.reverting:
+                grace_seconds += limits.REVERT_GIVE_UP
+            expected_seconds = 0.0 if run.status is RunStatus.REVERTING else run.duration_seconds
+            if now - since > expected_seconds + grace_seconds:
+                monitor.stalled = True
 
     def _may_answer(self, ping: WaitingPing, node: Node | None) -> bool:
-        watch = self._watches.get(ping.name)
-        if node is None or watch is None or node.status is NodeStatus.FAILED:
+        monitor = self._watches.get(ping.name)
+        if node is None or monitor is None or node.status is NodeStatus.FAILED:
             return False
-        same = watch.incarnation == ping.incarnation == node.incarnation
-        return same and not (watch.failing or watch.stalled)
+        same_incarnation = monitor.incarnation == ping.incarnation == node.incarnation
+        return same_incarnation and not (monitor.failing or monitor.stalled)
 
-    def _due_of(self, now: float, watch: _Watch, node: Node) -> Command | None:
+    def _due_of(self, now: float, monitor: _Watch, node: Node) -> Command | None:
         if node.status is NodeStatus.FAILED:
-            return NodeActive(self.term, node.name, node.incarnation) if watch.returned else None
-        if watch.failing or now - self._last_answerable(watch) > limits.FAILURE_AFTER:
-            watch.failing = True
-            watch.waiting = 0
+            return NodeActive(self.term, node.name, node.incarnation) if monitor.returned else None
+        if monitor.failing or now - self._last_answerable(monitor) > limits.FAILURE_AFTER:
+            monitor.failing = True
+            monitor.waiting = 0
             return NodeFailed(self.term, node.name, node.incarnation)
-        known = node.reasons if node.status is NodeStatus.DEGRADED else ()
-        settled = now - watch.health_at >= _HEALTH_SETTLE
-        if watch.heard and not watch.stalled and watch.unwell != known and settled:
-            watch.health_at = now
-            return NodeDegraded(self.term, node.name, node.incarnation, list(watch.unwell))
+        logged_problems = node.reasons if node.status is NodeStatus.DEGRADED else ()
+        debounced = now - monitor.health_at >= _HEALTH_SETTLE
+        if monitor.heard and not monitor.stalled and monitor.unwell != logged_problems and debounced:
+            monitor.health_at = now
+            return NodeDegraded(self.term, node.name, node.incarnation, list(monitor.unwell))
         return None
 
 
-def _reasons(unwell: Sequence[str]) -> tuple[str, ...]:
-    """The reasons as the state keeps them, so that the two can be compared."""
-    return tuple(sorted({clip(reason, limits.UNWELL_REASON) for reason in unwell}))[: limits.UNWELL_REASONS]
+def _reasons(problems: Sequence[str]) -> tuple[str, ...]:
+    """Return health problems in the form that the replicated state stores, so that the two can be compared."""
+    return tuple(sorted({clip(reason, limits.UNWELL_REASON) for reason in problems}))[: limits.UNWELL_REASONS]

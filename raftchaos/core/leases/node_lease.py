@@ -1,9 +1,9 @@
-"""The lease of a node, as the node itself sees it: only contact with a quorum renews it.
+"""The node's side of the lease protocol, in which only contact with a quorum renews the lease.
 
-The node sends pings and remembers when it sent each. A pong proves that the leader had its majority after that ping
-arrived, so nobody may take over the node's work before that ping is `limits.FAILURE_AFTER` old; the node may therefore
-act until the ping is `limits.LEASE` old, and has `limits.REVERT` to revert what it did. All instants are boot seconds
-of this machine; no instant of another machine is ever compared with them.
+The node records when it sent each ping. A pong proves that the leader had a quorum after that ping arrived, so no
+leader may declare the node failed until the ping is `limits.FAILURE_AFTER` old. The node may therefore keep faults
+active until the ping is `limits.LEASE` old, and then has `limits.REVERT` to revert them. All times are in seconds of
+this machine's boot clock, and are never compared with the clock of another machine.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from raftchaos import limits
 
 @dataclass(frozen=True, slots=True)
 class LeaseChange:
-    """What a call did to the lease. If both are set, an old lease was over before the new one began."""
+    """The effect of a call on the lease. If both fields are set, an old lease expired before a new one began."""
 
     renewed: bool = False
-    """The lease ends later than before, or a new one began."""
+    """Whether the lease was extended, or a new one began."""
     lapsed: int | None = None
-    """Epoch of a lease that was found to have ended: everything under it is over and is never taken up again."""
+    """The epoch of a lease that has expired. Everything started under it must end, and is never resumed."""
 
 
 UNCHANGED = LeaseChange()
@@ -35,9 +35,9 @@ class _Pong(NamedTuple):
 class NodeLease:
     """The lease of one incarnation of a node.
 
-    An *epoch* is one unbroken lease: it begins with the first pong that takes effect while no lease runs, and is over
-    at its end. What was granted or started in an epoch must not outlive it, so every action notes its epoch. Epochs
-    count from 1; 0 says that there never was a lease.
+    An *epoch* is one uninterrupted lease. It begins when a pong takes effect while no lease is valid, and ends when the
+    lease expires. Nothing that was granted or started in an epoch may outlive it, so every action records its epoch.
+    Epochs count from 1, and 0 means that there has never been a lease.
     """
 
     def __init__(self) -> None:
@@ -48,72 +48,72 @@ class NodeLease:
         self._applied = 0
         self._end = 0.0
         self._epoch = 0
-        self._open = False  # the epoch has begun, and its end was not reported yet
+        self._open = False  # An epoch has begun, and its expiry has not been reported yet.
 
     @property
     def end(self) -> float:
-        """When the newest lease ends or ended, in boot seconds; 0.0 if there never was one."""
+        """The expiry time of the latest lease in boot seconds, or 0.0 if there has never been one."""
         return self._end
 
     @property
     def epoch(self) -> int:
-        """The newest lease's number."""
+        """The epoch of the latest lease."""
         return self._epoch
 
     @property
     def newest_pong(self) -> int:
-        """The highest ping that was answered; travels in the next ping, so that the leader sees answers arrive."""
+        """The highest sequence number that was answered. The next ping carries it, to show that pongs arrive."""
         return self._newest_pong
 
     def running(self, now: float) -> bool:
-        """Whether something may be started now. Right even if nobody has noticed yet that the lease has ended."""
+        """Return whether the lease is valid now. This is correct even if `check` has not yet reported an expiry."""
         return self._open and now < self._end
 
     def ping(self, now: float) -> int:
-        """A ping is sent now; returns its number. Only the last `limits.PINGS_REMEMBERED` can be answered."""
+        """Record a new ping and return its number. Only the last `limits.PINGS_REMEMBERED` can be answered."""
         self._seq += 1
         self._sent[self._seq] = now
         self._sent.pop(self._seq - limits.PINGS_REMEMBERED, None)
         return self._seq
 
     def on_pong(self, seq: int, commit_index: int, now: float) -> LeaseChange:
-        """A leader answers the ping `seq`, having committed up to `commit_index`.
+        """Process a leader's answer to the ping `seq`, which takes effect once `commit_index` has been applied.
 
-        Any ping of this incarnation counts, not only the newest: on a slow link the newest is always on its way. The
-        leader's term does not matter either: a pong of a deposed leader was confirmed by a majority before the next
-        leader was elected, and that one waits for the lease to end, from its election on.
+        An answer to any remembered ping counts, because on a slow link the newest one is always still in flight. The
+        leader's term does not matter either: a deposed leader's pong was confirmed by a quorum before the next
+        election, and the new leader waits for a whole lease after that election.
         """
-        sent = self._sent.get(seq)
-        if sent is None:
+        sent_at = self._sent.get(seq)
+        if sent_at is None:
             return self.check(now)
         self._newest_pong = max(self._newest_pong, seq)
-        self._pending.append(_Pong(sent, commit_index))
+        self._pending.append(_Pong(sent_at, commit_index))
         del self._pending[: -limits.PONGS_PENDING]
         return self._take_effect(now)
 
     def on_applied(self, applied_index: int, now: float) -> LeaseChange:
-        """The node has applied the log up to `applied_index`: pongs that waited for it take effect.
+        """Record the node's applied index, and let the pongs that waited for it take effect.
 
-        A node that has not applied what the leader had committed may miss a halt, and must not continue.
+        A node that lags behind the leader's commit index may have missed a halt, and must not renew its lease.
         """
         self._applied = max(self._applied, applied_index)
         return self._take_effect(now)
 
     def check(self, now: float) -> LeaseChange:
-        """To be called at the end of the lease even if nothing arrives: reports once that it has ended."""
+        """Report an expiry exactly once. Call this at the end of the lease, even if no message arrives."""
         if self._open and now >= self._end:
             self._open = False
             return LeaseChange(lapsed=self._epoch)
         return UNCHANGED
 
     def _take_effect(self, now: float) -> LeaseChange:
-        """Renews by the newest pong whose commit index is applied. A lease that has ended is never extended."""
+        """Renew the lease with the newest pong whose commit index is applied. An expired lease is never extended."""
         lapsed = self.check(now).lapsed
-        due = [pong.sent for pong in self._pending if pong.commit_index <= self._applied]
-        if not due:
+        ping_times = [pong.sent for pong in self._pending if pong.commit_index <= self._applied]
+        if not ping_times:
             return LeaseChange(lapsed=lapsed)
         self._pending = [pong for pong in self._pending if pong.commit_index > self._applied]
-        end = max(due) + limits.LEASE
+        end = max(ping_times) + limits.LEASE
         if end <= now or (self._open and end <= self._end):
             return LeaseChange(lapsed=lapsed)
         if not self._open:

@@ -1,4 +1,8 @@
-"""What the beginning of a response says of it, beyond its status."""
+"""Classifies a response as served, failed or suspicious, from its status and the start of its body.
+
+A *suspicious* response resembles an error that the document does not define as a failure. The search compares such
+responses with those to requests without faults.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ from raftchaos.proxy.counts import endpoint_of
 from raftchaos.proxy.heads import HEAD_END, Unclear
 from raftchaos.proxy.http1 import ChunkedBody
 
-BEGINNING: Final = 4 * 1024  # bytes of a body that are looked at
+BEGINNING: Final = 4 * 1024
 
 _NOT_MODIFIED: Final = 304
 _LOCATION: Final = re.compile(rb"\nlocation:[ \t]*([^\r\n]*)", re.I).search
@@ -20,7 +24,7 @@ _GZIP: Final = b"\x1f\x8b"
 _TROUBLE: Final = rb"(?:internal server error|internal error|service unavailable|bad gateway|something went wrong)"
 _LOOKS_WRONG: Final = re.compile(
     rb"\s*+(?:"
-    # JSON, but only its outermost object: a list of jobs may well have some that failed
+    # In JSON, only the outermost object counts: a correct list of jobs may include failed ones.
     rb'\{\s*(?:"[^"]*+"\s*:\s*(?:"[^"]*+"|[\w.+-]++)\s*,\s*){0,8}?"(?:'
     rb'errors?"\s*:\s*+(?:true|"[^"]|\{\s*"|\[\s*+[^\]])'
     rb'|(?:ok|success)"\s*:\s*false'
@@ -33,29 +37,36 @@ _LOOKS_WRONG: Final = re.compile(
 
 
 def body_says(response: bytes, *, status: int, chunked: bool, error_texts: Sequence[bytes]) -> Result:
-    """FAILED, LOOKS_WRONG or SERVED for a response that begins with these bytes, its head included."""
-    head = HEAD_END.search(response)  # of a call of gRPC nothing is heard
-    body = response[head.end() : head.end() + BEGINNING] if head else b""
+    """Return `FAILED`, `LOOKS_WRONG` or `SERVED` for a response.
+
+    Args:
+        response: The first bytes of the response, including its head. This is empty for a gRPC call.
+        status: The HTTP status.
+        chunked: Whether the body has chunked transfer encoding.
+        error_texts: The texts that mark a failure if they occur in the body or in a redirect's target.
+    """
+    head_end = HEAD_END.search(response)
+    body = response[head_end.end() : head_end.end() + BEGINNING] if head_end else b""
     if chunked:
         body = _unchunked(body)
     if error_texts:
-        plain = _location(response, status) + (_unzipped(body) if body.startswith(_GZIP) else body)
-        if any(text in plain for text in error_texts):
+        searched_text = _location(response, status) + (_unzipped(body) if body.startswith(_GZIP) else body)
+        if any(text in searched_text for text in error_texts):
             return Result.FAILED
-    # a redirect or a status of 4xx may be right; the search finds out whether it comes with a fault, and only then
-    wrong = status != _NOT_MODIFIED and (status >= 300 or _LOOKS_WRONG(body))
-    return Result.LOOKS_WRONG if wrong else Result.SERVED
+    # A redirect or a 4xx status may be correct. The search finds out whether it occurs only with a fault.
+    suspicious = status != _NOT_MODIFIED and (status >= 300 or _LOOKS_WRONG(body))
+    return Result.LOOKS_WRONG if suspicious else Result.SERVED
 
 
 def form_of(response: bytes, status: int) -> int:
-    """`Ended.form`: a checksum of the status, and of a redirect's path without identifiers and its first parameter."""
+    """Return a checksum of the status and, for a redirect, of its path pattern and first parameter name."""
     path, _, query = _location(response, status).decode("latin-1").partition("?")
     return zlib.crc32(f"{endpoint_of(str(status), path)}?{query.partition('=')[0]}".encode())
 
 
 def _location(response: bytes, status: int) -> bytes:
-    found = _LOCATION(response.partition(b"\r\n\r\n")[0]) if 300 <= status < 400 else None
-    return found[1] if found else b""
+    match = _LOCATION(response.partition(b"\r\n\r\n")[0]) if 300 <= status < 400 else None
+    return match[1] if match else b""
 
 
 def _unchunked(data: bytes) -> bytes:
@@ -63,7 +74,7 @@ def _unchunked(data: bytes) -> bytes:
     reader.spans = []
     try:
         reader.take(data, 0)
-    except Unclear:  # the request has failed then
+    except Unclear:  # The request has failed in this case.
         return b""
     return b"".join(data[begin:end] for begin, end in reader.spans)
 
@@ -71,5 +82,5 @@ def _unchunked(data: bytes) -> bytes:
 def _unzipped(data: bytes) -> bytes:
     try:
         return zlib.decompressobj(16 + zlib.MAX_WBITS).decompress(data, BEGINNING)
-    except zlib.error:  # it only began like gzip
+    except zlib.error:  # The body only starts like gzip.
         return data

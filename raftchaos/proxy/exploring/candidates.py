@@ -1,4 +1,8 @@
-"""The faults that inject a candidate: those of the catalogue, one for each protocol that its proxy may carry."""
+"""Builds the proxy faults that implement a *candidate*, which is one kind of fault that a search may inject.
+
+A candidate becomes one ordinary fault for each protocol that its proxy may carry. It applies either to the requests
+whose trial token names it, or, as a *global fault*, to all traffic.
+"""
 
 from __future__ import annotations
 
@@ -19,13 +23,17 @@ _OF_HTTP: Final = ("skipped_http2", "skipped_websock", "unfollowed_", "unchanged
 
 
 class Tally(Effect, Watcher):
-    """The effect of one candidate, which counts into that of the whole search. It watches the requests that drew it."""
+    """Counts the changes that one candidate makes and the responses to its requests.
+
+    All effects are also forwarded to the effect of the whole search.
+    """
 
     __slots__ = ("_answered", "_changed", "_place", "_whole")
 
-    def __init__(self, place: int, whole: Effect) -> None:
+    def __init__(self, fault_index: int, search_effect: Effect) -> None:
         super().__init__()
-        self._place, self._whole = place, whole
+        self._place = fault_index
+        self._whole = search_effect
         self._changed = self._answered = 0
 
     def delay(self, seconds: float, what: str = "") -> None:
@@ -43,29 +51,40 @@ class Tally(Effect, Watcher):
         self._answered += bool(status)
 
     def take(self) -> Injected | None:
-        """What has happened since the last call, if anything has."""
-        changed, answered, self._changed, self._answered = self._changed, self._answered, 0, 0
+        """Return and reset the counts, or return None if both are zero."""
+        changed = self._changed
+        answered = self._answered
+        self._changed = 0
+        self._answered = 0
         return Injected(self._place, changed, answered) if changed or answered else None
 
 
 class PerRequest(NamedTuple):
-    """What a ticket does to a request of HTTP/1.1, and to a call of gRPC."""
+    """The faults that implement a candidate for one HTTP/1.1 request and for one gRPC call."""
 
     http: Fault
     grpc: Fault | None
     tally: Tally
 
 
-def per_request(candidate: Candidate, seed: int, tally: Tally) -> PerRequest:
-    """The faults for a ticket that names this candidate. Raises ValueError."""
+def per_request(candidate: Candidate, seed: int, effect: Tally) -> PerRequest:
+    """Build the faults for requests whose trial token names this candidate.
+
+    Raises:
+        ValueError: The candidate is invalid.
+    """
     fault = _decode(candidate)
     http = over_http(fault, in_turns=candidate.everybody)
     grpc = over_grpc(fault)
-    return PerRequest(_build(http, seed), grpc and _build(grpc, seed), tally)
+    return PerRequest(_build(http, seed), grpc and _build(grpc, seed), effect)
 
 
 def for_everybody(candidate: Candidate, seed: int) -> list[Fault]:
-    """The faults for a turn of this candidate. Raises ValueError."""
+    """Build the faults that apply this candidate to all traffic.
+
+    Raises:
+        ValueError: The candidate is invalid.
+    """
     fault = _decode(candidate)
     http = over_http(fault, in_turns=candidate.everybody)
     grpc = None if candidate.type in ON_BYTES else over_grpc(fault)
@@ -84,7 +103,7 @@ def _build(fault: CandidateFault, seed: int) -> Fault:
 
 
 class _ResetOthers(Fault):
-    """Where no HTTP is spoken, a reset stands for an error."""
+    """Resets the connections of protocols other than HTTP, as their equivalent of an HTTP error."""
 
     def toxic(self, position: int, client: Client, now: float) -> Toxic:
         return _ResetOthersToxic(self)
@@ -101,7 +120,7 @@ class _ResetOthersToxic(Toxic):
 
     @property
     def on_bytes(self) -> bool:
-        return False  # requests of HTTP are not touched by it
+        return False  # HTTP requests are not affected.
 
     def not_http(self, kind: str, count: int = 1) -> None:
         if self.ending is None and not kind.startswith(_OF_HTTP):

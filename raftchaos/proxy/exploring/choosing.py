@@ -1,4 +1,6 @@
-"""Which requests of the entry take part: never more than the document allows, whatever a deal says."""
+"""`ParticipantSelector` chooses the requests that get a token. It enforces the document's limits, whatever an
+assignment asks for.
+"""
 
 from __future__ import annotations
 
@@ -10,13 +12,16 @@ from raftchaos import limits
 from raftchaos.core.tickets import ANY, Hand, Ticket, families
 from raftchaos.proxy.chance import Numbers
 
-_SAVED: Final = 2  # participants that a time without any may leave over for later
-_KNOWN: Final = 1_000  # endpoints that are remembered; then the one without a hand for longest is forgotten
-_SLACK: Final = 1e-9  # twenty times 0.05 is to be 1
+_MAX_BURST: Final = 2
+"""The number of participants that can be saved up during a time without any."""
+_MAX_REMEMBERED_ENDPOINTS: Final = 1_000
+"""Beyond this number, the endpoint that has had no assignment for the longest time is forgotten."""
+_EPSILON: Final = 1e-9
+"""The tolerance for rounding errors: twenty times 0.05 must count as 1."""
 
 
 class _Endpoint:
-    """How far an endpoint is on its way to its next participant; it outlasts deals, as rare ones need many."""
+    """An endpoint's credit toward its next participant. It outlasts assignments, since a rare endpoint needs many."""
 
     __slots__ = ("due", "needs", "place", "share", "tickets")
 
@@ -24,16 +29,19 @@ class _Endpoint:
         self.share = 0.0
         self.tickets: deque[Ticket] = deque()
         self.due = 0.0
-        """Participants that its requests have earned, and that it has not had."""
+        """The participants that the endpoint's requests have earned and that it has not had yet."""
         self.needs = 0.0
-        """How many of them make the next one come; 0: not drawn yet."""
+        """The randomized credit at which the next participant is due, or 0 if it has not been chosen yet."""
         self.place = 0.0
-        """Its place in the line for the share of all requests; 0: it is not in it."""
+        """The total credit at which the endpoint is next in line, or 0 if it is not waiting."""
 
 
 class Choosing:
-    """Each request earns its endpoint a share of a participant, and all endpoints together another. A request takes
-    part if both have earned a whole one. Endpoints wait in line for the second, or a busy one would take all."""
+    """A two-level token bucket that selects the participants among the entry's requests.
+
+    Each request earns credit for its endpoint, and for all endpoints together. A request takes part when both levels
+    have earned a whole participant. Endpoints queue for the shared credit, so that a busy one cannot take all of it.
+    """
 
     def __init__(self, customers_share: float, seed: int) -> None:
         self._share = customers_share
@@ -45,42 +53,43 @@ class Choosing:
         self._requests = 0
         self._promised = 0.0
 
-    def replace(self, hands: Sequence[Hand]) -> list[int]:
-        """Replace all tickets with those of `hands`, and return the numbers of the old ones that were not used."""
+    def replace(self, assignments: Sequence[Hand]) -> list[int]:
+        """Replace all trial tokens, and return the numbers of the old ones that were not used."""
         unused: list[int] = []
         for previous in self._dealt.values():
-            unused += (ticket.number for ticket in previous.tickets)
+            unused += (token.number for token in previous.tickets)
             previous.tickets.clear()
-        self._dealt, self._families = {}, any(ANY in hand.endpoint for hand in hands)
-        for hand in hands:
-            endpoint = self._known.pop(hand.endpoint, None) or _Endpoint()
-            self._dealt[hand.endpoint] = self._known[hand.endpoint] = endpoint
-            endpoint.share = min(hand.share, self._most)
-            endpoint.tickets.extend(hand.tickets)
-        while len(self._known) > _KNOWN:
+        self._dealt = {}
+        self._families = any(ANY in assignment.endpoint for assignment in assignments)
+        for assignment in assignments:
+            bucket = self._known.pop(assignment.endpoint, None) or _Endpoint()
+            self._dealt[assignment.endpoint] = self._known[assignment.endpoint] = bucket
+            bucket.share = min(assignment.share, self._most)
+            bucket.tickets.extend(assignment.tickets)
+        while len(self._known) > _MAX_REMEMBERED_ENDPOINTS:
             del self._known[next(iter(self._known))]
         return unused
 
     def ticket(self, name: str) -> Ticket | None:
-        """A request of this endpoint has come; its ticket, if it takes part."""
+        """Count a request to the named endpoint, and return its trial token if it takes part."""
         self._requests += 1
-        endpoint = self._dealt.get(name)
-        if endpoint is None and self._families:
-            endpoint = next(filter(None, map(self._dealt.get, families(name))), None)
-        if endpoint is None or not endpoint.tickets:
+        bucket = self._dealt.get(name)
+        if bucket is None and self._families:
+            bucket = next(filter(None, map(self._dealt.get, families(name))), None)
+        if bucket is None or not bucket.tickets:
             return None
-        endpoint.due = due = min(endpoint.due + endpoint.share, 2.0)
-        if due + _SLACK < 1:
+        bucket.due = credit = min(bucket.due + bucket.share, 2.0)
+        if credit + _EPSILON < 1:
             return None
-        earned = self._requests * self._share + _SLACK
-        if not endpoint.place:
-            # every twentieth request might always be the same one of a round that clients make
-            endpoint.needs = endpoint.needs or 1 + (1 - endpoint.share) * self._chance()
-            if due + _SLACK < endpoint.needs:
+        total_credit = self._requests * self._share + _EPSILON
+        if not bucket.place:
+            # Without jitter, every twentieth request might always be the same step of a cycle that clients repeat.
+            bucket.needs = bucket.needs or 1 + (1 - bucket.share) * self._chance()
+            if credit + _EPSILON < bucket.needs:
                 return None
-            endpoint.place = self._promised = max(self._promised, earned - _SAVED) + 1
-        if earned < endpoint.place:
+            bucket.place = self._promised = max(self._promised, total_credit - _MAX_BURST) + 1
+        if total_credit < bucket.place:
             return None
-        endpoint.due -= 1
-        endpoint.needs = endpoint.place = 0.0
-        return endpoint.tickets.popleft()
+        bucket.due -= 1
+        bucket.needs = bucket.place = 0.0
+        return bucket.tickets.popleft()

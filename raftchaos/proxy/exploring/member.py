@@ -1,4 +1,8 @@
-"""The member of a header that carries a ticket: how the entry writes it, and how others read and remove it."""
+"""Writes, reads and removes the trial token in a request header, by default W3C `baggage`.
+
+A trial token tells the proxies behind the entry which faults to inject into a request. It travels as one *member* of a
+header that the services propagate, next to whatever else that header carries.
+"""
 
 from __future__ import annotations
 
@@ -13,36 +17,46 @@ from raftchaos.core.tickets import Ticket
 from raftchaos.proxy.heads import Fields, RequestHead
 
 REWRITTEN: Final = (-1, b"")
-"""In place of a ticket: the member is there, but changed."""
+"""The result of reading a token that is present but has been altered."""
 
-_LISTS: Final = ("baggage", "tracestate", "correlation-context")  # of `key=value`, with commas between them
+_LISTS: Final = ("baggage", "tracestate", "correlation-context")
+"""The headers whose values are comma-separated lists of `key=value`."""
 _FOLD: Final = re.compile(rb"\r?\n[ \t]+")
 _TRACEPARENT: Final = re.compile(rb"\ntraceparent:", re.I)
-_DECODINGS: Final = 4  # services that each decode a header once, and pass it on so
+_DECODINGS: Final = 4
+"""Each service on the way may decode a header once and pass it on decoded."""
 _VALUE: Final = rb"(?:([0-9a-f]{8})([0-9a-f]{8})[._](([0-9]{1,18})[._]([0-9-]{0,64})))?"
 
 
 class Member:
-    """The member of one task in one header.
+    """The encoding of one task's trial tokens in one header.
 
-    Its value is `<tag><checksum>.<ticket>.<faults>`. In a list it is `raftchaos=VALUE`. Any other header is a text that
-    services pass on as a whole, some only if it has nothing but letters, digits, `-` and `_`: that gets
-    `-raftchaos_VALUE` at its end, with `_` for the dots.
+    A token is `<tag><checksum>.<trial number>.<faults>`, where the tag identifies the task. In a list header it is the
+    member `raftchaos=TOKEN`. Any other header is opaque text, which some services propagate only if it consists of
+    letters, digits, `-` and `_`. There, `-raftchaos_TOKEN` is appended, with `_` in place of the dots.
     """
 
     def __init__(self, header: str, seed: int) -> None:
-        """`header` is in lower case."""
+        """Create the codec for a header, whose name must be in lower case."""
         self._header = header.encode()
         self._tag = hashlib.blake2b(b"%d" % seed, digest_size=4).hexdigest().encode()
         self._salt = int(self._tag, 16)
-        listed = header in _LISTS
-        self._key, self._dot, self._comma = (b"raftchaos=", b".", b",") if listed else (b"raftchaos_", b"_", b"-")
+        if header in _LISTS:
+            self._key = b"raftchaos="
+            self._dot = b"."
+            self._comma = b","
+            key_pattern = rb"(?:\A|,)[\s+]*raftchaos[\s+]*=[\s+]*"  # Some services encode a space as a plus.
+        else:
+            self._key = b"raftchaos_"
+            self._dot = b"_"
+            self._comma = b"-"
+            key_pattern = rb"raftchaos_"
         self._traced = header == "tracestate"
-        key = rb"(?:\A|,)[\s+]*raftchaos[\s+]*=[\s+]*" if listed else rb"raftchaos_"  # some encode a blank as a plus
-        self._find = re.compile(key + _VALUE).search
-        self._named = re.compile(key, re.I).search
-        name = b"[-_]".join(map(re.escape, re.split(rb"[-_]", self._header)))  # the same for servers like CGI
-        self._line = re.compile(rb"\n%s[ \t]*:([^\r\n]*(?:\r?\n[ \t][^\r\n]*)*)\r?" % name, re.I)
+        self._find = re.compile(key_pattern + _VALUE).search
+        self._named = re.compile(key_pattern, re.I).search
+        # Servers that follow CGI treat `-` and `_` in a header's name as the same character.
+        name_pattern = b"[-_]".join(map(re.escape, re.split(rb"[-_]", self._header)))
+        self._line = re.compile(rb"\n%s[ \t]*:([^\r\n]*(?:\r?\n[ \t][^\r\n]*)*)\r?" % name_pattern, re.I)
 
     def _values(self, head: RequestHead) -> Sequence[bytes]:
         if isinstance(head.fields, bytes):
@@ -50,74 +64,80 @@ class Member:
         return [value for name, value in head.fields if name == self._header]
 
     def read(self, head: RequestHead) -> tuple[int, bytes] | None:
-        """The number of a request's ticket, and the places of its faults with `-` between them. None if it has no
-        member, or only that of another task; else REWRITTEN."""
+        """Return a request's trial number, and the indexes of its faults separated by `-`.
+
+        Return None if the request has no token of this task, and `REWRITTEN` if its token has been altered.
+        """
         values = self._values(head)
         if not values:
             return None
         text = b",".join(values)
-        found = self._find(text)
-        if b"%" in text and (found is None or self._ticket(found) is REWRITTEN):
-            found = self._find(unquote_to_bytes(text))
-        if found is None:
+        match = self._find(text)
+        if b"%" in text and (match is None or self._ticket(match) is REWRITTEN):
+            match = self._find(unquote_to_bytes(text))
+        if match is None:
             return REWRITTEN if b"RAFTCHAOS" in text else None
-        return self._ticket(found)
+        return self._ticket(match)
 
-    def _ticket(self, found: re.Match[bytes]) -> tuple[int, bytes] | None:
-        tag, checksum, said, number, places = found.groups()
+    def _ticket(self, match: re.Match[bytes]) -> tuple[int, bytes] | None:
+        tag, checksum, payload, number, fault_indexes = match.groups()
         if tag != self._tag:
             return REWRITTEN if tag is None else None
-        return (int(number), places) if int(checksum, 16) == crc32(said, self._salt) else REWRITTEN
+        return (int(number), fault_indexes) if int(checksum, 16) == crc32(payload, self._salt) else REWRITTEN
 
-    def text(self, ticket: Ticket) -> bytes:
-        """The member for a ticket."""
-        said = b"%d%s%s" % (ticket.number, self._dot, b"-".join([b"%d" % place for place in ticket.faults]))
-        return b"%s%s%08x%s%s" % (self._key, self._tag, crc32(said, self._salt), self._dot, said)
+    def text(self, token: Ticket) -> bytes:
+        """Return the header member that carries a token."""
+        payload = b"%d%s%s" % (token.number, self._dot, b"-".join([b"%d" % fault for fault in token.faults]))
+        return b"%s%s%08x%s%s" % (self._key, self._tag, crc32(payload, self._salt), self._dot, payload)
 
-    def added(self, head: RequestHead, text: bytes) -> RequestHead:
-        """The head with this member. It goes into the first line of the header, as many services read no other."""
+    def added(self, head: RequestHead, member: bytes) -> RequestHead:
+        """Return the head with a member added to the header's first line, since many services read no other line."""
         fields = head.fields
         if self._traced:
-            fields = _with_trace(fields, text)
+            fields = _with_trace(fields, member)
         if not isinstance(fields, bytes):
-            place = next((place for place, (name, _) in enumerate(fields) if name == self._header), len(fields))
-            value = fields[place][1] if place < len(fields) else b""
-            fields = (*fields[:place], (self._header, self._joined(value, text)), *fields[place + 1 :])
-        elif found := self._line.search(fields):
-            begin, end = found.span(1)
-            fields = fields[:begin] + self._joined(found[1], text) + fields[end:]
+            index = next((index for index, (name, _) in enumerate(fields) if name == self._header), len(fields))
+            value = fields[index][1] if index < len(fields) else b""
+            fields = (*fields[:index], (self._header, self._joined(value, member)), *fields[index + 1 :])
+        elif match := self._line.search(fields):
+            begin, end = match.span(1)
+            fields = fields[:begin] + self._joined(match[1], member) + fields[end:]
         else:
-            fields = b"%s%s: %s\r\n\r\n" % (fields[:-2], self._header, text)
+            fields = b"%s%s: %s\r\n\r\n" % (fields[:-2], self._header, member)
         return RequestHead(head.method, head.target, head.version, fields, *head[4:])
 
-    def _joined(self, value: bytes, text: bytes) -> bytes:
+    def _joined(self, value: bytes, member: bytes) -> bytes:
         if not value.strip():
-            return value + text
-        if self._traced:  # who changes it puts the own member first
+            return value + member
+        if self._traced:  # W3C Trace Context requires a new member to come first.
             rest = value.lstrip()
-            return value[: len(value) - len(rest)] + text + b"," + rest
-        return value + self._comma + text
+            return value[: len(value) - len(rest)] + member + b"," + rest
+        return value + self._comma + member
 
     def removed(self, head: RequestHead) -> RequestHead:
-        """The head without any member that somebody could take for one of raftchaos; itself if it has none."""
+        """Return the head without any member that resembles a trial token, or the same head if it has none."""
         values = self._values(head)
         if not (values and any(map(self._is_named, values))):
             return head
         if isinstance(head.fields, bytes):
             return head._replace(fields=self._line.sub(self._line_without, head.fields))
-        kept = ((name, self._without(value) if name == self._header else value) for name, value in head.fields)
-        return head._replace(fields=tuple((name, value) for name, value in kept if value or name != self._header))
+        remaining = ((name, self._without(value) if name == self._header else value) for name, value in head.fields)
+        return head._replace(fields=tuple((name, value) for name, value in remaining if value or name != self._header))
 
     def _line_without(self, line: re.Match[bytes]) -> bytes:
         if not self._is_named(line[1]):
             return line[0]
-        kept = self._without(_FOLD.sub(b" ", line[1]))  # what is left of a folded line might look like an empty one
-        return b"%s: %s%s" % (line[0].partition(b":")[0], kept, b"\r" * line[0].endswith(b"\r")) if kept else b""
+        # Unfold the line first, because the remainder of a folded line could look like the end of the head.
+        remaining = self._without(_FOLD.sub(b" ", line[1]))
+        if not remaining:
+            return b""
+        line_end = b"\r" if line[0].endswith(b"\r") else b""
+        return b"%s: %s%s" % (line[0].partition(b":")[0], remaining, line_end)
 
     def _without(self, value: bytes) -> bytes:
         if self._comma != b",":
             value = value.partition(self._comma + self._key)[0]
-        return b",".join(part for part in value.split(b",") if not self._is_named(part)).strip()
+        return b",".join(member for member in value.split(b",") if not self._is_named(member)).strip()
 
     def _is_named(self, text: bytes) -> bool:
         for _ in range(_DECODINGS):
@@ -129,9 +149,12 @@ class Member:
         return False
 
 
-def _with_trace(fields: bytes | Fields, text: bytes) -> bytes | Fields:
-    """Services drop a `tracestate` that comes without a trace. This one is not sampled, so it costs them nothing."""
-    digits = hashlib.blake2b(text, digest_size=24).hexdigest().encode()
+def _with_trace(fields: bytes | Fields, member: bytes) -> bytes | Fields:
+    """Add a `traceparent` if there is none, because services drop a `tracestate` that comes without one.
+
+    The new trace is not sampled, so it costs the services nothing.
+    """
+    digits = hashlib.blake2b(member, digest_size=24).hexdigest().encode()
     parent = b"00-%s-%s-00" % (digits[:32], digits[32:])
     if isinstance(fields, bytes):
         return fields if _TRACEPARENT.search(fields) else b"%straceparent: %s\r\n\r\n" % (fields[:-2], parent)

@@ -1,4 +1,8 @@
-"""A proxy behind the entry of a search: it notes the ticket of each request, and injects the fault that it names."""
+"""Injects the faults of a search for weak spots at a proxy behind the entry.
+
+The injector reads the trial token of each request, records its trial number for the next report, and applies the fault
+that the token names for this proxy to that request only.
+"""
 
 from __future__ import annotations
 
@@ -21,54 +25,74 @@ from raftchaos.proxy.toxic import Answer, Chunks, Client, Fault, Toxic
 
 
 class Obeying(Fault):
-    """The part of `explore` on the proxy of some candidates."""
+    """The component of the `explore` fault that runs on a proxy with candidate faults."""
 
     def __init__(
-        self, name: str, faults: Mapping[int, PerRequest], member: Member, *, stranger: bool, noted: int
+        self, name: str, faults: Mapping[int, PerRequest], codec: Member, *, strip_tokens: bool, max_trials: int
     ) -> None:
-        """`faults` are by their places. `stranger`: its service is not to see the member. `noted`: how many tickets a
-        report may have; the oldest are dropped."""
+        """Create the injector of one proxy.
+
+        Args:
+            name: The proxy's name.
+            faults: The faults of this proxy's candidates, by candidate index.
+            codec: The codec of the header that carries tokens.
+            strip_tokens: Whether to hide the tokens from the upstream, which is a third party.
+            max_trials: The most trial numbers in one report. The oldest are dropped.
+        """
         super().__init__(ProxyParameters(), 0)
-        self._name, self._member, self._stranger = name, member, stranger
-        self._faults = {b"%d" % place: one for place, one in faults.items()}
-        self._tickets: deque[int] = deque(maxlen=noted)
+        self._name = name
+        self._member = codec
+        self._stranger = strip_tokens
+        self._faults = {b"%d" % index: request_faults for index, request_faults in faults.items()}
+        self._tickets: deque[int] = deque(maxlen=max_trials)
         self._requests = self._rewritten = 0
         self.calls = 0
-        """Of gRPC, since the last report."""
+        """The number of gRPC calls since the last report."""
         self.other = 0
-        """Calls and connections of other protocols that have ended since the last report."""
+        """The number of calls and connections of other protocols that have ended since the last report."""
         self.other_open = 0
-        """Such connections that are open: those of a pool count in each report."""
-        # Each hook that a toxic has costs every request of its connection, so it has only those that may be needed.
-        toxics = [toxic for one in faults.values() if (toxic := one.http.toxic(0, Client(""), 0.0)) is not None]
+        """The number of such connections that are open. Pooled connections thus count in every report."""
+        # Each hook of a toxic slows down every request on its connection, so only those that may be needed are enabled.
+        toxics = [
+            toxic
+            for request_faults in faults.values()
+            if (toxic := request_faults.http.toxic(0, Client(""), 0.0)) is not None
+        ]
         self.responds = any(toxic.responds for toxic in toxics)
         self.ends = any(toxic.ends or (toxic.responds and toxic.shapes(DOWNSTREAM)) for toxic in toxics)
-        self.directions = [way for way in (UPSTREAM, DOWNSTREAM) if self.ends or any(one.shapes(way) for one in toxics)]
+        self.directions = [
+            direction
+            for direction in (UPSTREAM, DOWNSTREAM)
+            if self.ends or any(toxic.shapes(direction) for toxic in toxics)
+        ]
 
     def report(self) -> AtProxy:
-        """What has come since the last call."""
-        other = self.other + self.other_open
-        told = AtProxy(self._name, self._requests, self._rewritten, other, tuple(self._tickets), self.calls)
+        """Return and reset the counts of the traffic since the last call."""
+        other_protocols = self.other + self.other_open
+        observation = AtProxy(
+            self._name, self._requests, self._rewritten, other_protocols, tuple(self._tickets), self.calls
+        )
         self._requests = self._rewritten = self.other = self.calls = 0
         self._tickets.clear()
-        return told
+        return observation
 
     def drawn(self, request: Exchange | Call) -> PerRequest | None:
-        """A request has come, and the service has not seen it yet. Returns what its ticket names for this proxy."""
+        """Record an incoming request, and return the faults that its token names for this proxy, if any."""
         self._requests += 1
-        ticket = self._member.read(request.head)
+        token = self._member.read(request.head)
         if self._stranger:
             request.head = self._member.removed(request.head)
-        if ticket is None:
+        if token is None:
             return None
-        if ticket is REWRITTEN:
+        if token is REWRITTEN:
             self._rewritten += 1
             return None
-        self._tickets.append(ticket[0])
-        for place in ticket[1].split(b"-"):
-            if (drawn := self._faults.get(place)) is not None:
-                request.watcher = request.watcher or drawn.tally
-                return drawn
+        trial_number, fault_indexes = token
+        self._tickets.append(trial_number)
+        for index in fault_indexes.split(b"-"):
+            if (faults := self._faults.get(index)) is not None:
+                request.watcher = request.watcher or faults.tally
+                return faults
         return None
 
     def toxic(self, position: int, client: Client, now: float) -> Toxic:
@@ -76,19 +100,23 @@ class Obeying(Fault):
 
 
 class _ObeyingToxic(Toxic):
-    """Passes each hook on to the toxic of the fault that a request has drawn, and only for that request."""
+    """Delegates each hook to the toxic of the fault that a request's token names, for that request only."""
 
     __slots__ = ("_client", "_ender", "_fault", "_held_until", "_other", "_position", "_toxics", "ends", "responds")
 
     http: ClassVar[bool] = True
     calls: ClassVar[bool] = True
 
-    def __init__(self, fault: Obeying, position: int, client: Client) -> None:
+    def __init__(self, injector: Obeying, position: int, client: Client) -> None:
         super().__init__()
-        self._fault, self._position, self._client = fault, position, client
-        self.ends, self.responds = fault.ends, fault.responds  # type: ignore[misc]
-        self._toxics: dict[Fault, Toxic | None] = {}  # each made when it is first drawn here
-        self._ender: Toxic | None = None  # it has its request for good, so no other follows on this connection
+        self._fault = injector
+        self._position = position
+        self._client = client
+        self.ends = injector.ends  # type: ignore[misc]
+        self.responds = injector.responds  # type: ignore[misc]
+        self._toxics: dict[Fault, Toxic | None] = {}  # Each is created on first use.
+        # A toxic that may close the connection keeps its request forever, so there is at most one.
+        self._ender: Toxic | None = None
         self._held_until = NEVER
         self._other = False
 
@@ -98,8 +126,8 @@ class _ObeyingToxic(Toxic):
         return self._toxics[fault]
 
     def request(self, exchange: Exchange, now: float) -> Answer | None:
-        drawn = self._fault.drawn(exchange)
-        if drawn is None or (toxic := self._toxic(drawn.http, now)) is None:
+        faults = self._fault.drawn(exchange)
+        if faults is None or (toxic := self._toxic(faults.http, now)) is None:
             return None
         exchange.drawn = toxic
         if toxic.ends and self._ender is None:
@@ -114,8 +142,8 @@ class _ObeyingToxic(Toxic):
             self._fault.other += 1
             return None
         self._fault.calls += 1
-        drawn = self._fault.drawn(call)
-        toxic = None if drawn is None or drawn.grpc is None else self._toxic(drawn.grpc, call.began)
+        faults = self._fault.drawn(call)
+        toxic = None if faults is None or faults.grpc is None else self._toxic(faults.grpc, call.began)
         return None if toxic is None else toxic.call(call, fresh=True)
 
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
@@ -144,24 +172,28 @@ class _ObeyingToxic(Toxic):
         return chunks
 
     def end(self, direction: int, at: float) -> float:
-        """A search lasts long and hits thousands of requests: their connections must not stay until it ends."""
+        """Close a held connection when its client does. A long search would otherwise accumulate thousands of them."""
         if direction == UPSTREAM and (self._ender is not None or self._held_until != NEVER):
             self.ending = Ending.HANG_UP
         return at
 
     def ends_behind(self, direction: int, line: DelayLine) -> None:
-        """The service has closed what it takes for an idle connection. A delayed response has to say so, or the client
-        sends its next request before it sees the end, and that fails although nothing was down."""
-        last = line.chunks[-1][2]
-        if direction == UPSTREAM or last is None or last.drawn is None:
+        """Add `Connection: close` to a delayed response if the upstream has meanwhile closed the connection as idle.
+
+        Otherwise the client would send its next request before it sees the end of the connection, and that request
+        would fail although nothing was down.
+        """
+        exchange = line.chunks[-1][2]
+        if direction == UPSTREAM or exchange is None or exchange.drawn is None:
             return
-        place, data = next((place, chunk[1]) for place, chunk in enumerate(line.chunks) if chunk[2] is last)
-        known = last.response  # None if it came in one piece
-        if whole_response(data) if known is None else known.plain and data == known.fields:
-            size = data.index(b"\r\n\r\n") + 4
-            head = Head(data[:size])
+        index, data = next((index, chunk[1]) for index, chunk in enumerate(line.chunks) if chunk[2] is exchange)
+        response = exchange.response  # This is None if the response arrived in one piece.
+        starts_with_head = whole_response(data) if response is None else response.plain and data == response.fields
+        if starts_with_head:
+            head_size = data.index(b"\r\n\r\n") + 4
+            head = Head(data[:head_size])
             head.set(b"Connection", b"close")
-            line.change(place, head.encode() + data[size:])
+            line.change(index, head.encode() + data[head_size:])
 
     def wake(self, now: float) -> None:
         if self._ender is not None and self._ender.wake_at <= now:
@@ -171,11 +203,11 @@ class _ObeyingToxic(Toxic):
             self.ending = self.ending or Ending.HANG_UP
 
     def _follow(self) -> None:
-        """Want what the toxic wants that may end the connection."""
-        ender = self._ender
-        self.wake_at = min(self._held_until, NEVER if ender is None else ender.wake_at)
-        if ender is not None:
-            self.ending = self.ending or ender.ending or ender.cut
+        """Adopt the wake-up time and the close mode of the toxic that may close the connection."""
+        toxic = self._ender
+        self.wake_at = min(self._held_until, NEVER if toxic is None else toxic.wake_at)
+        if toxic is not None:
+            self.ending = self.ending or toxic.ending or toxic.cut
 
     def leave(self, now: float) -> None:
         if self._ender is not None:

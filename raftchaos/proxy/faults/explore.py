@@ -1,4 +1,9 @@
-"""explore: a proxy takes part in a search for weak spots, as its entry or as the proxy of some candidates."""
+"""The `explore` fault, with which a proxy takes part in a search for weak spots.
+
+Depending on the proxy, it runs the entry, which attaches trial tokens to requests, or the injector, which applies the
+faults that tokens name, or both. It also activates the *global fault*, which affects all traffic, while an unexpired
+assignment from the leader names one.
+"""
 
 from __future__ import annotations
 
@@ -18,13 +23,14 @@ from raftchaos.proxy.exploring.member import Member
 from raftchaos.proxy.exploring.obeying import Obeying
 from raftchaos.proxy.toxic import Client, Fault, Toxic
 
-_NOTED: Final = limits.CONTROL_FRAME // 16  # tickets of all proxies in one report, each of at most 9 bytes
+_NOTED: Final = limits.CONTROL_FRAME // 16
+"""The limit for all proxies together. A trial number takes at most 9 bytes."""
 
 F = TypeVar("F", bound=Fault)
 
 
 class Explore(Fault):
-    """`exploration`. It does nothing itself: its parts do, and they all count into its effect."""
+    """A composite fault whose parts do the work and count into its effect. Its only parameter is `exploration`."""
 
     type: ClassVar[str] = "explore"
 
@@ -33,62 +39,76 @@ class Explore(Fault):
         self._exploration = parameters.explored()
         self._entry: Entry | None = None
         self._obeying: Obeying | None = None
-        self._tallies: dict[int, Tally] = {}  # of the candidates of this proxy
+        self._tallies: dict[int, Tally] = {}  # These are the candidates of this proxy, by index.
         self._turn: int | None = None
-        self._until = 0.0  # when the turn expires
-        self._everybody: list[Fault] = []  # the faults of the turn, if it is at this proxy
+        self._until = 0.0  # The global fault expires at this time.
+        self._everybody: list[Fault] = []  # This is empty unless the global fault belongs to this proxy.
 
     def place(self, proxy: ProxySpec) -> None:
         exploration = self._exploration
         name = proxy.name if proxy.cluster is None else proxy.cluster.name
-        member = Member(exploration.header, self.seed)
+        codec = Member(exploration.header, self.seed)
         if name == exploration.entry:
-            self._entry = self._part(Entry(exploration, member, self.seed))
-        own = {place: one for place, one in enumerate(exploration.candidates) if one.proxy == name}
-        if not own:
+            self._entry = self._part(Entry(exploration, codec, self.seed))
+        local = {index: candidate for index, candidate in enumerate(exploration.candidates) if candidate.proxy == name}
+        if not local:
             return
-        for place in (place for place, one in own.items() if one.everybody):
-            for_everybody(own[place], self.seed)  # what is wrong with it is told now, not in its turn
-        self._tallies = tallies = {place: Tally(place, self.effect) for place in own}
-        drawn = [place for place, one in own.items() if not (one.everybody or exploration.look_only)]
-        faults = {place: per_request(own[place], self.seed + place, tallies[place]) for place in drawn}
-        stranger = proxy.upstream.startswith("https://") and self._entry is None
-        noted = _NOTED // len({one.proxy for one in exploration.candidates})
-        self._obeying = self._part(Obeying(name, faults, member, stranger=stranger, noted=noted))
-        for one in faults.values():
-            for fault in filter(None, (one.http, one.grpc)):
-                self._part(fault, one.tally)
+        for candidate in local.values():
+            if candidate.everybody:
+                # Build the faults once now, so that an invalid candidate is rejected before it is activated.
+                for_everybody(candidate, self.seed)
+        self._tallies = {index: Tally(index, self.effect) for index in local}
+        faults = {
+            index: per_request(candidate, self.seed + index, self._tallies[index])
+            for index, candidate in local.items()
+            if not (candidate.everybody or exploration.look_only)
+        }
+        is_third_party = proxy.upstream.startswith("https://") and self._entry is None
+        max_trials = _NOTED // len({candidate.proxy for candidate in exploration.candidates})
+        self._obeying = self._part(Obeying(name, faults, codec, strip_tokens=is_third_party, max_trials=max_trials))
+        for request_faults in faults.values():
+            for fault in filter(None, (request_faults.http, request_faults.grpc)):
+                self._part(fault, request_faults.tally)
 
-    def _part(self, fault: F, tally: Tally | None = None) -> F:
-        fault.effect = tally or self.effect
+    def _part(self, fault: F, effect: Tally | None = None) -> F:
+        """Make a fault count into `effect`, or else into this fault's effect, and return it."""
+        fault.effect = effect or self.effect
         return fault
 
     def parts(self, now: float) -> Sequence[Fault]:
-        always = [part for part in (self._entry, self._obeying) if part is not None]
-        return [*always, *self._everybody] if now < self._until else always
+        permanent = [part for part in (self._entry, self._obeying) if part is not None]
+        return [*permanent, *self._everybody] if now < self._until else permanent
 
     def next_switch(self, now: float) -> float:
         return self._until if self._everybody and now < self._until else NEVER
 
-    def exchange(self, deal: Deal | None, now: float, dealt: float) -> Seen:
-        """Take a new deal, if there is one; returns what was seen since the last call. Its `parts` may change. `dealt`
-        is when main sent the deal: it expires relative to that instant, even if this process was frozen since."""
-        had = self._turn if now < self._until else None
-        if deal is not None:
-            self._take_turn(deal.turn, had)
-            self._until = dealt + limits.EXPLORE_TICKET_LIFE
-        seen = Seen() if self._entry is None else self._entry.exchange(deal, now, dealt)
+    def exchange(self, assignment: Deal | None, now: float, sent_at: float) -> Seen:
+        """Apply a new assignment, if any, and return the report since the last call. This may change `parts`.
+
+        Args:
+            assignment: The leader's new assignment, or None to keep the current one.
+            now: The current time.
+            sent_at: When the main process sent the assignment. Its lifetime counts from then, even if this process has
+                been frozen in between.
+        """
+        previous_fault = self._turn if now < self._until else None
+        if assignment is not None:
+            self._take_turn(assignment.turn, previous_fault)
+            self._until = sent_at + limits.EXPLORE_TICKET_LIFE
+        report = Seen() if self._entry is None else self._entry.exchange(assignment, now, sent_at)
         proxies = () if self._obeying is None else (self._obeying.report(),)
         injected = tuple(filter(None, map(Tally.take, self._tallies.values())))
-        return structs.replace(seen, proxies=proxies, injected=injected, turn=had)
+        return structs.replace(report, proxies=proxies, injected=injected, turn=previous_fault)
 
-    def _take_turn(self, turn: int | None, had: int | None) -> None:
+    def _take_turn(self, index: int | None, previous_index: int | None) -> None:
         candidates = () if self._exploration.look_only else self._exploration.candidates
-        if turn is None or turn >= len(candidates) or not candidates[turn].everybody:
-            self._turn, self._everybody = None, []
-        elif turn != had:
-            here = for_everybody(candidates[turn], self.seed + turn) if turn in self._tallies else []
-            self._turn, self._everybody = turn, [self._part(fault, self._tallies[turn]) for fault in here]
+        if index is None or index >= len(candidates) or not candidates[index].everybody:
+            self._turn = None
+            self._everybody = []
+        elif index != previous_index:
+            faults = for_everybody(candidates[index], self.seed + index) if index in self._tallies else []
+            self._turn = index
+            self._everybody = [self._part(fault, self._tallies[index]) for fault in faults]
 
     def toxic(self, position: int, client: Client, now: float) -> Toxic | None:
         return None
