@@ -38,7 +38,7 @@ class Purpose(Enum):
 
 @dataclass(slots=True, eq=False)
 class Dealt:
-    """One request with a chosen set of faults, and everything that is known about it."""
+    """A request with a chosen set of faults, and everything that is known about it."""
 
     purpose: Purpose
     faults: Faults
