@@ -1,4 +1,4 @@
-"""`AdvancedAnalyticsEngine`: analyses a recording."""
+"""`AdvancedAnalyticsEngine`, the facade for anomalies, trends, forecasts, impact and health of one recording."""
 
 from __future__ import annotations
 
@@ -41,71 +41,91 @@ from raftchaos.model.api.analytics import (
 
 MINUTE: Final = 60
 RECENT: Final = 300.0
-"""Seconds that the health score looks back."""
+"""The health score covers this much of the most recent data."""
 DAY: Final = 86_400.0
-"""Before them, this many seconds say which latency is usual."""
 LEAST_FORECAST: Final = 30
-"""Minutes that were recorded before anything is predicted."""
+"""A metric needs this many recorded minutes before it is forecast."""
 HORIZON: Final = 30
-"""Minutes that an insight looks ahead."""
+"""The horizon of insights, and the default horizon of forecasts."""
 INSIGHTS: Final = 500
-"""Insights that are remembered, due or not."""
+"""The limit for the pending insights, and separately for those whose outcome is known."""
 COMPONENT_STEP: Final = 300
 """Seconds per step of `latest_components`. It is fixed, since the unit of a count depends on it."""
 KEPT: Final = 32
-"""Models that are kept, of as many metrics and horizons."""
+"""The size of the model cache, which has one entry per metric and horizon."""
 LATENCIES: Final = ("latency_p50", "latency_p95", "latency_p99")
 IMPACTS: Final = ("latency_p95", "error_ratio")
-"""The metrics on which the impact of a task is told if nobody names others."""
+_MIN_BASELINE_SECONDS: Final = 600.0
+_MIN_BASELINE_STEPS: Final = 15.0
+_MAX_BASELINE_LOOKBACK_FACTOR: Final = 6
+"""The search for a fault-free baseline goes back at most this many times the baseline's length."""
 
 
 class AdvancedAnalyticsEngine:
-    """Finds, explains and predicts over one recording. Times are seconds since the epoch, in whole minutes."""
+    """Detects anomalies, finds trends, forecasts metrics and estimates impact in one recording.
+
+    Times are in seconds since the epoch. Anomalies and forecasts are based on whole minutes.
+    """
 
     def __init__(self, analytics: ChaosAnalytics, node: str = "") -> None:
-        """`node` is where it was recorded; findings name it."""
+        """Analyze the recording `analytics`. `node` names the node that made it, and appears in the results."""
         self.analytics = analytics
         self.groups = ControlGroups()
-        """What faults that take a sample did to it, and what was left out; of the last hour with such faults."""
+        """The sampled and control groups of the most recent hour in which faults sampled requests."""
         self._watching = Watching(analytics, node)
         self._models: dict[tuple[str, int], CachedModel] = {}
-        self._usual = -1, math.nan  # the usual latency, and the minute in which that was found
+        self._usual = -1, math.nan  # The minute of the last computation, and the usual latency.
         self._open: list[Insight] = []
         self._settled: deque[Insight] = deque(maxlen=INSIGHTS)
         self.failures: dict[str, str] = {}
-        """Why the last forecast of a metric could not be made, by metric."""
+        """The error message of each metric whose latest forecast failed."""
         self.failed = dict.fromkeys(FAILURES, 0)
-        """How many insights could not be made, or had to do without a model, by why."""
+        """The number of insights that failed or had to skip a model, by reason."""
 
     def know_faults(self, faults: Iterable[KnownFault]) -> None:
-        """These faults are, or were, active: anomalies that they explain are expected. Only the latest are kept."""
+        """Register active or past faults, so that the anomalies they explain count as expected.
+
+        Only the most recent faults are kept.
+        """
         self.analytics.faults.know(faults)
 
-    # ---- anomalies
+    # ---- Anomalies
 
     def get_anomalies(self, since: float) -> list[Anomaly]:
-        """The anomalies that were open at `since` or later: unexpected ones first, then the worst first. Raises
-        UsageError for what is no time."""
+        """Return the anomalies that were open at `since` or later: unexpected ones first, then the most severe.
+
+        Raises:
+            UsageError: `since` is not a time in seconds since the epoch.
+        """
         _checked(since)
         self._watching.advance()
         return self._watching.incidents.since(since)
 
     @property
     def examined(self) -> float:
-        """Until when anomalies were looked for: the end of a minute."""
+        """The end of the last minute that was searched for anomalies."""
         return self._watching.examined
 
-    # ---- trends and forecasts
+    # ---- Trends and forecasts
 
     def series(self, metric: str, start: float, end: float, step: int | None = None) -> Readings:
-        """A metric as it was recorded; without `step` in the steps of `analyze_trend`. Raises NotFound, UsageError."""
+        """Return the recorded values of a metric, by default at the finest step that is still stored for `start`.
+
+        Raises:
+            NotFound: The metric is unknown.
+            UsageError: The range or the step is invalid.
+        """
         if step is None:
             start = self.recorded(start, end)
         return readings(self.analytics.series(metric, start, end, step or self.step(start)), start)
 
     def analyze_trend(self, metric: str, start: float, end: float) -> Trend:
-        """Where a metric went from `start` to `end`; see `find_trend`. Raises NotFound (with the known metrics) and
-        UsageError for a range that ends before it begins."""
+        """Return the trend of a metric from `start` to `end`. See `find_trend` for the method.
+
+        Raises:
+            NotFound: The metric is unknown. The error lists the known metrics.
+            UsageError: The range is invalid, for example because it ends before it starts.
+        """
         start = self.recorded(start, end)
         return find_trend(self.analytics.series(metric, start, end, self.step(start)), metric)
 
@@ -139,20 +159,23 @@ class AdvancedAnalyticsEngine:
         latest = {}
         for metric in FORETOLD:
             try:
-                result = self.decompose(metric, end - limits.DECOMPOSED_SECONDS, end, COMPONENT_STEP)
+                decomposition = self.decompose(metric, end - limits.DECOMPOSED_SECONDS, end, COMPONENT_STEP)
             except UsageError:
                 continue
-            observed = result.observed[-1]
-            remainder = result.remainder[-1]
-            is_current = result.start + len(result.trend) * COMPONENT_STEP >= end
+            observed = decomposition.observed[-1]
+            remainder = decomposition.remainder[-1]
+            is_current = decomposition.start + len(decomposition.trend) * COMPONENT_STEP >= end
             if is_current and observed is not None and remainder is not None:
-                seasonal = math.fsum(season.values[-1] for season in result.seasons)
-                latest[metric] = LatestComponents(observed, result.trend[-1], seasonal, remainder)
+                seasonal = math.fsum(season.values[-1] for season in decomposition.seasons)
+                latest[metric] = LatestComponents(observed, decomposition.trend[-1], seasonal, remainder)
         return latest
 
     def forecast(self, metric: str, horizon: int = HORIZON) -> Forecast:
-        """The next `horizon` minutes of a metric, by a model that is kept and continues with what is recorded. Raises
-        NotFound, and UsageError for too few readings or a horizon that makes no sense.
+        """Forecast the next `horizon` minutes of a metric. The model is cached, and updated with new readings.
+
+        Raises:
+            NotFound: The metric is unknown.
+            UsageError: There are too few readings, or the horizon is invalid.
         """
         cached = self._cached_model(metric, horizon)
         prediction = cached.update(self._past(metric))
@@ -160,102 +183,118 @@ class AdvancedAnalyticsEngine:
         return to_forecast(metric, cached.model, prediction, bounds(metric))
 
     def generate_insights(self) -> list[Insight]:
-        """Predictions for the most important metrics half an hour from now, the most urgent first.
+        """Forecast the most important metrics half an hour ahead, and return the most urgent insights first.
 
-        Metrics of which too little was recorded are left out; `failures` says so. Each insight is kept, and when it is
-        due `insights` says how accurate it was.
+        Metrics with too little data are omitted, and `failures` gives the reason. Each insight is stored. Once it is
+        due, `insights` reports how accurate it was.
         """
         self._settle()
-        made = []
+        new_insights = []
         for metric in FORETOLD:
-            cached, why = self._cached_model(metric, HORIZON), TOO_FEW
-            fits = cached.fit_count
+            cached = self._cached_model(metric, HORIZON)
+            failure_reason = TOO_FEW
+            previous_fit_count = cached.fit_count
             try:
-                past, why = self._past(metric), GAPS
-                prediction = cached.update(past)
+                history = self._past(metric)
+                failure_reason = GAPS
+                prediction = cached.update(history)
             except UsageError as error:
                 self.failures[metric] = error.message
-                self.failed[why] += 1
+                self.failed[failure_reason] += 1
                 continue
-            if cached.model is not None and cached.fit_count > fits:
+            if cached.model is not None and cached.fit_count > previous_fit_count:
                 self.failed[MODEL] += len(cached.model.failures)
             self.failures.pop(metric, None)
-            made.append(to_insight(metric, prediction, limit=FULL.get(metric), bounds=bounds(metric)))
-        self._open = [*self._open, *made][-INSIGHTS:]
-        return sorted(made, key=lambda one: -(one.crossing_probability or 0.0))
+            new_insights.append(to_insight(metric, prediction, limit=FULL.get(metric), bounds=bounds(metric)))
+        self._open = [*self._open, *new_insights][-INSIGHTS:]
+        return sorted(new_insights, key=lambda insight: -(insight.crossing_probability or 0.0))
 
     def insights(self) -> list[Insight]:
-        """All insights that are kept, the newest first; those that are due say how accurate they were."""
+        """Return all stored insights, newest first. Those that are due include their actual outcome."""
         self._settle()
-        return sorted([*self._open, *self._settled], key=lambda one: (-one.made_at, one.metric))
+        return sorted([*self._open, *self._settled], key=lambda insight: (-insight.made_at, insight.metric))
 
-    # ---- relations
+    # ---- Impact
 
     def impact(
         self, start: float, end: float, metrics: Sequence[str] = IMPACTS, faults: Iterable[Span] = ()
     ) -> list[Impact]:
-        """What a task that had its faults on from `start` to `end` did to these metrics, against as long a time before
-        and after (at least ten minutes), in steps of five or ten seconds, or the finest that are still kept; against
-        its control group where its faults took a sample.
+        """Estimate the impact on `metrics` of a task whose faults were active from `start` to `end`.
 
-        What is compared with is time without other faults: those that are recorded, and `faults`, which were active
-        elsewhere. Metrics without readings in such a time before, or while the task's faults were active, are left out.
+        If the faults sampled requests, these are compared with the control group. Otherwise the period is compared with
+        equally long periods before and after it, of at least ten minutes each. The step is five or ten seconds, or the
+        finest that is still stored.
+
+        Times with other faults are excluded from the comparison. These are the recorded faults plus `faults`, the
+        intervals of faults on other nodes. A metric is omitted if it has no readings in the baseline, or none during
+        the task's faults.
         """
         groups = self.groups.between(start, end)
         if groups is not None:
-            return [one for one in impact_by_control(*groups, seed=int(start)) if one.metric in metrics]
-        around = self.around(start, end, faults)
-        rows = {metric: self.analytics.series(metric, around.start, around.end, around.step) for metric in metrics}
-        return impacts(rows, start, end, around.trouble)
+            return [impact for impact in impact_by_control(*groups, seed=int(start)) if impact.metric in metrics]
+        window = self.around(start, end, faults)
+        series_by_metric = {
+            metric: self.analytics.series(metric, window.start, window.end, window.step) for metric in metrics
+        }
+        return impacts(series_by_metric, start, end, window.trouble)
 
     def around(self, start: float, end: float, faults: Iterable[Span]) -> Around:
-        """Where to look for the impact of a task."""
-        trouble = troubled([*self._faults(), *((first, last) for first, last in faults)], start, end)
-        kept = self.step(start - max(600.0, end - start))
-        step = max(5 if end - start < MINUTE else 10, kept)  # a short task has whole steps, too
-        wanted = max(600.0, end - start, 15.0 * step)
-        size = next(ring.size for ring in RESOLUTIONS if ring.step == kept)
-        most = max(wanted, min(6 * wanted, kept * size - (self.analytics.present - start)))
-        return Around(calm_since(trouble, start, wanted, most), end + wanted, step, trouble)
+        """Choose the range and the step for estimating the impact of faults from `start` to `end`."""
+        disturbances = troubled([*self._faults(), *((first, last) for first, last in faults)], start, end)
+        stored_step = self.step(start - max(_MIN_BASELINE_SECONDS, end - start))
+        # A short task needs a finer step, so that it still contains whole steps.
+        step = max(5 if end - start < MINUTE else 10, stored_step)
+        baseline_seconds = max(_MIN_BASELINE_SECONDS, end - start, _MIN_BASELINE_STEPS * step)
+        ring_size = next(ring.size for ring in RESOLUTIONS if ring.step == stored_step)
+        stored_before_start = stored_step * ring_size - (self.analytics.present - start)
+        max_lookback = max(baseline_seconds, min(_MAX_BASELINE_LOOKBACK_FACTOR * baseline_seconds, stored_before_start))
+        window_start = calm_since(disturbances, start, baseline_seconds, max_lookback)
+        return Around(window_start, end + baseline_seconds, step, disturbances)
 
-    # ---- health
+    # ---- Health
 
     def calculate_health_score(self) -> HealthScore | None:
-        """The health of what was recorded in the last five minutes; see `core.measures.health`. None if nothing was.
+        """Return the health over the last five minutes, or None if nothing was recorded in them.
 
-        A recording tells errors, latency, saturation and anomalies; how reachable a target is, and whether faults could
-        be reverted, the peer knows.
+        The score (see `raftchaos.core.measures.health`) uses errors, latency, waiting time, saturation and anomalies.
+        Only a peer also knows whether a target is reachable and whether faults could be reverted.
         """
-        present, usual = self.analytics.present, self.usual_latency()
-        measured = {
+        present = self.analytics.present
+        usual_ms = self.usual_latency()
+        measurements = {
             "errors": self._failed(present - RECENT, present),
-            "latency": self._mean("latency_p95", present - RECENT, present) / usual if usual > 0 else math.nan,
+            "latency": self._mean("latency_p95", present - RECENT, present) / usual_ms if usual_ms > 0 else math.nan,
             "waiting": self._mean("oldest_request_seconds", present - RECENT, present),
             "saturation": max(
-                (self._mean(name, present - RECENT, present) / full for name, full in FULL.items()), key=_known
+                (self._mean(name, present - RECENT, present) / limit for name, limit in FULL.items()), key=_known
             ),
         }
-        if math.isnan(measured["errors"]) and measured["waiting"] >= limits.REQUEST_LATE:
-            measured["availability"] = 0.0  # requests came, and none of them has ended
-        told = {name: value for name, value in measured.items() if not math.isnan(value)}
-        if told:
-            told["anomalies"] = self.worst(expected=False)
-        return score(self._watching.node or "recording", told)
+        if math.isnan(measurements["errors"]) and measurements["waiting"] >= limits.REQUEST_LATE:
+            measurements["availability"] = 0.0  # Requests arrived, but none has ended.
+        known_measurements = {name: value for name, value in measurements.items() if not math.isnan(value)}
+        if known_measurements:
+            known_measurements["anomalies"] = self.worst(expected=False)
+        return score(self._watching.node or "recording", known_measurements)
 
     def worst(self, *, expected: bool = True) -> float:
-        """Severity of the worst open anomaly, 0 to 1; without `expected` of those that no fault explains."""
-        found = [one for one in self.get_anomalies(self.analytics.present) if one.closed_at is None]
-        return max((one.severity for one in found if expected or not one.expected), default=0.0)
+        """Return the highest severity among the open anomalies, from 0 to 1.
 
-    # ---- inside
+        With `expected=False`, anomalies that a fault explains are ignored.
+        """
+        open_anomalies = [
+            anomaly for anomaly in self.get_anomalies(self.analytics.present) if anomaly.closed_at is None
+        ]
+        return max((anomaly.severity for anomaly in open_anomalies if expected or not anomaly.expected), default=0.0)
+
+    # ---- Helpers
 
     def _faults(self) -> list[Span]:
-        """When the faults that are recorded were active."""
+        """Return the intervals in which the recorded faults were active."""
         present = self.analytics.present
         return [(fault.start, present if fault.end is None else fault.end) for fault in self.analytics.faults]
 
     def _cached_model(self, metric: str, horizon: int) -> CachedModel:
-        """The model of a metric that is kept for this horizon; the one that was used longest ago makes room."""
+        """Return the model for a metric and horizon from the LRU cache, and create it if it is missing."""
         key = (metric, horizon)
         cached = self._models.pop(key, None) or CachedModel(horizon)
         self._models[key] = cached
@@ -264,17 +303,20 @@ class AdvancedAnalyticsEngine:
         return cached
 
     def recorded(self, start: float, end: float) -> float:
-        """Where a range begins, or the recording if that is later: so that a short one is not told in steps of a day.
-        Raises UsageError for what is no time."""
+        """Move `start` forward to the start of the recording, so that a short recording is not read in coarse steps.
+
+        Raises:
+            UsageError: `start` or `end` is not a time in seconds since the epoch.
+        """
         return max(_checked(start), min(self.analytics.began, _checked(end)))
 
     def step(self, start: float) -> int:
-        """The finest resolution that is still kept at the start of a range."""
+        """Return the step of the finest resolution that still stores the time `start`."""
         age = self.analytics.present - start
         return next((ring.step for ring in RESOLUTIONS if age <= ring.step * ring.size + MINUTE), RESOLUTIONS[-1].step)
 
     def _past(self, metric: str) -> Series:
-        """The minutes of the last two days that are over. Raises UsageError if there are too few."""
+        """Return the fault-free, completed minutes of the last two days. Raises UsageError if too few exist."""
         end = self.analytics.over(MINUTE)
         start = max(math.floor(self.analytics.began / MINUTE) * MINUTE, end - 2 * DAY)
         return enough(
@@ -282,69 +324,81 @@ class AdvancedAnalyticsEngine:
         )
 
     def calm(self, metric: str, series: Series) -> Series:
-        """What is predicted from: a gap in place of each fault.
-        Readings of the machine stay as they are: a disk that a fault fills is full. Raises UsageError while a fault is
-        felt, as nobody knows how it continues after it."""
+        """Replace the readings that faults affected with gaps, so that a forecast does not learn from them.
+
+        Gauges are returned unchanged, because a disk that a fault has filled really is full.
+
+        Raises:
+            UsageError: Faults affected more than a third of the readings, or the latest one. In the latter case it is
+                unknown how the metric will continue.
+        """
         if metric in GAUGES:
             return series
-        trouble = troubled(self._faults(), math.inf, math.inf)
-        calm = without(series, trouble, math.inf, math.inf)
-        felt = np.isfinite(series.values) & np.isnan(calm.values)
-        if felt[-1:].any() or 3 * felt.sum() > len(felt):
+        disturbances = troubled(self._faults(), math.inf, math.inf)
+        masked = without(series, disturbances, math.inf, math.inf)
+        affected = np.isfinite(series.values) & np.isnan(masked.values)
+        if affected[-1:].any() or 3 * affected.sum() > len(affected):
             raise UsageError(
-                f"found faults in {felt.sum()} of {len(felt)} minutes of {metric}, expected a third at most, none now",
+                f"found faults in {affected.sum()} of {len(affected)} minutes of {metric}, "
+                "expected a third at most, none now",
                 hint="try again some minutes after the last fault",
             )
-        return calm
+        return masked
 
     def _settle(self) -> None:
-        """Insights whose time has come are compared with what came."""
-        over, left = self.analytics.over(MINUTE), []
-        for made in self._open:
-            if made.due_at + MINUTE > over:
-                left.append(made)
+        """Compare the insights that have become due with the recorded values."""
+        complete_until = self.analytics.over(MINUTE)
+        still_pending = []
+        for insight in self._open:
+            if insight.due_at + MINUTE > complete_until:
+                still_pending.append(insight)
                 continue
-            values = self.analytics.series(made.metric, made.due_at, made.due_at + MINUTE, MINUTE, whole=True).values
+            values = self.analytics.series(
+                insight.metric, insight.due_at, insight.due_at + MINUTE, MINUTE, whole=True
+            ).values
             if len(values) and math.isfinite(values[0]):
-                self._settled.append(with_outcome(made, float(values[0])))
-        self._open = left
+                self._settled.append(with_outcome(insight, float(values[0])))
+        self._open = still_pending
 
     def _mean(self, metric: str, start: float, end: float) -> float:
         values = self.analytics.series(metric, max(0.0, start), end, MINUTE).values
-        known = values[np.isfinite(values)]
-        return float(known.mean()) if len(known) else math.nan
+        finite = values[np.isfinite(values)]
+        return float(finite.mean()) if len(finite) else math.nan
 
     def _failed(self, start: float, end: float) -> float:
-        """The share of all requests of this time that failed, each of which counts alike; NaN without any."""
-        asked, share = (
+        """Return the fraction of all requests in a range that failed, or NaN if there were none."""
+        requests, error_ratios = (
             self.analytics.series(metric, max(0.0, start), end, MINUTE).values for metric in ("requests", "error_ratio")
         )
-        total = float(np.nansum(asked))
-        return float(np.nansum(asked * share)) / total if total else math.nan
+        total = float(np.nansum(requests))
+        return float(np.nansum(requests * error_ratios)) / total if total else math.nan
 
     def usual_latency(self) -> float:
-        """The usual 95th percentile of latency, ms; NaN without any.
+        """Return the usual 95th percentile of latency in milliseconds, or NaN if it is unknown.
 
-        It is the median over the day before the last minutes, without the time of faults.
+        This is the median over the day before the health window, excluding times with faults.
         """
         present = self.analytics.present
         minute = math.floor(present / MINUTE)
         if self._usual[0] != minute:
             start = max(self.analytics.began, present - RECENT - DAY)
             day = self.analytics.series("latency_p95", start, max(start, present - RECENT), 5 * MINUTE)
-            before = without(day, troubled(self._faults(), math.inf, math.inf), math.inf, math.inf).values
-            known = before[np.isfinite(before)]
-            self._usual = minute, float(np.median(known)) if len(known) else math.nan
+            undisturbed = without(day, troubled(self._faults(), math.inf, math.inf), math.inf, math.inf).values
+            finite = undisturbed[np.isfinite(undisturbed)]
+            self._usual = minute, float(np.median(finite)) if len(finite) else math.nan
         return self._usual[1]
 
 
 def _checked(at: float) -> float:
-    """A time that a person gave. Raises UsageError, as for a datetime or milliseconds, with which nothing is found."""
+    """Return `at` if it is in seconds since the epoch, and raise UsageError otherwise.
+
+    A datetime or a time in milliseconds is rejected, since a query with it would silently find nothing.
+    """
     try:
-        known = at < LATEST
+        is_valid = at < LATEST
     except TypeError:
-        known = False
-    if not known:
+        is_valid = False
+    if not is_valid:
         raise UsageError(
             f"found the time {str(at)!r:.60}, expected seconds since the epoch",
             hint="for a datetime use its `timestamp()`",
@@ -353,37 +407,39 @@ def _checked(at: float) -> float:
 
 
 def readings(series: Series, start: float) -> Readings:
-    """A series as data; `start` is that of an empty one."""
+    """Convert a series to its API type, with None for gaps. `start` is used only if the series is empty."""
     values = tuple(value if math.isfinite(value) else None for value in series.values.tolist())
     return Readings(float(series.times[0]) if values else start, series.step, values)
 
 
 class Around(NamedTuple):
-    """The time of a task with that before and after it; seconds since the epoch."""
+    """The range around a task that is read to estimate its impact, in seconds since the epoch."""
 
     start: float
     end: float
     step: int
     trouble: list[Span]
-    """When other faults may have been felt."""
+    """The intervals that other faults may have affected."""
 
 
-def impacts(rows: Mapping[str, Series], start: float, end: float, trouble: Sequence[Span]) -> list[Impact]:
-    """What happened to metrics from `start` to `end`; those without readings before or meanwhile are left out."""
-    found = []
-    for metric, series in rows.items():
+def impacts(
+    series_by_metric: Mapping[str, Series], start: float, end: float, disturbances: Sequence[Span]
+) -> list[Impact]:
+    """Estimate each metric's change from `start` to `end`, omitting those without readings before or during it."""
+    estimates = []
+    for metric, series in series_by_metric.items():
         with contextlib.suppress(UsageError):
-            calm = without(series, trouble, start, end)
-            found.append(impact_by_time(metric, "ms" if metric in LATENCIES else "", calm, start, end))
-    return found
+            masked = without(series, disturbances, start, end)
+            estimates.append(impact_by_time(metric, "ms" if metric in LATENCIES else "", masked, start, end))
+    return estimates
 
 
 def enough(metric: str, series: Series) -> Series:
-    """The minutes of a metric. Raises UsageError if there are too few to predict from."""
-    known = int(np.isfinite(series.values).sum())
-    if known < LEAST_FORECAST:
+    """Return a series of minutes if it is long enough to forecast from, and raise UsageError otherwise."""
+    recorded_minutes = int(np.isfinite(series.values).sum())
+    if recorded_minutes < LEAST_FORECAST:
         raise UsageError(
-            f"found {known} minutes of {metric}, expected {LEAST_FORECAST} or more to forecast from",
+            f"found {recorded_minutes} minutes of {metric}, expected {LEAST_FORECAST} or more to forecast from",
             hint="try again when enough has been recorded",
         )
     return series

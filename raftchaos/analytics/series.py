@@ -1,4 +1,4 @@
-"""A series of equally spaced numbers, which all parts of analytics exchange."""
+"""The equally spaced time series that all analytics modules exchange."""
 
 from __future__ import annotations
 
@@ -11,16 +11,23 @@ import numpy.typing as npt
 from raftchaos.errors import UsageError
 
 Floats = npt.NDArray[np.float64]
-LARGEST = 1e100  # whose square is a number too
-_UNEVEN = 1e-6  # of a step: what rounding may do to seconds since the epoch
+MAD_TO_SIGMA = 1.4826
+"""The factor that converts the median absolute deviation (MAD) of normal data to its standard deviation."""
+LARGEST = 1e100
+"""A bound on values that keeps their squares finite."""
+_UNEVEN = 1e-6
+"""The fraction of a step by which rounding may shift a timestamp."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Series:
-    """Values at equal steps of time. Raises UsageError if the parts do not fit each other.
+    """A time series with values at equal steps.
 
-    `times` are seconds since the epoch, ascending, `step` seconds apart: each is the start of the interval that its
-    value stands for. `values` are float64; NaN is a gap: nothing is known of that interval.
+    `times` and `values` are float64 arrays of shape (n,). Each time is the start of the interval that its value
+    describes, in seconds since the epoch, and times ascend by `step` seconds. A value of NaN marks a gap.
+
+    Raises:
+        UsageError: The shapes differ, or the times are not `step` seconds apart.
     """
 
     times: Floats
@@ -35,13 +42,13 @@ class Series:
             )
         if not (math.isfinite(self.step) and self.step > 0):
             raise UsageError(f"found a step of {self.step} s, expected a number above 0")
-        uneven = np.abs(np.diff(self.times) - self.step)
-        if not np.isfinite(self.times).all() or (uneven > _UNEVEN * max(self.step, 1.0)).any():
+        step_errors = np.abs(np.diff(self.times) - self.step)
+        if not np.isfinite(self.times).all() or (step_errors > _UNEVEN * max(self.step, 1.0)).any():
             raise UsageError(f"found times that are not {self.step} s apart each, expected equal steps")
 
     @classmethod
     def regular(cls, start: float, step: float, values: npt.ArrayLike) -> Series:
-        """The series whose first value stands for the interval that begins at `start`."""
+        """Create a series whose first interval begins at `start`."""
         numbers = np.asarray(values, dtype=np.float64)
         return cls(start + step * np.arange(len(numbers), dtype=np.float64), numbers, float(step))
 
@@ -49,6 +56,6 @@ class Series:
         return len(self.times)
 
     def between(self, start: float, end: float) -> Series:
-        """The part whose intervals begin at or after `start` and before `end`; may be empty."""
+        """Return the part of the series whose intervals begin in [start, end). It may be empty."""
         first, last = np.searchsorted(self.times, [start, end])
         return Series(self.times[first:last], self.values[first:last], self.step)

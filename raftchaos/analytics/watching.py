@@ -1,4 +1,4 @@
-"""Analyses each finished minute once, and turns its anomalies into incidents."""
+"""Runs the anomaly detectors once on each completed minute of a recording, and collects their incidents."""
 
 from __future__ import annotations
 
@@ -25,18 +25,24 @@ from raftchaos.model.api.analytics import Anomaly
 MINUTE: Final = 60
 CASCADE_STEP: Final = 10
 HOUR: Final = 3600
-LONGEST: Final = 2 * 86_400  # so long minutes are kept: what lies further back is not looked at any more
+LONGEST: Final = 2 * 86_400
+"""Minutes are stored for only this long, so older ones are skipped."""
 REQUESTS: Final = "events.request"
 FULL: Final = dict.fromkeys(LIMITED, 100.0)
-"""The resources that can be used up, and their limits."""
+"""The limit of each resource that can run out."""
 
 
 class Watching:
-    """The anomalies of one recording, online: no minute is looked at twice, none waits for a later one.
+    """Online anomaly detection for one recording. Each minute is analyzed once, without waiting for later data.
 
-    Watched are all events and those of each type (spikes, quiet), the 95th percentile of latency and the share of
-    errors of all requests and of each of the busiest endpoints, the resources of the machine, and how errors spread.
-    Not watched is what the cluster does (`OWN`): that somebody begins an experiment is no spike.
+    The following are monitored:
+
+    - the number of events, in total and by type, for spikes and unexpected quiet;
+    - the 95th percentile of latency and the error ratio, overall and for each of the busiest endpoints;
+    - the host's resources;
+    - the spread of errors from one endpoint to another.
+
+    The cluster's own events (`CLUSTER_EVENT_METRICS`) are excluded, because starting an experiment is not a spike.
     """
 
     def __init__(self, analytics: ChaosAnalytics, node: str = "") -> None:
@@ -51,91 +57,101 @@ class Watching:
         self.incidents = Incidents()
 
     def advance(self) -> list[Anomaly]:
-        """Look at what is over by now; the incidents that changed, each as it is now."""
+        """Analyze the steps that have completed since the last call, and return the incidents that changed."""
         changed: dict[str, Anomaly] = {}
         present = self._analytics.present
-        if any(until > present + limits.EVENT_AHEAD for until in self._until.values()):  # the clock was put back
+        # The clock was set back.
+        if any(until > present + limits.EVENT_AHEAD for until in self._until.values()):
             self._until = {step: math.floor(present / step) * step for step in self._until}
-            changed.update({found.id: found for found in self.incidents.put_back(present)})
-        changed.update({found.id: found for found in self._minutes()})
-        changed.update({found.id: found for found in self._spread()})
+            changed.update({incident.id: incident for incident in self.incidents.put_back(present)})
+        changed.update({incident.id: incident for incident in self._minutes()})
+        changed.update({incident.id: incident for incident in self._spread()})
         return list(changed.values())
 
     @property
     def examined(self) -> float:
-        """The end of the last minute that was looked at; 0 if none was."""
+        """The end of the last analyzed minute, or 0 if there is none."""
         return self._until.get(MINUTE, 0.0)
 
-    # ---- inside
+    # ---- Internals
 
     def _due(self, step: int) -> tuple[float, float]:
-        """The steps that are over and were not looked at: the start of the first, the end of the last."""
+        """Return the start and end of the completed steps that have not been analyzed, and mark them as analyzed."""
         end = self._analytics.over(step)
         start = self._until.get(step, math.floor(self._analytics.began / step) * step)
-        start = max(start, end - LONGEST if step == MINUTE else end - 3600)
+        start = max(start, end - LONGEST if step == MINUTE else end - HOUR)
         self._until[step] = max(start, end)
         return start, end
 
     def _minutes(self) -> Iterable[Anomaly]:
         start, end = self._due(MINUTE)
-        while start < end:  # an hour after the other: that many minutes of histograms are held unpacked
+        # Work in hours, because the cache of decompressed histograms holds an hour of minutes.
+        while start < end:
             yield from self._hour(start, min(end, start + HOUR))
             start += HOUR
 
     def _hour(self, start: float, end: float) -> Iterable[Anomaly]:
-        look = self._looks()
-        rows = {
+        detectors = self._looks()
+        values_by_metric = {
             metric: self._analytics.series(metric, start, end, MINUTE, whole=metric in self._counts).values
-            for metric in look
+            for metric in detectors
         }
         for metric in OWN.intersection(self._analytics.metrics()):
-            rows["total_events"] = rows["total_events"] - self._analytics.series(metric, start, end, MINUTE).values
-        wanted = self._ratios(start, end)
+            values_by_metric["total_events"] = (
+                values_by_metric["total_events"] - self._analytics.series(metric, start, end, MINUTE).values
+            )
+        request_counts = self._ratios(start, end)
         self._errors = {
-            endpoint: self._errors.get(endpoint) or ErrorWatch(_of("error_ratio", endpoint)) for endpoint in wanted
+            endpoint: self._errors.get(endpoint) or ErrorWatch(_of("error_ratio", endpoint))
+            for endpoint in request_counts
         }
-        for place in range(round((end - start) / MINUTE)):
-            time = start + place * MINUTE
-            for metric, (update, service) in look.items():
-                yield from self._tell(update(time, float(rows[metric][place])), service)
-            for endpoint, (failed, asked) in wanted.items():
+        for index in range(round((end - start) / MINUTE)):
+            time = start + index * MINUTE
+            for metric, (update, service) in detectors.items():
+                yield from self._tell(update(time, float(values_by_metric[metric][index])), service)
+            for endpoint, (failed, requests) in request_counts.items():
                 yield from self._tell(
-                    self._errors[endpoint].update(time, float(failed[place]), float(asked[place])), endpoint
+                    self._errors[endpoint].update(time, float(failed[index]), float(requests[index])), endpoint
                 )
             yield from self.incidents.advance(time)
 
     def _looks(self) -> Mapping[str, tuple[Callable[[float, float], Signal | None], str]]:
-        """The metrics that one number a minute tells, each with its watch and its service."""
+        """Update the set of detectors that take one value per minute.
+
+        Return the `update` method and the service name for each of their metrics.
+        """
         types = [metric for metric in self._analytics.metrics() if metric.startswith("events.") and metric not in OWN]
         services = {_of("latency_p95", endpoint): endpoint for endpoint in ["", *self._analytics.busiest()]}
         self._counts = {name: self._counts.get(name) or CountWatch(name) for name in ["total_events", *types]}
         self._latencies = {name: self._latencies.get(name) or LatencyWatch(name) for name in services}
-        watches = self._counts | self._latencies | self._resources
-        return {name: (watch.update, services.get(name, "")) for name, watch in watches.items()}
+        detectors = self._counts | self._latencies | self._resources
+        return {name: (detector.update, services.get(name, "")) for name, detector in detectors.items()}
 
     def _ratios(self, start: float, end: float, step: int = MINUTE) -> dict[str, tuple[Floats, Floats]]:
-        """Failed and all requests of all ("") and of each of the busiest endpoints."""
-        found = {}
-        for endpoint in ["", *self._analytics.busiest()] if REQUESTS in self._analytics.metrics() else []:
-            asked = self._analytics.series(_of("requests", endpoint), start, end, step).values
-            share = self._analytics.series(_of("error_ratio", endpoint), start, end, step).values
-            found[endpoint] = (np.nan_to_num(share * asked), np.nan_to_num(asked))
-        return found
+        """Return the failed and total requests per step, for all endpoints ("") and for each of the busiest."""
+        if REQUESTS not in self._analytics.metrics():
+            return {}
+        counts = {}
+        for endpoint in ["", *self._analytics.busiest()]:
+            requests = self._analytics.series(_of("requests", endpoint), start, end, step).values
+            error_ratios = self._analytics.series(_of("error_ratio", endpoint), start, end, step).values
+            counts[endpoint] = (np.nan_to_num(error_ratios * requests), np.nan_to_num(requests))
+        return counts
 
     def _spread(self) -> Iterable[Anomaly]:
-        """How errors go from endpoint to endpoint, in steps of ten seconds."""
+        """Detect errors that spread from endpoint to endpoint, in steps of ten seconds."""
         start, end = self._due(CASCADE_STEP)
         if start >= end:
             return
-        ratios = {name: pair for name, pair in self._ratios(start, end, CASCADE_STEP).items() if name}
-        for place in range(round((end - start) / CASCADE_STEP)):
-            time = start + place * CASCADE_STEP
-            badness = {
-                endpoint: float(failed[place] / asked[place])
-                for endpoint, (failed, asked) in ratios.items()
-                if asked[place] > 0
+        request_counts = {name: pair for name, pair in self._ratios(start, end, CASCADE_STEP).items() if name}
+        for index in range(round((end - start) / CASCADE_STEP)):
+            time = start + index * CASCADE_STEP
+            error_ratios = {
+                endpoint: float(failed[index] / requests[index])
+                for endpoint, (failed, requests) in request_counts.items()
+                if requests[index] > 0
             }
-            yield from self._tell(self._cascade.update(time, badness), "")
+            yield from self._tell(self._cascade.update(time, error_ratios), "")
 
     def _tell(self, signal: Signal | None, service: str) -> Iterable[Anomaly]:
         if signal is not None:

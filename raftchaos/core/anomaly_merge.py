@@ -1,4 +1,4 @@
-"""Merges the incidents of several peers, so that the engineer on call sees one problem once."""
+"""Merges the anomalies that several peers detected, so that the engineer on call sees each problem once."""
 
 from __future__ import annotations
 
@@ -10,50 +10,53 @@ from msgspec.structs import replace
 from raftchaos.model.api.analytics import Anomaly, AnomalyType
 
 TOGETHER: Final = 120.0
-"""Seconds between the end of an incident at one node and the beginning at another, and it is still the same one."""
+"""An anomaly that starts at most this long after one on another node ended is the same incident."""
 
 
-def merge_anomalies(found: Mapping[str, Iterable[Anomaly]]) -> list[Anomaly]:
-    """The incidents of nodes, by their names: unexpected ones first, then the worst first.
+def merge_anomalies(anomalies_by_node: Mapping[str, Iterable[Anomaly]]) -> list[Anomaly]:
+    """Merge the anomalies of all nodes. The result lists unexpected ones first, then the most severe.
 
-    Those of the same type, metric and service that overlap in time (or are less than two minutes apart) are one: its
-    `nodes` say where and in which order it began, `node` where it is worst, whose evidence and actions it has. What a
-    fault explains at one node and nothing explains at another stays two: a fault that reaches further than it should
-    is what somebody looks for. Cascades are the same if their path is. A resource that runs out is each node's own.
+    Anomalies with the same type, metric and service are merged if they overlap in time or are at most two minutes
+    apart. In a merged anomaly, `nodes` lists the nodes in the order in which it started there, and `node` is where it
+    is most severe. The evidence and actions come from that node.
+
+    An anomaly that a fault explains is never merged with one that no fault explains, because a fault that reaches
+    further than intended is exactly what users are looking for. Cascading failures are merged only if their paths are
+    equal. Resource exhaustion is never merged across nodes.
     """
-    groups: dict[tuple[object, ...], list[list[Anomaly]]] = {}
-    placed = [replace(one, node=node) for node, incidents in found.items() for one in incidents]
-    for one in sorted(placed, key=lambda one: (one.opened_at, one.node)):
-        same = groups.setdefault(_key(one), [])
-        # they come in order of their beginning, so only the latest group can reach as far as this one
-        if same and max(map(_end, same[-1])) + TOGETHER >= one.opened_at:
-            same[-1].append(one)
+    clusters_by_key: dict[tuple[object, ...], list[list[Anomaly]]] = {}
+    located = [replace(anomaly, node=node) for node, anomalies in anomalies_by_node.items() for anomaly in anomalies]
+    for anomaly in sorted(located, key=lambda anomaly: (anomaly.opened_at, anomaly.node)):
+        clusters = clusters_by_key.setdefault(_key(anomaly), [])
+        # The anomalies are sorted by start time, so only the latest cluster can reach this one.
+        if clusters and max(map(_end, clusters[-1])) + TOGETHER >= anomaly.opened_at:
+            clusters[-1].append(anomaly)
         else:
-            same.append([one])
-    merged = [_merged(group) for same in groups.values() for group in same]
-    return sorted(merged, key=lambda one: (one.expected, -one.severity, one.opened_at, one.id))
+            clusters.append([anomaly])
+    merged = [_merged(cluster) for clusters in clusters_by_key.values() for cluster in clusters]
+    return sorted(merged, key=lambda anomaly: (anomaly.expected, -anomaly.severity, anomaly.opened_at, anomaly.id))
 
 
-def _key(one: Anomaly) -> tuple[object, ...]:
-    own = one.node if one.type is AnomalyType.RESOURCE_EXHAUSTION else ""
-    path = one.affected if one.type is AnomalyType.CASCADING_FAILURE else ()
-    return one.type, one.metric, one.service, one.expected, own, path
+def _key(anomaly: Anomaly) -> tuple[object, ...]:
+    node = anomaly.node if anomaly.type is AnomalyType.RESOURCE_EXHAUSTION else ""
+    path = anomaly.affected if anomaly.type is AnomalyType.CASCADING_FAILURE else ()
+    return anomaly.type, anomaly.metric, anomaly.service, anomaly.expected, node, path
 
 
-def _end(one: Anomaly) -> float:
-    return float("inf") if one.closed_at is None else one.closed_at
+def _end(anomaly: Anomaly) -> float:
+    return float("inf") if anomaly.closed_at is None else anomaly.closed_at
 
 
 def _merged(group: list[Anomaly]) -> Anomaly:
-    """Of incidents in the order of their beginning."""
-    worst = max(group, key=lambda one: one.severity)
+    """Merge anomalies that are sorted by start time into one."""
+    worst = max(group, key=lambda anomaly: anomaly.severity)
     return replace(
         worst,
         id=group[0].id,
-        nodes=tuple(dict.fromkeys(one.node for one in group)),
+        nodes=tuple(dict.fromkeys(anomaly.node for anomaly in group)),
         opened_at=group[0].opened_at,
-        updated_at=max(one.updated_at for one in group),
-        closed_at=None if any(one.closed_at is None for one in group) else max(map(_end, group)),
-        explained_by=tuple(sorted({cause for one in group for cause in one.explained_by})),
-        affected=tuple(dict.fromkeys(name for one in group for name in one.affected)),
+        updated_at=max(anomaly.updated_at for anomaly in group),
+        closed_at=None if any(anomaly.closed_at is None for anomaly in group) else max(map(_end, group)),
+        explained_by=tuple(sorted({cause for anomaly in group for cause in anomaly.explained_by})),
+        affected=tuple(dict.fromkeys(name for anomaly in group for name in anomaly.affected)),
     )

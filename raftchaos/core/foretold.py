@@ -1,4 +1,4 @@
-"""What the analyst says without being asked, for those who display it."""
+"""The report that the analyst process sends every second, for metrics, health scores and status displays."""
 
 from __future__ import annotations
 
@@ -11,16 +11,17 @@ from raftchaos.model.api.analytics import Insight
 from raftchaos.records.record import Record
 
 LIMITED: Final = ("cpu_percent", "memory_percent", "disk_percent")
-"""The resources that can be used up."""
+"""The gauges of the resources that can run out."""
 FORETOLD: Final = ("total_events", "error_ratio", "latency_p95", *LIMITED)
-"""The metrics that insights are about."""
+"""The metrics for which the analyst generates insights (short-term forecasts)."""
 
 TOO_FEW: Final = "tooFewMinutes"
 GAPS: Final = "gaps"
 MODEL: Final = "model"
 FAILURES: Final = (TOO_FEW, GAPS, MODEL)
-"""Too few minutes without faults were recorded; they have too many gaps; one of the models could not be fitted and was
-left out."""
+"""The reasons for a failed forecast: too few minutes without faults were recorded, the series has too many gaps, or one
+of the candidate models could not be fitted and was skipped.
+"""
 
 
 class LatestComponents(Record, frozen=True):
@@ -37,35 +38,35 @@ COMPONENTS: Final = LatestComponents.__struct_fields__
 
 
 class AnalystReport(Record, frozen=True, tag=True):
-    """What the analyst says each second. NaN: nothing is known."""
+    """The analyst's periodic report. A value of NaN means unknown."""
 
     anomalies: tuple[tuple[str, str, bool, int], ...] = ()
-    """The type and severity of incidents, whether faults explain them, and how many there were since it started."""
+    """The number of incidents since the analyst started, as (type, severity, explained by a fault, count)."""
     worst: float = math.nan
-    """Severity of the worst open incident, 0 to 1."""
+    """The highest severity among the open incidents, from 0 to 1."""
     unexpected: float = math.nan
-    """The same of those that no fault explains."""
+    """The highest severity among the open incidents that no fault explains."""
     examined: float = 0.0
-    """Until when it has looked at all minutes, seconds since the epoch."""
+    """The time up to which every minute has been analyzed, in seconds since the epoch."""
     unexplained: tuple[tuple[float, str], ...] = ()
-    """Incidents that no fault explains: since when, and what; the worst ones."""
+    """The start time and description of the most severe incidents that no fault explains."""
     usual: float = math.nan
-    """The usual 95th percentile of latency, ms."""
+    """The usual 95th percentile of latency, in milliseconds."""
     predictions: int = 0
-    """Made since it started."""
+    """The number of insights generated since the analyst started."""
     error: float = math.nan
-    """Median error ratio of the newest insights that are due."""
+    """The median error ratio of the newest insights whose outcome is known."""
     coverage: float = math.nan
-    """The share of them that held."""
+    """The fraction of insights with a known outcome whose interval contained it."""
     due: dict[str, Insight] = field(default_factory=dict)
-    """By metric the newest insight whose time has come."""
+    """The newest insight whose outcome is known, by metric."""
     open: dict[str, Insight] = field(default_factory=dict)
-    """By metric the newest one whose time has not."""
+    """The newest insight that is not yet due, by metric."""
     components: dict[str, LatestComponents] = field(default_factory=dict)
-    """By metric; missing for a metric that cannot be decomposed."""
+    """The latest decomposition of each metric. A metric that cannot be decomposed is omitted."""
     failed: dict[str, int] = field(default_factory=dict)
-    """How many insights could not be made, by `FAILURES`."""
+    """The number of failed forecasts, by reason (`FORECAST_FAILURE_REASONS`)."""
     dropped: dict[str, int] = field(default_factory=dict)
-    """Events that were not recorded, by why."""
+    """The number of dropped events, by reason."""
     detections: list[int] = field(default_factory=list)
-    """A packed `LogHistogram`: ms from the start of a fault to the incident that it explains."""
+    """A packed `LogHistogram` of the milliseconds from the start of a fault to the incident that it explains."""

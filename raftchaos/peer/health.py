@@ -79,7 +79,7 @@ class NodeHealth:
         self._usual = self._usual if math.isnan(usual) else usual
         while self._reverts and now - self._reverts[0][0] > _REVERTS_RECENT:
             self._reverts.popleft()
-        self._spans.close(self._usual, self._others(), faulty=self._faulty)
+        self._spans.close(self._usual, self._others(), fault_active=self._faulty)
         self._faulty = bool(self._on)
 
     def on_event(self, event: Event) -> None:

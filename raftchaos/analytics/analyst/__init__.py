@@ -1,1 +1,15 @@
-"""The process in which analytics runs in a peer, and main's side of it, which imports no numbers."""
+"""The analyst: the child process in which a peer records metrics and runs all analyses.
+
+A single numpy call or model fit can hold the interpreter lock for longer than Raft's election timeout, so none of this
+runs in the main process. The two processes exchange framed messages over a socket:
+
+- The main process sends traffic buckets, cluster events and the active faults, without waiting for a reply.
+- The main process sends a *query* for each analytics request to the API. The analyst replies with finished JSON.
+- The analyst sends a *report* every second, from which the main process takes metrics and health components.
+
+`protocol` defines these messages. `supervisor` is the main process's side: it starts the analyst on first use and
+restarts it when it exits. Neither module imports numpy.
+
+In the analyst, `__main__` lowers the priority of the process, `loop` reads the socket and runs the timers, and
+`service` handles the messages.
+"""

@@ -1,4 +1,4 @@
-"""The analyst's side: records what main sends, analyses finished minutes, answers questions."""
+"""The analyst's message handling: it records incoming data, analyzes completed minutes and answers queries."""
 
 from __future__ import annotations
 
@@ -40,54 +40,65 @@ log = logging.getLogger("raftchaos.analytics")
 SAVED_EVERY: Final = 60.0
 FORETOLD_EVERY: Final = 300.0
 LEAP: Final = 60.0
-"""Seconds between two messages or looks from which on the clock has leapt: there is one of them a second."""
-_TOLD: Final = 20  # anomalies that main is told about
+"""The clock is checked at least once per second, so a larger difference between two checks means that it jumped."""
+_TOLD: Final = 20
+_FORECAST_ERROR_WINDOW: Final = 20
+"""The reported forecast error is the median over this many of the newest insights."""
 SEVERITIES: Final = ((2 / 3, "high"), (1 / 3, "medium"), (0.0, "low"))
+"""The lowest severity of each label, in descending order."""
 
 
 class Desk:
-    """The analyst of one peer. Everything is called by one thread."""
+    """The state and message handlers of one peer's analyst. All methods must be called from the same thread."""
 
     def __init__(self, folder: Path, node: str, clock: Clock) -> None:
-        """The recording of an earlier start is read from `folder`. Raises MachineUnusable."""
-        self._folder, self._clock = folder, clock
+        """Load the previous recording from `folder`, if any. Raises HostEnvironmentError if it cannot be read."""
+        self._folder = folder
+        self._clock = clock
         self._analytics = storage.load(folder, clock)
         self._engine = AdvancedAnalyticsEngine(self._analytics, node)
         self._node = node
         self._began = self._wall = clock.wall()
         self._saved = self._foretold = clock.boot()
-        self._counted: set[str] = set()  # the incidents that the engine remembers and that are counted
+        self._counted: set[str] = set()  # The IDs of the engine's incidents that have been counted.
         self._anomalies: Counter[tuple[str, str, bool]] = Counter()
         self._predictions = 0
         self._components: dict[str, LatestComponents] = {}
         self._report = AnalystReport()
-        self._detections = LogHistogram()  # milliseconds from the start of a fault to the anomaly that it explains
-        engine, analytics, who = self._engine, self._analytics, self._envelope
+        # Milliseconds from a fault's start to the anomaly that it explains.
+        self._detections = LogHistogram()
+        engine = self._engine
+        analytics = self._analytics
+        envelope = self._envelope
         self._answers: dict[str, Callable[..., Recorded]] = {
             "anomalies": lambda since: Anomalies(
-                anomalies=tuple(engine.get_anomalies(since)), recorded_since=analytics.began, **who()
+                anomalies=tuple(engine.get_anomalies(since)), recorded_since=analytics.began, **envelope()
             ),
-            "metrics": lambda: Metrics(metrics=tuple(analytics.metrics()), **who()),
-            "series": lambda **of: SeriesAnswer(series=engine.series(**of), **who()),
-            "trend": lambda **of: TrendAnswer(trend=engine.analyze_trend(**of), **who()),
-            "decomposition": lambda **of: DecompositionAnswer(decomposition=engine.decompose(**of), **who()),
-            "forecast": lambda **of: ForecastAnswer(forecast=engine.forecast(**of), **who()),
-            "insights": lambda: Insights(insights=tuple(engine.insights()), **who()),
-            "impact": lambda **of: ImpactAnswer(impact=tuple(engine.impact(**of)), **who()),
+            "metrics": lambda: Metrics(metrics=tuple(analytics.metrics()), **envelope()),
+            "series": lambda **arguments: SeriesAnswer(series=engine.series(**arguments), **envelope()),
+            "trend": lambda **arguments: TrendAnswer(trend=engine.analyze_trend(**arguments), **envelope()),
+            "decomposition": lambda **arguments: DecompositionAnswer(
+                decomposition=engine.decompose(**arguments), **envelope()
+            ),
+            "forecast": lambda **arguments: ForecastAnswer(forecast=engine.forecast(**arguments), **envelope()),
+            "insights": lambda: Insights(insights=tuple(engine.insights()), **envelope()),
+            "impact": lambda **arguments: ImpactAnswer(impact=tuple(engine.impact(**arguments)), **envelope()),
         }
 
     def take(self, message: FromMain) -> Answer | Refusal | None:
-        """Handle a message of main; returns what it is answered, if it is a question. Invalid figures are logged and
-        ignored."""
+        """Handle a message from the main process, and return the reply if it is a query.
+
+        Invalid data is logged and ignored.
+        """
         self._notice_leap()
         try:
             match message:
                 case Traffic():
-                    cell = Cell.decode(message.cell)
-                    self._analytics.record_cell(cell, self._node)
+                    bucket = Cell.decode(message.cell)
+                    self._analytics.record_cell(bucket, self._node)
                     if not message.load:
-                        self._analytics.record_reading(cell.at, oldest_request_seconds=cell.waiting.oldest)
-                        self._engine.groups.add(cell)
+                        self._analytics.record_reading(bucket.at, oldest_request_seconds=bucket.waiting.oldest)
+                        self._engine.groups.add(bucket)
                 case ClusterEvent():
                     self._analytics.record_event(message.kind, at=message.at, node=message.node, error=message.error)
                 case Faults(complete=True):
@@ -100,51 +111,55 @@ class Desk:
             log.warning("the analyst got an invalid message: %s", error)
         return None
 
-    def read(self, machine: Machine) -> None:
-        """Record what the machine uses now."""
-        self._analytics.record_reading(self._clock.wall(), **machine.read())
+    def read(self, sampler: Machine) -> None:
+        """Record the host's current resource usage."""
+        self._analytics.record_reading(self._clock.wall(), **sampler.read())
 
     def look(self) -> AnalystReport:
-        """Look at what is over, predict, and save when that is due; what main shows without asking."""
+        """Analyze completed minutes, save and forecast if it is time to, and return the current report."""
         self._notice_leap()
         now = self._clock.boot()
         if now - self._saved >= SAVED_EVERY:
             self.save()
         try:
             self._report = self._looked(now)
-        except Exception:  # a defect in one sum must not end the recording of everything else
+        except Exception:  # A bug in one analysis must not stop the recording.
             log.exception("the finished minutes could not be analysed")
         return self._report
 
     def save(self) -> None:
-        """Write the recording; a disk that is full is logged, and tried again."""
+        """Write the recording. A failure, such as a full disk, is logged, and the next save tries again."""
         self._saved = self._clock.boot()
         try:
             storage.save(self._analytics, self._folder)
         except RaftchaosError as error:
             log.error("the recording is not saved: %s", error)
 
-    # ---- inside
+    # ---- Internals
 
     def _envelope(self) -> dict[str, Any]:
         """Return the fields that every answer shares; see `Recorded`."""
         return {"node": self._node, "now_ms": int(self._clock.wall() * 1000)}
 
-    def _answer(self, asked: Question) -> Answer | Refusal | None:
-        """None if nobody waits for it any more: else questions that wait behind each other would all be late."""
-        number, what = asked.number, asked.what
-        if self._clock.boot() > asked.until:
+    def _answer(self, query: Question) -> Answer | Refusal | None:
+        """Run a query, or return None if its deadline has passed.
+
+        Running expired queries would make all the queries behind them late as well.
+        """
+        number = query.number
+        operation = query.what
+        if self._clock.boot() > query.until:
             return None
         try:
-            if what not in self._answers:
-                raise NotFound(f"found the question {what!r:.40}, expected one of {', '.join(self._answers)}")
-            found = self._answers[what](**asked.fields)
-            return Answer(number, msgspec.json.encode(found))
+            if operation not in self._answers:
+                raise NotFound(f"found the question {operation!r:.40}, expected one of {', '.join(self._answers)}")
+            response = self._answers[operation](**query.fields)
+            return Answer(number, msgspec.json.encode(response))
         except RaftchaosError as error:
             return Refusal(number, error.spec.code, error.message, str(error.hint))
-        except Exception as error:  # a defect in one sum must not end the recording of everything else
-            log.exception("the question %r could not be answered", what)
-            return Refusal(number, "internal", f"{what} failed: {error!r}")
+        except Exception as error:  # A bug in one analysis must not stop the recording.
+            log.exception("the question %r could not be answered", operation)
+            return Refusal(number, "internal", f"{operation} failed: {error!r}")
 
     def _looked(self, now: float) -> AnalystReport:
         anomalies = self._engine.get_anomalies(self._began - limits.EVENT_AHEAD)
@@ -153,21 +168,23 @@ class Desk:
             self._foretold = now
             self._predictions += len(self._engine.generate_insights())
             self._components = self._engine.latest_components()
-        unexplained = [one for one in anomalies if not one.expected]
+        unexplained = [anomaly for anomaly in anomalies if not anomaly.expected]
         insights = self._engine.insights()
-        errors = [one.error_ratio for one in insights if one.error_ratio is not None]
+        errors = [insight.error_ratio for insight in insights if insight.error_ratio is not None]
         return AnalystReport(
             anomalies=tuple((*key, count) for key, count in sorted(self._anomalies.items())),
             worst=self._engine.worst(),
             unexpected=self._engine.worst(expected=False),
             examined=self._engine.examined,
-            unexplained=tuple((one.opened_at, f"{one.type} of {one.metric}") for one in unexplained[:_TOLD]),
+            unexplained=tuple(
+                (anomaly.opened_at, f"{anomaly.type} of {anomaly.metric}") for anomaly in unexplained[:_TOLD]
+            ),
             usual=self._engine.usual_latency(),
             predictions=self._predictions,
-            error=median(errors[:20] or [math.nan]),
+            error=median(errors[:_FORECAST_ERROR_WINDOW] or [math.nan]),
             coverage=sum(error <= 1 for error in errors) / len(errors) if errors else math.nan,
-            due={one.metric: one for one in reversed(insights) if one.actual is not None},
-            open={one.metric: one for one in reversed(insights) if one.actual is None},
+            due={insight.metric: insight for insight in reversed(insights) if insight.actual is not None},
+            open={insight.metric: insight for insight in reversed(insights) if insight.actual is None},
             components=self._components,
             failed=self._engine.failed,
             dropped=self._analytics.dropped,
@@ -175,21 +192,27 @@ class Desk:
         )
 
     def _notice_leap(self) -> None:
-        """Of the time that the clock leaps over (it was set, or the machine slept) nothing is known: that was no
-        silence."""
+        """Mark a gap in the recording if the clock was set or the host was suspended.
+
+        The skipped time must count as unknown, not as a period without events.
+        """
         wall = self._clock.wall()
         if abs(wall - self._wall) > LEAP:
             self._analytics.gap()
         self._wall = wall
 
     def _count(self, anomalies: list[Anomaly]) -> None:
-        """Each incident once, as it was when it was first seen; those of before this start were counted then."""
-        before, self._counted = self._counted, {one.id for one in anomalies}
-        for one in anomalies:
-            if one.id in before or one.opened_at < self._began - limits.EVENT_AHEAD:
+        """Count each incident once, with the severity that it had when it first appeared.
+
+        Incidents from before this process started were counted by its predecessor.
+        """
+        already_counted = self._counted
+        self._counted = {anomaly.id for anomaly in anomalies}
+        for anomaly in anomalies:
+            if anomaly.id in already_counted or anomaly.opened_at < self._began - limits.EVENT_AHEAD:
                 continue
-            severity = next(name for least, name in SEVERITIES if one.severity >= least)
-            self._anomalies[(str(one.type), severity, one.expected)] += 1
-            starts = [fault.start for fault in self._analytics.faults if fault.id in one.explained_by]
+            severity = next(name for threshold, name in SEVERITIES if anomaly.severity >= threshold)
+            self._anomalies[(str(anomaly.type), severity, anomaly.expected)] += 1
+            starts = [fault.start for fault in self._analytics.faults if fault.id in anomaly.explained_by]
             if starts:
                 self._detections.add(1000 * max(0.0, self._clock.wall() - max(starts)))

@@ -1,9 +1,9 @@
-"""How much of the processors the analyst gets: little while it works for itself, as much as others while somebody waits
-for an answer, which is needed most when the machine is busy.
+"""The analyst's CPU priority: low for background work, and normal while a query is pending.
 
-A process that leads a session, as the analyst does, shares the processors by the niceness of its autogroup, not by its
-own (sched(7)), so both are set. That of the autogroup anybody may take back, the other one only who is privileged: so
-who is not never takes it.
+Queries matter most when the host is busy. A session leader such as the analyst gets its share of the CPU from the
+niceness of its autogroup rather than its own (see sched(7)), so both are set. Any process may restore the autogroup's
+niceness, but only a privileged one may restore its own. An unprivileged analyst therefore does not apply `NICENESS` to
+itself.
 """
 
 from __future__ import annotations
@@ -17,23 +17,24 @@ NICENESS: Final = 10
 
 
 def stand_back() -> None:
-    """Everything else on the machine comes first, for this process from now on."""
-    before = os.nice(0)
+    """Lower the priority of the current process."""
+    original_niceness = os.nice(0)
+    # Raise the niceness by 1 and try to undo that, to find out whether this process may restore its priority.
     os.nice(1)
     with contextlib.suppress(PermissionError):
-        os.setpriority(os.PRIO_PROCESS, 0, before)
+        os.setpriority(os.PRIO_PROCESS, 0, original_niceness)
         os.nice(NICENESS)
     _set_group(0, NICENESS)
 
 
-def give_way(pid: int, *, back: bool) -> None:
-    """Let the analyst process `pid` stand `back`, or not; what may not be done, or comes too late for it, is left."""
-    by = NICENESS if back else 0
+def give_way(pid: int, *, low: bool) -> None:
+    """Give the analyst process `pid` low or normal priority. Does nothing if it is forbidden or the process is gone."""
+    increment = NICENESS if low else 0
     with contextlib.suppress(OSError):
-        os.setpriority(os.PRIO_PROCESS, pid, min(19, os.nice(0) + by))
-    _set_group(pid, by)
+        os.setpriority(os.PRIO_PROCESS, pid, min(19, os.nice(0) + increment))
+    _set_group(pid, increment)
 
 
 def _set_group(pid: int, niceness: int) -> None:
-    with contextlib.suppress(OSError):  # a kernel without autogroups
+    with contextlib.suppress(OSError):  # The kernel may not support autogroups.
         Path(f"/proc/{pid or 'self'}/autogroup").write_text(str(niceness))

@@ -1,4 +1,4 @@
-"""Main's side of the analyst process: started on first use, fed without waiting, started again when it is gone."""
+"""The main process's supervisor of the analyst: it starts the analyst on first use and restarts it if it exits."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ _ONE_THREAD: Final = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREAD
 
 
 class AnalystProcess(ChildProcess):
-    """Tells an analyst process what happens here, and asks it questions.
+    """Sends data and queries to the analyst process.
 
-    Nothing here waits for it but `ask`. One that is started again reads back what was recorded up to its last save.
+    Only queries wait for the analyst. After a restart, the analyst loads the recording as of its last save.
     """
 
     def __init__(self, data_dir: Path, node: str, clock: Clock) -> None:
@@ -43,60 +43,68 @@ class AnalystProcess(ChildProcess):
         self._places = Places()
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self.report = AnalystReport()
-        """What it said last of its own accord; nothing while it is not there."""
+        """The analyst's latest report, or an empty one while the analyst is not running."""
 
-    # ---- what others call
+    # ---- Interface for other components
 
     @property
     def wanted(self) -> bool:
-        """Whether it runs, or is about to."""
+        """Whether the analyst is running or about to start."""
         return self._wanted.is_set()
 
     def findings(self) -> AnalystReport:
-        """`report`, for one who waits for it: a process that is not there is started."""
+        """Return `report`, and start the analyst if it is not running."""
         self._wanted.set()
         return self.report
 
     def tell(self, message: FromMain, *, start: bool = True) -> None:
-        """Tell it something, without waiting. Without `start` a process that is not there is not started for it: it
-        hears of it once there is another reason."""
+        """Queue a message without waiting.
+
+        With `start=False`, a stopped analyst is not started. It receives the message when it starts for another reason.
+        """
         self._put(framed(message))
         if start:
             self._wanted.set()
 
     async def ask(self, what: str, *, timeout: float = limits.ANALYST_ANSWER, **fields: Any) -> bytes:
-        """See `AnalystServices`. Raises AnalystUnavailable if no answer comes in time, and TooLarge for more than the
-        analyst takes at once (the answers of many peers). It gets one question of each caller at a time."""
-        turn = self._turns.setdefault(caller_key(), asyncio.Lock())
-        work = self._answer(turn, what, timeout, fields)
-        return await self._places.answer(limits.ANALYST_QUESTIONS, caller_share(), work)
+        """Run a query and return its result as JSON (see `AnalystServices`).
 
-    async def _answer(self, turn: asyncio.Lock, what: str, timeout: float, fields: dict[str, Any]) -> bytes:
+        The analyst gets only one query per caller at a time.
+
+        Raises:
+            AnalystUnavailable: No reply arrived within `timeout` seconds.
+            TooLarge: The query exceeds the message size limit, for example with the data of many peers.
+        """
+        caller_lock = self._turns.setdefault(caller_key(), asyncio.Lock())
+        query = self._answer(caller_lock, what, timeout, fields)
+        return await self._places.answer(limits.ANALYST_QUESTIONS, caller_share(), query)
+
+    async def _answer(self, caller_lock: asyncio.Lock, operation: str, timeout: float, fields: dict[str, Any]) -> bytes:
         self._number += 1
         number = self._number
         future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
-        data = framed(Question(number, self._clock.boot() + timeout, what, fields))
+        data = framed(Question(number, self._clock.boot() + timeout, operation, fields))
         if len(data) > limits.ANALYST_MESSAGE:
-            raise TooLarge(f"{what!r} cannot be answered: found {len(data)} bytes", hint="ask for a shorter time")
+            raise TooLarge(f"{operation!r} cannot be answered: found {len(data)} bytes", hint="ask for a shorter time")
         try:
-            async with asyncio.timeout(timeout), turn:
+            async with asyncio.timeout(timeout), caller_lock:
                 self._asked[number] = future
                 self._put(data)
                 self._wanted.set()
                 self._hurry()
                 return await future
         except TimeoutError:
-            raise AnalystUnavailable(f"the analyst process did not answer {what!r} within {timeout:g} s") from None
+            raise AnalystUnavailable(f"the analyst process did not answer {operation!r} within {timeout:g} s") from None
         finally:
             self._asked.pop(number, None)
             self._hurry()
 
     def _hurry(self) -> None:
-        """It has low priority only while nobody waits for it."""
+        """Give the analyst low priority, except while a query is pending."""
         if self.pid is not None:
-            give_way(self.pid, back=not self._asked)
+            give_way(self.pid, low=not self._asked)
 
-    # ---- its life
+    # ---- Lifecycle
 
     def _patience(self) -> tuple[int, float]:
         return limits.ANALYST_SILENT, limits.ANALYST_END
@@ -106,7 +114,7 @@ class AnalystProcess(ChildProcess):
 
     def _second(self) -> None:
         if self._asked:
-            self._hurry()  # one that is new has stood back by itself
+            self._hurry()  # A newly started analyst lowers its own priority.
 
     def _take(self, message: ToMain) -> None:
         if isinstance(message, AnalystReport):
@@ -121,7 +129,7 @@ class AnalystProcess(ChildProcess):
             future.set_exception(error_of_code(message.code, message.message, hint=message.hint))
 
     def _lost(self, reason: str) -> None:
-        """Nobody waits for it, and what it knew by itself is known no more."""
+        """Discard the analyst's last report, and fail all pending queries."""
         self.report = AnalystReport()
         for future in self._asked.values():
             if not future.done():

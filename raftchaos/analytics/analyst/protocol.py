@@ -1,4 +1,4 @@
-"""The messages between main and the analyst."""
+"""The messages between the main process and the analyst."""
 
 from __future__ import annotations
 
@@ -10,50 +10,50 @@ from raftchaos.records.record import Record
 
 
 class Traffic(Record, frozen=True, tag=True):
-    """A second of requests, as a cell."""
+    """The traffic of one second, as an encoded `TrafficBucket`."""
 
     cell: bytes
     load: bool = False
-    """Whether a load sent them; otherwise they went through the proxies."""
+    """Whether the requests came from a load. Otherwise they went through the proxies."""
 
 
 class ClusterEvent(Record, frozen=True, tag=True):
-    """Something that the cluster did."""
+    """An event of the cluster itself, such as the start of a task."""
 
     kind: str
     at: float
-    """Seconds since the epoch."""
+    """The time of the event, in seconds since the epoch."""
     node: str
     error: bool = False
 
 
 class Faults(Record, frozen=True, tag=True):
-    """Faults that are, or were, active."""
+    """Faults that are active or have ended."""
 
     faults: tuple[KnownFault, ...]
     complete: bool = False
-    """Whether no others are active."""
+    """Whether `faults` includes every active fault."""
 
 
 class Question(Record, frozen=True, tag=True):
-    """Is answered with `Answer` or `Refusal`, unless it is too late."""
+    """A request for an analysis. The reply is a `QueryResult` or a `QueryFailure`, unless the deadline has passed."""
 
     number: int
     until: float
-    """Boot clock: nobody waits for the answer after that."""
+    """The time on the boot clock at which the main process stops waiting for the reply."""
     what: str
     fields: dict[str, Any]
 
 
 class Answer(Record, frozen=True, tag=True):
-    """To the question with this number."""
+    """The result of the query with this number, as JSON."""
 
     number: int
     found: bytes
 
 
 class Refusal(Record, frozen=True, tag=True):
-    """The error that a question has raised."""
+    """The error that the query with this number raised."""
 
     number: int
     code: str

@@ -1,4 +1,4 @@
-"""The loop of the analyst process: takes messages, reads the machine, looks at what is over."""
+"""The main loop of the analyst process: it handles messages, samples the host and sends a report every second."""
 
 from __future__ import annotations
 
@@ -22,55 +22,54 @@ log = logging.getLogger("raftchaos.analytics")
 
 LOOK: Final = 1.0
 READ: Final = 10.0
-"""Seconds between two looks at what is over, and between two readings of the machine."""
 
 
 def run(socket_number: int, data_dir: Path, node: str) -> int:
-    """Serve main on this socket until it is gone, and save; the exit code."""
+    """Serve the main process on this socket until it disconnects, save the recording, and return the exit code."""
     logs.set_up_child("analyst")
     clock = SystemClock()
     try:
-        desk = Desk(data_dir, node, clock)
+        service = Desk(data_dir, node, clock)
         with socket.socket(fileno=socket_number) as sock:
             try:
-                serve(desk, sock, clock, Machine(data_dir))
+                serve(service, sock, clock, Machine(data_dir))
             except BadFrame as error:
                 log.error("the analyst ends and will be replaced: %s", error)
-        desk.save()
+        service.save()
     except RaftchaosError as error:
         log.error("%s", error)
         return error.spec.exit_code
     return 0
 
 
-def serve(desk: Desk, sock: socket.socket, clock: Clock, machine: Machine) -> None:
-    """Take messages and look around, until the connection ends."""
+def serve(service: Desk, sock: socket.socket, clock: Clock, sampler: Machine) -> None:
+    """Handle messages and run the periodic work until the connection ends."""
 
-    def take(message: FromMain) -> None:
-        if (answer := desk.take(message)) is not None:
-            sock.sendall(answered(answer))
+    def on_message(message: FromMain) -> None:
+        if (reply := service.take(message)) is not None:
+            sock.sendall(answered(reply))
 
-    hear = listener(FROM_MAIN, take, limits.ANALYST_MESSAGE)
-    looked = read = clock.boot()
-    with contextlib.suppress(OSError):  # main is gone: what there is to do then is done by the caller
+    on_data = listener(FROM_MAIN, on_message, limits.ANALYST_MESSAGE)
+    last_tick = last_sample = clock.boot()
+    with contextlib.suppress(OSError):  # The main process has exited. The caller saves the recording.
         while True:
-            if select.select([sock], [], [], max(0.0, looked + LOOK - clock.boot()))[0]:
+            if select.select([sock], [], [], max(0.0, last_tick + LOOK - clock.boot()))[0]:
                 data = sock.recv(65_536)
                 if not data:
                     return
-                hear(data)
-            if clock.boot() >= read + READ:
-                read = clock.boot()
-                desk.read(machine)
-            if clock.boot() >= looked + LOOK:
-                sock.sendall(framed(desk.look()))
-                looked = clock.boot()
+                on_data(data)
+            if clock.boot() >= last_sample + READ:
+                last_sample = clock.boot()
+                service.read(sampler)
+            if clock.boot() >= last_tick + LOOK:
+                sock.sendall(framed(service.look()))
+                last_tick = clock.boot()
 
 
-def answered(answer: Answer | Refusal) -> bytes:
-    """An answer as bytes; a refusal in place of one that is larger than main takes."""
-    data = framed(answer)
+def answered(reply: Answer | Refusal) -> bytes:
+    """Encode a reply, or a failure in its place if it exceeds the message size limit."""
+    data = framed(reply)
     if len(data) <= limits.ANALYST_MESSAGE:
         return data
-    told = f"found an answer of {len(data)} bytes, expected a shorter range or longer steps"
-    return framed(Refusal(answer.number, UsageError.spec.code, told))
+    message = f"found an answer of {len(data)} bytes, expected a shorter range or longer steps"
+    return framed(Refusal(reply.number, UsageError.spec.code, message))

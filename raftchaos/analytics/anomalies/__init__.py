@@ -1,1 +1,16 @@
-"""Anomalies: a detector for any metric, six types with their own statistics, and their incidents."""
+"""Online anomaly detectors, and the grouping of their signals into incidents.
+
+A *detector* takes one value per step, in order, and uses bounded memory. When the latest values are improbable under
+the baseline that it has learned, it returns a *signal*. Consecutive signals of the same kind form an *incident*, which
+the API calls an anomaly. An incident is *expected* if an injected fault explains it.
+
+- `counts` detects spikes and unexpected quiet with a seasonal negative binomial model.
+- `errors` detects high error rates with binomial tests.
+- `latency` detects unusually high latency from the tail probability of its logarithm.
+- `exhaustion` predicts that a resource will run out, with the Theil-Sen estimator.
+- `cascade` detects failures that spread between services, from their onsets and lagged correlations.
+- `detector` is a general-purpose detector that scores the readings of any metric.
+- `tail_score` computes the *surprise* of a value: -log10 of the probability of a value at least as large.
+- `windows` has the sliding windows in which detectors keep their history.
+- `signal` defines `Signal`, and `incidents` turns signals into incidents.
+"""

@@ -1,11 +1,13 @@
-"""Cascading failures: the order in which services degraded, confirmed by how well each follows the previous one.
+"""Detects cascading failures from the order in which services degrade and from their lagged correlations.
 
-Each service has a measure of badness at equal steps (a share of errors, the logarithm of a latency). Its onset is the
-first of two measured steps in a row more than six robust deviations above the median of its past. Each is joined to the
-one of at most 24 steps before whose badness it follows best: the largest correlation of the standardised series at a
-lag that the onsets allow, at least 0.6. Three services or more in a row are a cascade, reported as a path with its
-lags.
-Correlation is no proof of a cause; the order of the onsets is part of the evidence.
+Each service reports a *degradation* at equal steps, such as its error ratio or the logarithm of its latency. Its
+*onset* is the first of two consecutive measured steps with a robust z-score (from the median and the median absolute
+deviation of its history) above 6.
+
+A degraded service is *linked* to the service, with an onset at most 24 steps earlier, that it follows best. This is
+measured by the Pearson correlation of their standardized series at a lag close to the difference of the onsets, and
+must be at least 0.6. A chain of three or more services is a cascade, and is reported as a path with its lags.
+Correlation does not prove causation, so the order of the onsets is part of the evidence.
 """
 
 from __future__ import annotations
@@ -19,19 +21,27 @@ from typing import Final
 import numpy as np
 
 from raftchaos.analytics.anomalies.signal import Signal, excess
-from raftchaos.analytics.series import Floats
+from raftchaos.analytics.series import MAD_TO_SIGMA, Floats
 from raftchaos.model.api.analytics import AnomalyType
 
-WINDOW: Final = 120  # steps that are remembered
-LEAST: Final = 30  # steps of a service before it can have an onset
-BEYOND: Final = 6.0  # robust deviations
-APART: Final = 24  # steps between the onsets of neighbours on a path, at most
-FOLLOWS: Final = 0.6  # the least correlation
-REACHED: Final = 3  # services on a path
-AS_WELL: Final = 0.1  # of two services that are followed about as well, the later one is the one before
-STEPS: Final = 60  # that are correlated
-RENEWED: Final = 6  # steps after which what is usual is computed again
-SERVICES: Final = 500  # that are watched; more are not taken until one of them has been missing for all of the window
+WINDOW: Final = 120
+LEAST: Final = 30
+"""The steps of history that a service needs before it can have an onset or be correlated."""
+BEYOND: Final = 6.0
+APART: Final = 24
+"""The longest time between the onsets of linked services. An onset also expires after this many normal steps."""
+FOLLOWS: Final = 0.6
+REACHED: Final = 3
+AS_WELL: Final = 0.1
+"""Among predecessors whose correlation is this close to the best, the one with the shortest lag is chosen."""
+STEPS: Final = 60
+RENEWED: Final = 6
+SERVICES: Final = 500
+"""Further services are ignored until a tracked one has been missing for all of `HISTORY_STEPS`."""
+_LAG_TOLERANCE_STEPS: Final = 2
+"""Correlations are computed for the lags within this distance of the difference between two onsets."""
+_RECHECK_STEPS: Final = range(3, 13)
+"""The path is searched when an onset is detected, and again while an onset's age is in this range."""
 
 
 @dataclass(slots=True)
@@ -39,7 +49,7 @@ class _Service:
     values: deque[float] = field(default_factory=lambda: deque(maxlen=WINDOW))
     above: int = 0
     first: int = 0
-    """The step of the first of those that are above."""
+    """The step at which the current run of degraded steps began."""
     below: int = 0
     missing: int = 0
     onset: int | None = None
@@ -55,7 +65,7 @@ class _Link:
 
 
 class CascadeWatch:
-    """Watches the badness of many services (or nodes) together, `step` seconds at a time. Least data: 30 steps each."""
+    """Monitors many services or nodes together, in steps of `step` seconds. Each needs 30 steps of history."""
 
     def __init__(self, metric: str, step: float = 10.0) -> None:
         self.metric = metric
@@ -63,20 +73,23 @@ class CascadeWatch:
         self._services: dict[str, _Service] = {}
         self._now = -1
 
-    def update(self, time: float, badness: Mapping[str, float]) -> Signal | None:
-        """Take the badness of all services in the step that begins at `time`; who is missing or NaN is as before."""
+    def update(self, time: float, degradation: Mapping[str, float]) -> Signal | None:
+        """Process the step that begins at `time`. A service that is missing or NaN keeps its previous value."""
         self._now += 1
-        begun = False
-        self._services = {name: one for name, one in self._services.items() if one.missing < WINDOW}
-        for name in badness.keys() - self._services.keys():
+        has_new_onset = False
+        self._services = {name: service for name, service in self._services.items() if service.missing < WINDOW}
+        for name in degradation.keys() - self._services.keys():
             if len(self._services) < SERVICES:
                 self._services[name] = _Service(deque([math.nan] * min(self._now, WINDOW), maxlen=WINDOW))
         for name, service in self._services.items():
-            value = badness.get(name, math.nan)
+            value = degradation.get(name, math.nan)
             service.missing = service.missing + 1 if math.isnan(value) else 0
-            begun |= self._step(service, value)
-        waiting = any(one.onset is not None and 2 < self._now - one.onset <= 12 for one in self._services.values())
-        if not (begun or waiting):
+            has_new_onset |= self._step(service, value)
+        has_recent_onset = any(
+            service.onset is not None and self._now - service.onset in _RECHECK_STEPS
+            for service in self._services.values()
+        )
+        if not (has_new_onset or has_recent_onset):
             return None
         path, links = self._path()
         if len(path) < REACHED:
@@ -84,45 +97,55 @@ class CascadeWatch:
         return self._signal(time, path, links)
 
     def _step(self, service: _Service, value: float) -> bool:
-        """Take one value, and say whether an onset has just been seen."""
-        known = [one for one in service.values if not math.isnan(one)]
-        measured = not math.isnan(value)
-        if not measured and known:
-            value = known[-1]
+        """Add a value to a service's history, and return whether it confirms an onset."""
+        history = [past_value for past_value in service.values if not math.isnan(past_value)]
+        is_measured = not math.isnan(value)
+        if not is_measured and history:
+            value = history[-1]
         service.values.append(value)
-        if math.isnan(value) or len(known) < LEAST:
+        if math.isnan(value) or len(history) < LEAST:
             return False
-        if service.onset is None and service.above == 0 and (len(known) == LEAST or self._now % RENEWED == 0):
-            service.usual = float(np.median(known))
-            deviation = 1.4826 * float(np.median(np.abs(np.array(known) - service.usual)))
+        if service.onset is None and service.above == 0 and (len(history) == LEAST or self._now % RENEWED == 0):
+            service.usual = float(np.median(history))
+            deviation = MAD_TO_SIGMA * float(np.median(np.abs(np.array(history) - service.usual)))
+            # The lower bounds keep a nearly constant history from turning every small change into an onset.
             service.spread = max(deviation, 0.05 * abs(service.usual), 1e-3)
         if (value - service.usual) / service.spread > BEYOND:
             if service.above == 0:
                 service.first = self._now
-            service.above, service.below = service.above + measured, 0  # one failure before a silence is one
+            # A value that was carried forward does not count, so one failure followed by silence is not an onset.
+            if is_measured:
+                service.above += 1
+            service.below = 0
         else:
-            service.above, service.below = 0, service.below + 1
+            service.above = 0
+            service.below += 1
         if service.onset is not None and (service.below >= APART or self._now - service.onset >= WINDOW):
-            service.onset, service.above = None, 0
+            service.onset = None
+            service.above = 0
         if service.onset is None and service.above >= 2:
             service.onset = service.first
             return True
         return False
 
     def _path(self) -> tuple[list[str], dict[str, _Link]]:
-        """The longest path of services each of which follows the one before, and how it does."""
-        bad = sorted((one.onset, name) for name, one in self._services.items() if one.onset is not None)
+        """Return the longest chain of linked services, and the link of each service to its predecessor."""
+        onsets = sorted((service.onset, name) for name, service in self._services.items() if service.onset is not None)
         links: dict[str, _Link] = {}
         depth: dict[str, int] = {}
-        standard = {name: self._standard(name) for _, name in bad}
-        for onset, name in bad:
-            before = [(first, onset - earlier) for earlier, first in bad if 0 < onset - earlier <= APART]
-            found = _links(standard, name, before)
+        standardized = {name: self._standard(name) for _, name in onsets}
+        for onset, name in onsets:
+            candidates = [
+                (candidate, onset - candidate_onset)
+                for candidate_onset, candidate in onsets
+                if 0 < onset - candidate_onset <= APART
+            ]
+            candidate_links = _links(standardized, name, candidates)
             depth[name] = 1
-            if found:
-                best = max(link.correlation for link in found)
-                near = [link for link in found if link.correlation >= best - AS_WELL]
-                links[name] = min(near, key=lambda link: link.lag)
+            if candidate_links:
+                best_correlation = max(link.correlation for link in candidate_links)
+                best_links = [link for link in candidate_links if link.correlation >= best_correlation - AS_WELL]
+                links[name] = min(best_links, key=lambda link: link.lag)
                 depth[name] = depth[links[name].first] + 1
         if not depth:
             return [], {}
@@ -132,11 +155,11 @@ class CascadeWatch:
         return path, links
 
     def _standard(self, name: str) -> Floats:
-        """Deviations from what is usual, bent by a logarithm so that the size of a failure does not decide."""
+        """Return a service's robust z-scores on a signed log scale, so that large failures do not dominate."""
         service = self._services[name]
-        deviations = (np.array(service.values) - service.usual) / service.spread
-        bent: Floats = np.sign(deviations) * np.log1p(np.abs(deviations))
-        return bent
+        z_scores = (np.array(service.values) - service.usual) / service.spread
+        compressed: Floats = np.sign(z_scores) * np.log1p(np.abs(z_scores))
+        return compressed
 
     def _signal(self, time: float, path: list[str], links: dict[str, _Link]) -> Signal:
         parts = [path[0], *(f"{links[name].lag * self.step:g} s → {name}" for name in path[1:])]
@@ -159,28 +182,39 @@ class CascadeWatch:
         )
 
 
-def _links(standard: Mapping[str, Floats], second: str, before: Sequence[tuple[str, int]]) -> list[_Link]:
-    """Those of the services before that `second` follows, each at the lag, within two steps of that of the onsets, at
-    which it follows best: all correlations of the last steps in one go."""
-    late = standard[second][-STEPS:]
-    tried = [
-        (first, delay)
-        for first, lag in before
-        for delay in range(max(1, lag - 2), lag + 3)
-        if len(late) == STEPS and len(standard[first]) >= STEPS + delay
+def _links(standardized: Mapping[str, Floats], follower: str, candidates: Sequence[tuple[str, int]]) -> list[_Link]:
+    """Return a link to each candidate that `follower` is correlated with, at the lag with the highest correlation.
+
+    Args:
+        standardized: The standardized history of each degraded service.
+        follower: The service whose predecessors are sought.
+        candidates: The services with an earlier onset, each with the number of steps between the two onsets.
+    """
+    follower_window = standardized[follower][-STEPS:]
+    pairs = [
+        (candidate, lag)
+        for candidate, onset_lag in candidates
+        for lag in range(max(1, onset_lag - _LAG_TOLERANCE_STEPS), onset_lag + _LAG_TOLERANCE_STEPS + 1)
+        if len(follower_window) == STEPS and len(standardized[candidate]) >= STEPS + lag
     ]
-    if not tried:
+    if not pairs:
         return []
-    early = np.stack([standard[first][-STEPS - delay : -delay] for first, delay in tried])
-    both = ~(np.isnan(early) | np.isnan(late))
-    count = np.maximum(both.sum(axis=1, keepdims=True), 1)
-    one, two = np.where(both, early, 0.0), np.where(both, late, 0.0)
-    one = np.where(both, one - one.sum(axis=1, keepdims=True) / count, 0.0)
-    two = np.where(both, two - two.sum(axis=1, keepdims=True) / count, 0.0)
-    scale = np.sqrt((one**2).sum(axis=1) * (two**2).sum(axis=1))
-    shared = np.divide((one * two).sum(axis=1), scale, out=np.zeros(len(tried)), where=scale > 0)
+
+    # Compute all Pearson correlations at once, skipping gaps. The arrays have the shape (pairs, CORRELATION_STEPS).
+    candidate_windows = np.stack([standardized[candidate][-STEPS - lag : -lag] for candidate, lag in pairs])
+    valid = ~(np.isnan(candidate_windows) | np.isnan(follower_window))
+    count = np.maximum(valid.sum(axis=1, keepdims=True), 1)
+    x = np.where(valid, candidate_windows, 0.0)
+    y = np.where(valid, follower_window, 0.0)
+    x = np.where(valid, x - x.sum(axis=1, keepdims=True) / count, 0.0)
+    y = np.where(valid, y - y.sum(axis=1, keepdims=True) / count, 0.0)
+    scale = np.sqrt((x**2).sum(axis=1) * (y**2).sum(axis=1))
+    correlations = np.divide((x * y).sum(axis=1), scale, out=np.zeros(len(pairs)), where=scale > 0)
+
     best: dict[str, _Link] = {}
-    for (first, delay), correlation, steps in zip(tried, shared.tolist(), both.sum(axis=1).tolist(), strict=True):
-        if steps >= LEAST and correlation >= FOLLOWS and (first not in best or correlation > best[first].correlation):
-            best[first] = _Link(first, delay, correlation)
+    valid_steps = valid.sum(axis=1).tolist()
+    for (candidate, lag), correlation, steps in zip(pairs, correlations.tolist(), valid_steps, strict=True):
+        is_link = steps >= LEAST and correlation >= FOLLOWS
+        if is_link and (candidate not in best or correlation > best[candidate].correlation):
+            best[candidate] = _Link(candidate, lag, correlation)
     return list(best.values())

@@ -1,16 +1,18 @@
-"""Too many or too few events: the tail probability of sums of minutes under a seasonal negative-binomial baseline.
+"""Detects spikes and unexpected quiet in event counts, with a seasonal negative binomial model.
 
-mean of a minute = profile of its quarter of an hour of the day × level of the last two hours; the variance of a sum of
-k minutes with mean M is M + α_k M², with an α for each k, since minutes next to each other share their fate. Only quiet
-minutes teach: one beyond four standard deviations counts as if it were there, so that no spike widens what is usual.
-A count of independent events would have α = 0 (Poisson), with which overdispersed events alarm all day.
+The expected count of a minute is the daily *profile* at its quarter hour times the *level* of the last two hours. A sum
+of k minutes with mean M has the variance M + α_k M². Each k has its own *dispersion* α_k, because adjacent minutes are
+correlated. A Poisson model (α = 0) assumes independent events, and would raise alarms all day on overdispersed counts.
+
+Before a count is learned, it is clipped (winsorized) at four standard deviations, so that a spike does not widen the
+baseline.
 """
 
 from __future__ import annotations
 
 import math
 from collections import deque
-from typing import Final
+from typing import Final, NamedTuple
 
 from scipy.special import betainc, gammainc, gammaincc
 
@@ -20,25 +22,47 @@ from raftchaos.model.api.analytics import AnomalyType
 MINUTE: Final = 60.0
 SPIKE_SUMS: Final = (1, 2, 5, 15)
 QUIET_SUMS: Final = (1, 2, 5, 15, 30, 60)
-SPIKE_LINE: Final = 2e-5  # the probability below which a sum is a spike
+_FIRST_DAY_WINDOW_MINUTES: Final = (1, 2)
+SPIKE_LINE: Final = 2e-5
+"""The p-value below which a window is a spike."""
 QUIET_LINE: Final = 1e-5
-NOW_LINE: Final = 1e-3  # that of the last three minutes, below which a silence lasts
-LEAST: Final = 60  # minutes before anything is said
-LEAST_EVENTS: Final = 10  # fewer are no spike, however seldom there are any
+"""The p-value below which a window is unexpectedly quiet."""
+NOW_LINE: Final = 1e-3
+"""A quiet period is still going on if the p-value of the latest minutes is below this."""
+_CURRENT_MINUTES: Final = 3
+"""The most recent minutes, which show whether the anomaly in a longer window is still going on."""
+LEAST: Final = 60
+LEAST_EVENTS: Final = 10
+"""Fewer events are never a spike, however rare they are."""
 BINS: Final = 96
+"""The daily profile has one bin per quarter hour."""
+_BIN_MINUTES: Final = 15
+_BIN_SECONDS: Final = 900
 DAY_MINUTES: Final = 1_440
 LEVEL_MINUTES: Final = 120.0
-FIRST_LEVEL_MINUTES: Final = 30.0  # in the first day, when the level has to follow the time of day too
+"""The time constant of the level's exponentially weighted average."""
+FIRST_LEVEL_MINUTES: Final = 30.0
+"""The time constant on the first day, when there is no profile and the level must follow the time of day."""
 PROFILE_DAYS: Final = 7.0
+"""The time constant of the profile."""
 SPREAD_MINUTES: Final = 1_440.0
-POISSON: Final = 1e-4  # of the mean: less overdispersion is none, and would cost the incomplete beta its digits
-BOTH_SIDES: Final = 0.6  # of the variance of one quarter is left in the mean of two, mostly
-CAUTION: Final = 1.1  # estimated dispersions are multiplied by it: tails are heavier than the negative binomial's
-BEYOND: Final = 4.0  # standard deviations from which a minute teaches nothing more
+"""The time constant of the dispersions."""
+POISSON: Final = 1e-4
+"""If α times the mean is smaller, the Poisson distribution is used. The incomplete beta would lose precision."""
+BOTH_SIDES: Final = 0.6
+"""Interpolating between two bins of the profile typically leaves this fraction of one bin's variance."""
+CAUTION: Final = 1.1
+"""Estimated dispersions are multiplied by this, since real tails are heavier than the negative binomial's."""
+BEYOND: Final = 4.0
+"""Counts are clipped at this many standard deviations before they are learned."""
+_MAX_SQUARED_Z_SCORE: Final = 25
+"""A window that is more than five standard deviations off does not update its dispersion."""
+_MIN_MEAN: Final = 1e-3
+"""Expected counts are kept positive, because they are used as divisors."""
 
 
 def upper_tail(count: float, mean: float, alpha: float) -> float:
-    """P(N >= count) of a negative binomial with this mean and variance mean + alpha mean²; Poisson where alpha is 0."""
+    """Return P(N >= count) for a negative binomial with the variance mean + alpha * mean² (Poisson if alpha is 0)."""
     if count <= 0:
         return 1.0
     if alpha * mean < POISSON:
@@ -47,141 +71,181 @@ def upper_tail(count: float, mean: float, alpha: float) -> float:
 
 
 def lower_tail(count: float, mean: float, alpha: float) -> float:
-    """P(N <= count) of the same distribution."""
+    """Return P(N <= count) for the same distribution as `upper_tail`."""
     if alpha * mean < POISSON:
         return float(gammaincc(count + 1, mean))
     return float(betainc(1 / alpha, count + 1, 1 / (1 + alpha * mean)))
 
 
-class CountWatch:
-    """Watches the count of one kind of event, minute by minute.
+class _CountWindow(NamedTuple):
+    """The test result for the last `minutes` minutes."""
 
-    Least data: an hour; before a day has passed only sums of one and two minutes are looked at, and only for spikes.
+    relative_p_value: float
+    """The p-value divided by its threshold. A value below 1 is significant."""
+    type: AnomalyType
+    minutes: int
+    total: float
+    expected: float
+
+
+class CountWatch:
+    """Monitors the count of one kind of event, minute by minute.
+
+    It needs an hour of history. During the first day it detects only spikes, in windows of one and two minutes.
     """
 
     def __init__(self, metric: str) -> None:
         self.metric = metric
         self._minutes = 0
         self._profile = [0.0] * BINS
-        self._days = [0.0] * BINS
+        self._days_observed = [0.0] * BINS
         self._counts: deque[float] = deque(maxlen=max(QUIET_SUMS))
         self._means: deque[float] = deque(maxlen=max(QUIET_SUMS))
-        self._seen, self._usual = 0.0, 0.0  # the level is their ratio
-        self._squares = dict.fromkeys(QUIET_SUMS, (0.0, 0.0))
+        # The level is the ratio of these two exponentially weighted sums.
+        self._count_sum = 0.0
+        self._profile_sum = 0.0
+        # For each window length, the weighted sums of the variance beyond Poisson's and of the squared mean.
+        self._moments = dict.fromkeys(QUIET_SUMS, (0.0, 0.0))
 
     def update(self, time: float, count: float) -> Signal | None:
-        """Take the count of the minute that begins at `time`, and say whether it makes something unusual. A minute of
-        which nothing is known (NaN) says nothing."""
+        """Process the minute that begins at `time`. A minute that was not recorded (NaN) is ignored."""
         if not math.isfinite(count):
             return None
         mean = self.expected(time)
         self._counts.append(count)
         self._means.append(mean)
-        signal = self._judge(time) if self._minutes >= LEAST else None
+        signal = self._test_windows(time) if self._minutes >= LEAST else None
         self._learn(time, count, mean)
         return signal
 
     def expected(self, time: float) -> float:
-        """The usual count of the minute that begins at `time`."""
-        level = self._seen / self._usual if self._usual > 0 else 1.0
-        return max(level * self._shape(time), 1e-3)
+        """Return the expected count of the minute that begins at `time`."""
+        level = self._count_sum / self._profile_sum if self._profile_sum > 0 else 1.0
+        return max(level * self._profile_at(time), _MIN_MEAN)
 
     def alpha(self, length: int) -> float:
-        """The dispersion of sums of this many minutes, by moments, with a little added for caution."""
-        above, squared = self._squares[length]
-        return CAUTION * max(0.0, above / squared) if squared > 0 else 0.0
+        """Return α for sums of `length` minutes: the method-of-moments estimate times a safety factor."""
+        extra_variance, squared_mean = self._moments[length]
+        return CAUTION * max(0.0, extra_variance / squared_mean) if squared_mean > 0 else 0.0
 
-    def _unsure(self, time: float) -> float:
-        """The relative variance of the profile at a time, which is the mean of 15 minutes of each of its days."""
-        days = min(self._days[int(time // 900) % BINS], PROFILE_DAYS)
+    def _profile_variance(self, time: float) -> float:
+        """Return the relative variance of the profile at `time`, which averages 15 minutes of each observed day."""
+        days = min(self._days_observed[int(time // _BIN_SECONDS) % BINS], PROFILE_DAYS)
         if self._minutes < DAY_MINUTES or not days:
             return 0.0
-        usual = 15 * self.expected(time)
-        return BOTH_SIDES * (1 / usual + self.alpha(15)) / days
+        bin_mean = _BIN_MINUTES * self.expected(time)
+        return BOTH_SIDES * (1 / bin_mean + self.alpha(_BIN_MINUTES)) / days
 
-    def _shape(self, time: float) -> float:
-        """The profile at a time, on straight lines between the middles of the quarters; 1 before there is a day."""
+    def _profile_at(self, time: float) -> float:
+        """Return the profile at `time`, interpolated linearly between bin centers. It is 1 during the first day."""
         if self._minutes < DAY_MINUTES:
             return 1.0
-        place = time / 900.0 - 0.5
-        here = math.floor(place)
-        part = place - here
-        one, two = here % BINS, (here + 1) % BINS
-        if not (self._days[one] and self._days[two]):
-            return max(self._profile[one], self._profile[two], 1e-3)
-        return max((1 - part) * self._profile[one] + part * self._profile[two], 1e-3)
+        position = time / _BIN_SECONDS - 0.5
+        whole_bins = math.floor(position)
+        fraction = position - whole_bins
+        earlier_bin = whole_bins % BINS
+        later_bin = (whole_bins + 1) % BINS
+        if not (self._days_observed[earlier_bin] and self._days_observed[later_bin]):
+            return max(self._profile[earlier_bin], self._profile[later_bin], _MIN_MEAN)
+        return max((1 - fraction) * self._profile[earlier_bin] + fraction * self._profile[later_bin], _MIN_MEAN)
 
-    def _judge(self, time: float) -> Signal | None:
-        counts, means = list(self._counts), list(self._means)
-        whole = self._minutes >= DAY_MINUTES
-        unsure = self._unsure(time)
-        best: tuple[float, AnomalyType, int, float, float] | None = None
-        for length in QUIET_SUMS if whole else (1, 2):
+    def _test_windows(self, time: float) -> Signal | None:
+        """Return a signal for the most significant window whose anomaly is still going on, if there is one."""
+        counts = list(self._counts)
+        means = list(self._means)
+        has_profile = self._minutes >= DAY_MINUTES
+        profile_variance = self._profile_variance(time)
+        lengths = QUIET_SUMS if has_profile else _FIRST_DAY_WINDOW_MINUTES
+        best: _CountWindow | None = None
+        for length in lengths:
             if length > len(counts):
                 break
-            total, mean = math.fsum(counts[-length:]), math.fsum(means[-length:])
-            alpha = self.alpha(length) + unsure * min(1.0, 15 / length)
-            deviation = (total - mean) / math.sqrt(mean + alpha * mean * mean)
-            if deviation > 2 and length in SPIKE_SUMS and total >= LEAST_EVENTS:
-                found = upper_tail(total, mean, alpha) / SPIKE_LINE, AnomalyType.EVENT_SPIKE, length, total, mean
-            elif deviation < -1 and whole:
-                found = lower_tail(total, mean, alpha) / QUIET_LINE, AnomalyType.UNEXPECTED_QUIET, length, total, mean
+            total = math.fsum(counts[-length:])
+            mean = math.fsum(means[-length:])
+            alpha = self.alpha(length) + profile_variance * min(1.0, _BIN_MINUTES / length)
+            z_score = (total - mean) / math.sqrt(mean + alpha * mean * mean)
+            if z_score > 2 and length in SPIKE_SUMS and total >= LEAST_EVENTS:
+                anomaly_type = AnomalyType.EVENT_SPIKE
+                relative_p_value = upper_tail(total, mean, alpha) / SPIKE_LINE
+            elif z_score < -1 and has_profile:
+                anomaly_type = AnomalyType.UNEXPECTED_QUIET
+                relative_p_value = lower_tail(total, mean, alpha) / QUIET_LINE
             else:
                 continue
-            if found[0] < 1 and (best is None or found[0] < best[0]) and self._lasts((total - mean) / mean, length):
-                best = found
-        return self._signal(time, *best) if best else None
+            is_most_significant = relative_p_value < (1 if best is None else best.relative_p_value)
+            if is_most_significant and self._is_ongoing((total - mean) / mean, length):
+                best = _CountWindow(relative_p_value, anomaly_type, length, total, mean)
+        return None if best is None else self._signal(time, best)
 
-    def _lasts(self, deviation: float, length: int) -> bool:
-        """Whether the last three minutes have at least half of a relative deviation; else it is over. So is a silence
-        when they are as usual themselves, since an hour is long enough for three low minutes by chance."""
-        count, mean = sum(list(self._counts)[-3:]), sum(list(self._means)[-3:])
-        now = count / mean - 1
-        if deviation > 0:
-            return now >= deviation / 2
-        return now <= deviation / 2 and (length <= 3 or lower_tail(count, mean, self.alpha(2)) < NOW_LINE)
+    def _is_ongoing(self, relative_deviation: float, length: int) -> bool:
+        """Return whether the latest minutes still show at least half of a window's relative deviation.
 
-    def _signal(self, time: float, odds: float, kind: AnomalyType, length: int, total: float, mean: float) -> Signal:
-        spike = kind is AnomalyType.EVENT_SPIKE
+        For a long quiet window, the latest minutes must also be significantly quiet on their own, because an hour
+        easily contains three low minutes by chance.
+        """
+        count = sum(list(self._counts)[-_CURRENT_MINUTES:])
+        mean = sum(list(self._means)[-_CURRENT_MINUTES:])
+        current_deviation = count / mean - 1
+        if relative_deviation > 0:
+            return current_deviation >= relative_deviation / 2
+        return current_deviation <= relative_deviation / 2 and (
+            length <= _CURRENT_MINUTES or lower_tail(count, mean, self.alpha(2)) < NOW_LINE
+        )
+
+    def _signal(self, time: float, window: _CountWindow) -> Signal:
+        is_spike = window.type is AnomalyType.EVENT_SPIKE
         evidence: dict[str, float | str] = {
-            "count": total,
-            "expected": round(mean, 3),
-            "minutes": length,
-            "probability": odds * (SPIKE_LINE if spike else QUIET_LINE),
-            "dispersion": round(self.alpha(length), 5),
+            "count": window.total,
+            "expected": round(window.expected, 3),
+            "minutes": window.minutes,
+            "probability": window.relative_p_value * (SPIKE_LINE if is_spike else QUIET_LINE),
+            "dispersion": round(self.alpha(window.minutes), 5),
         }
-        severity = excess(total / mean) if spike else 1 - total / mean
-        return Signal(kind, self.metric, time + MINUTE, severity, evidence, since=time - (length - 1) * MINUTE)
+        ratio = window.total / window.expected
+        severity = excess(ratio) if is_spike else 1 - ratio
+        since = time - (window.minutes - 1) * MINUTE
+        return Signal(window.type, self.metric, time + MINUTE, severity, evidence, since=since)
 
     def _learn(self, time: float, count: float, mean: float) -> None:
-        """Level and profile take a minute within four standard deviations, and the dispersions only such minutes."""
-        early = self._minutes < LEAST
+        """Update the level and the profile with the clipped count, and the dispersions if the count is normal."""
+        is_warming_up = self._minutes < LEAST
         deviation = math.sqrt(mean + self.alpha(1) * mean * mean)
-        quiet = early or abs(count - mean) <= BEYOND * max(deviation, 1.0)
-        taken = count if early else min(max(count, mean - BEYOND * deviation), mean + BEYOND * deviation)
-        if quiet and self._minutes >= LEAST // 2:
-            self._learn_spread()
-        bin_ = int(time // 900) % BINS
-        self._days[bin_] += 1 / 15
-        new = quiet or self._minutes < DAY_MINUTES  # else it weighs as little as when all days are known
-        share = 1 / (15 * (min(self._days[bin_], PROFILE_DAYS) if new else PROFILE_DAYS))
-        self._profile[bin_] += share * (taken - self._profile[bin_])
+        is_normal = is_warming_up or abs(count - mean) <= BEYOND * max(deviation, 1.0)
+        clipped = count if is_warming_up else min(max(count, mean - BEYOND * deviation), mean + BEYOND * deviation)
+        if is_normal and self._minutes >= LEAST // 2:
+            self._learn_dispersions()
+
+        bin_index = int(time // _BIN_SECONDS) % BINS
+        self._days_observed[bin_index] += 1 / _BIN_MINUTES
+        # After the first day, an abnormal minute gets only the small weight that it would have in a complete profile.
+        days = PROFILE_DAYS
+        if is_normal or self._minutes < DAY_MINUTES:
+            days = min(self._days_observed[bin_index], PROFILE_DAYS)
+        weight = 1 / (_BIN_MINUTES * days)
+        self._profile[bin_index] += weight * (clipped - self._profile[bin_index])
+
         self._minutes += 1
         if self._minutes == DAY_MINUTES:
-            self._seen = self._usual = 0.0  # from now on the level is one over the profile
-        keep = 1 - 1 / (LEVEL_MINUTES if self._minutes >= DAY_MINUTES else FIRST_LEVEL_MINUTES)
-        self._seen = self._seen * keep + taken
-        self._usual = self._usual * keep + self._shape(time)
+            # From now on the level is relative to the profile, so its history is no longer valid.
+            self._count_sum = self._profile_sum = 0.0
+        decay = 1 - 1 / (LEVEL_MINUTES if self._minutes >= DAY_MINUTES else FIRST_LEVEL_MINUTES)
+        self._count_sum = self._count_sum * decay + clipped
+        self._profile_sum = self._profile_sum * decay + self._profile_at(time)
 
-    def _learn_spread(self) -> None:
-        counts, means = list(self._counts), list(self._means)
-        keep = 1 - 1 / SPREAD_MINUTES
+    def _learn_dispersions(self) -> None:
+        counts = list(self._counts)
+        means = list(self._means)
+        decay = 1 - 1 / SPREAD_MINUTES
         for length in QUIET_SUMS:
             if length > len(counts):
                 break
-            total, mean = math.fsum(counts[-length:]), math.fsum(means[-length:])
+            total = math.fsum(counts[-length:])
+            mean = math.fsum(means[-length:])
             difference = total - mean
-            if difference * difference > 25 * (mean + (self.alpha(length) + 1e-3) * mean * mean):
+            if difference * difference > _MAX_SQUARED_Z_SCORE * (mean + (self.alpha(length) + 1e-3) * mean * mean):
                 continue
-            above, squared = self._squares[length]
-            self._squares[length] = (above * keep + difference * difference - mean, squared * keep + mean * mean)
+            extra_variance, squared_mean = self._moments[length]
+            self._moments[length] = (
+                extra_variance * decay + difference * difference - mean,
+                squared_mean * decay + mean * mean,
+            )

@@ -1,15 +1,15 @@
-"""The detector of anomalies in any one metric: online, without a look ahead, in bounded memory.
+"""A general-purpose anomaly detector for any single metric. It works online and in bounded memory.
 
-Three surprises are added (see `surprise`), each of something else that people mean by "unusual":
+Each reading gets three surprises (see `raftchaos.analytics.anomalies.surprise`), one for each sense of "unusual":
 
-- *season*: the reading is far from the median of this time of day (of the week, where that has predicted better), as
-  the mean of the last 2, 4 and 8 deviations, so that a small shift that lasts counts like a large one that passes;
-- *range*: the reading is outside everything seen so far;
-- *novelty*: the last 2 and 3 readings, scaled robustly, are unlike any earlier ones (distance to the nearest neighbour;
-  E. Knorr and R. Ng, VLDB 1998).
+- *season*: the reading is far from the median for this time of day, or of the week if that has predicted better. The
+  last 2, 4 and 8 residuals are averaged, so a small lasting shift counts as much as a large brief one.
+- *range*: the reading is outside the range of all earlier readings.
+- *novelty*: the last 2 and 3 readings, robustly scaled, are far from their nearest neighbor among the earlier
+  subsequences (distance-based outliers: E. Knorr & R. Ng, VLDB 1998).
 
-An alarm is raised where their sum reaches the line, unless one was raised shortly before; each alarm raises the line a
-little for a while, so that a series that has become another one is reported once and not forever.
+An alarm is raised when the sum reaches a threshold, unless another alarm was raised shortly before. Each alarm also
+raises the threshold for a while, so that a permanent change is reported once instead of forever.
 """
 
 from __future__ import annotations
@@ -25,28 +25,32 @@ from raftchaos.analytics.anomalies.memory import DAY, WEEK, Ordered, SeasonalMed
 from raftchaos.analytics.anomalies.surprise import MEMORY, TailSurprise
 from raftchaos.analytics.series import LARGEST, Floats
 
-ALARM: Final = 0.5  # a score from here on is an alarm
-HELD: Final = 0.4999  # what would be an alarm, too soon after another
+ALARM: Final = 0.5
+"""A score of at least this value is an alarm."""
+HELD: Final = 0.4999
+"""The score of a reading that would be an alarm, but comes too soon after another."""
+_NORMAL_90_PERCENT_RANGE: Final = 3.3
+"""The distance from the 5% to the 95% quantile of a normal distribution, in standard deviations."""
 
 
 @dataclass(frozen=True, slots=True)
 class Recipe:
-    """The parameters of the detector. The defaults serve every series; others are for benchmarks that vary them."""
+    """The parameters of the detector. The defaults suit every series; other values exist for benchmarks."""
 
     line: float = 3.9
     """The sum of surprises that raises an alarm."""
     quiet_rows: int = 60
-    """Readings after an alarm in which none is raised."""
+    """The number of readings after an alarm during which no other is raised."""
     lift: float = 0.35
-    """The part of the line by which it is higher after an alarm."""
+    """The fraction by which an alarm raises the threshold."""
     lift_rows: float = 300.0
-    """Readings in which that falls to 1/e."""
+    """The number of readings in which that increase decays to 1/e."""
     memory: int = MEMORY
-    """Readings that are remembered."""
+    """The number of past readings that are kept."""
     means: tuple[int, ...] = (2, 4, 8)
-    """Deviations that are averaged."""
+    """The numbers of seasonal residuals to average."""
     lengths: tuple[int, ...] = (2, 3)
-    """Readings that are compared together with earlier ones."""
+    """The lengths of the subsequences that are compared with earlier ones."""
 
 
 class Parts(NamedTuple):
@@ -58,100 +62,112 @@ class Parts(NamedTuple):
 
 
 class Deviation:
-    """How far a reading is from what is usual at its time.
+    """Computes the difference between a reading and the seasonal median for its time.
 
-    Usual is the median of this quarter of an hour of the day and the two beside it, of the last 30 readings each; or of
-    this hour of the week, of the last 48, while that has had a mean absolute error a tenth smaller over the last 2 000
-    readings. 0 before there are 12 readings to tell.
+    The daily median covers this quarter hour and the two adjacent ones, with the last 30 readings of each. The weekly
+    median does the same with hours and 48 readings. It is used while its mean absolute error over about the last 2,000
+    readings is at least 10% smaller. The residual is 0 until the daily median has 12 readings.
     """
 
     ERROR_ROWS = 2_000
     BETTER = 0.9
 
     def __init__(self) -> None:
-        self._day, self._week = SeasonalMedian(DAY, 96, 30), SeasonalMedian(WEEK, 168, 48, least=24)
+        self._day = SeasonalMedian(DAY, bins=96, bin_capacity=30)
+        self._week = SeasonalMedian(WEEK, bins=168, bin_capacity=48, min_readings=24)
+        # The exponentially weighted absolute errors of the daily and the weekly median.
         self._errors = [0.0, 0.0]
 
     def __call__(self, time: float, value: float) -> float:
-        """The deviation of a reading, which is then remembered."""
-        day, week = self._day.expected(time), self._week.expected(time)
+        """Return the residual of a reading, and add the reading to the history."""
+        daily_median = self._day.expected(time)
+        weekly_median = self._week.expected(time)
         self._day.learn(time, value)
         self._week.learn(time, value)
-        if day is None:
+        if daily_median is None:
             return 0.0
-        if week is None:
-            return value - day
+        if weekly_median is None:
+            return value - daily_median
         errors = self._errors
-        weekly = errors[1] < self.BETTER * errors[0]
-        errors[0] += abs(value - day) - errors[0] / self.ERROR_ROWS
-        errors[1] += abs(value - week) - errors[1] / self.ERROR_ROWS
-        return value - (week if weekly else day)
+        use_weekly = errors[1] < self.BETTER * errors[0]
+        errors[0] += abs(value - daily_median) - errors[0] / self.ERROR_ROWS
+        errors[1] += abs(value - weekly_median) - errors[1] / self.ERROR_ROWS
+        return value - (weekly_median if use_weekly else daily_median)
 
 
 class Scale:
-    """Readings minus their median, over their range from the 5 % to the 95 % quantile (3.3 σ of a normal one)."""
+    """Standardizes readings by their median and by the distance between their 5% and 95% quantiles."""
 
-    def __init__(self, memory: int) -> None:
-        self._past = Ordered(memory)
+    def __init__(self, history_size: int) -> None:
+        self._past = Ordered(history_size)
 
     def __call__(self, value: float) -> float:
-        """The scaled reading, itself among those that give the scale."""
+        """Add a reading to the history, and return it standardized."""
         self._past.add(value)
         values = self._past.values
         count = len(values)
         difference = value - values[count // 2]
-        spread = (values[int(count * 0.95)] - values[int(count * 0.05)]) / 3.3
+        spread = (values[int(count * 0.95)] - values[int(count * 0.05)]) / _NORMAL_90_PERCENT_RANGE
         if spread > 0:
             return min(max(difference / spread, -LARGEST), LARGEST)
         return math.copysign(1.0, difference) if difference else 0.0
 
 
 class Neighbours:
-    """The Euclidean distance of the last k numbers from the most similar k before them, for each of several k."""
+    """Computes the Euclidean distance from the last k values to the most similar earlier k, for several k.
 
-    _SPARE = 1_024  # places beyond what is remembered, so that the past is seldom moved
+    This is the left matrix profile of the stream, without z-normalization.
+    """
 
-    def __init__(self, memory: int, lengths: tuple[int, ...]) -> None:
-        self._memory = memory
-        self._lengths, self._longest = lengths, max(lengths)
+    _SPARE = 1_024  # Extra capacity, so that the history rarely has to be shifted.
+
+    def __init__(self, history_size: int, lengths: tuple[int, ...]) -> None:
+        self._memory = history_size
+        self._lengths = lengths
+        self._longest = max(lengths)
         self._past = np.zeros(64)
         self._count = 0
         self._squares: deque[Floats] = deque(maxlen=max(lengths))
-        self._space = np.empty((max(lengths) + 1, 0))  # of the squares and their sums: new arrays of that size are slow
+        # Reusable rows for the squares and their sum, since allocation is slow.
+        self._space = np.empty((max(lengths) + 1, 0))
         self._turn = 0
 
     def __call__(self, value: float) -> list[float]:
-        """The distances over √k; 0 before there is anything to compare with.
+        """Add a value, and return the distance divided by √k for each k. It is 0 while the history is too short.
 
-        A number is compared with the past once: the squared difference of a pair of runs is that of their last numbers
-        and, one place back, what the number before has found.
+        Each value is compared with the history only once. The squared distance between two subsequences is the squared
+        difference of their last values plus the terms that were computed for the preceding values.
         """
         self._make_room()
-        past, now = self._past, self._count
-        past[now] = value
+        history = self._past
+        position = self._count
+        history[position] = value
         self._count += 1
         longest = self._longest
-        squares = self._differences(past[max(0, now - self._memory) : now], value)
-        runs = now - max(longest - 1, now - self._memory)  # of one number; a longer one must not touch the newest
-        found = []
+        squares = self._differences(history[max(0, position - self._memory) : position], value)
+        # This count is for length 1. Longer subsequences must not overlap the newest one.
+        candidate_count = position - max(longest - 1, position - self._memory)
+        distances = []
         total = squares
         for length, terms in enumerate(self._squares, 1):
-            count, stop = runs - length + 1, len(terms) - length + 1
+            count = candidate_count - length + 1
+            stop = len(terms) - length + 1
             if count <= 0:
                 break
             terms = terms[stop - count : stop]
             total = terms if length == 1 else np.add(total[:count], terms, out=self._space[longest, :count])
             if length in self._lengths:
-                found.append(math.sqrt(total.item(total.argmin()) / length))  # a third of the time of min()
-        return found + [0.0] * (len(self._lengths) - len(found))
+                # This takes a third of the time of min().
+                distances.append(math.sqrt(total.item(total.argmin()) / length))
+        return distances + [0.0] * (len(self._lengths) - len(distances))
 
-    def _differences(self, past: Floats, value: float) -> Floats:
-        """The squares of what lies between a number and each before it, kept for the numbers that follow."""
-        count = len(past)
+    def _differences(self, history: Floats, value: float) -> Floats:
+        """Return the squared differences between `value` and each earlier value, and keep them for later calls."""
+        count = len(history)
         if self._space.shape[1] < count:
             self._space = np.empty((len(self._space), min(2 * count, self._memory)))
         self._turn = (self._turn + 1) % self._longest
-        squares = np.subtract(past, value, out=self._space[self._turn, :count])
+        squares = np.subtract(history, value, out=self._space[self._turn, :count])
         squares *= squares
         self._squares.appendleft(squares)
         return squares
@@ -159,75 +175,81 @@ class Neighbours:
     def _make_room(self) -> None:
         if self._count < len(self._past):
             return
-        keep = self._memory + self._longest
-        if self._count < keep + self._SPARE:
-            more = min(self._count, keep + self._SPARE - self._count)
-            self._past = np.concatenate([self._past, np.zeros(more)])
+        needed = self._memory + self._longest
+        if self._count < needed + self._SPARE:
+            growth = min(self._count, needed + self._SPARE - self._count)
+            self._past = np.concatenate([self._past, np.zeros(growth)])
         else:
-            self._past[:keep] = self._past[-keep:].copy()
-            self._count = keep
+            self._past[:needed] = self._past[-needed:].copy()
+            self._count = needed
 
 
 class Detector:
-    """Scores one reading after the other, from 0 to 1; `ALARM` and above is an alarm.
+    """Scores readings one at a time, from 0 to 1. A score of `ALARM_SCORE` or more is an alarm.
 
-    score = 1 - 2^-(S + R + N - A) / line, where S, R and N are the surprises of season, range and novelty and A is what
-    past alarms have added to the line. The score of a reading depends on it and earlier ones alone.
+    The score is 1 - 2^(-(S + R + N - B) / threshold), where S, R and N are the surprises for season, range and novelty,
+    and B is the boost that recent alarms added to the threshold. It depends only on the reading and its predecessors.
     """
 
-    def __init__(self, recipe: Recipe | None = None) -> None:
-        self._recipe = recipe or Recipe()
-        memory, means, lengths = self._recipe.memory, self._recipe.means, self._recipe.lengths
+    def __init__(self, config: Recipe | None = None) -> None:
+        self._recipe = config or Recipe()
+        history_size = self._recipe.memory
+        windows = self._recipe.means
+        lengths = self._recipe.lengths
         self._deviation = Deviation()
-        self._last: deque[float] = deque(maxlen=max(means))
-        self._season = [(k, TailSurprise(memory)) for k in means]
-        self._range = TailSurprise(memory)
-        self._low, self._high = math.inf, -math.inf
-        self._scale = Scale(memory)
-        self._neighbours = Neighbours(memory, lengths)
-        self._novelty = [TailSurprise(memory) for _ in lengths]
+        self._last: deque[float] = deque(maxlen=max(windows))
+        self._season = [(k, TailSurprise(history_size)) for k in windows]
+        self._range = TailSurprise(history_size)
+        self._low = math.inf
+        self._high = -math.inf
+        self._scale = Scale(history_size)
+        self._neighbours = Neighbours(history_size, lengths)
+        self._novelty = [TailSurprise(history_size) for _ in lengths]
         self._lift = 0.0
         self._since = self._recipe.quiet_rows
         self.parts = Parts(0.0, 0.0, 0.0)
         """The surprises of the last reading."""
 
     def update(self, time: float, value: float) -> float:
-        """The score of a reading at `time` (seconds since the epoch). One that is NaN or infinite has 0 and is
-        forgotten."""
+        """Return the score of a reading at `time`, in seconds since the epoch.
+
+        A reading that is NaN or infinite scores 0 and is not added to the history.
+        """
         if not math.isfinite(value):
             self.parts = Parts(0.0, 0.0, 0.0)
             return 0.0
         value = min(max(value, -LARGEST), LARGEST)
         self.parts = Parts(self._season_of(time, value), self._range_of(value), self._novelty_of(value))
-        recipe = self._recipe
-        self._lift *= math.exp(-1 / recipe.lift_rows)
+        config = self._recipe
+        self._lift *= math.exp(-1 / config.lift_rows)
         self._since += 1
-        score: float = 1 - 0.5 ** (max(sum(self.parts) - self._lift, 0.0) / recipe.line)
+        score: float = 1 - 0.5 ** (max(sum(self.parts) - self._lift, 0.0) / config.line)
         if score < ALARM:
             return min(score, HELD)
-        if self._since <= recipe.quiet_rows:
+        if self._since <= config.quiet_rows:
             return HELD
-        self._lift += recipe.lift * recipe.line
+        self._lift += config.lift * config.line
         self._since = 0
         return score
 
     def _season_of(self, time: float, value: float) -> float:
         self._last.append(self._deviation(time, value))
-        last = list(self._last)
+        residuals = list(self._last)
         total = 0.0
-        for k, tail in self._season:
-            recent = last[-k:]
+        for window, tail in self._season:
+            recent = residuals[-window:]
             total += tail(abs(sum(recent)) / len(recent))
         return total / len(self._season)
 
     def _range_of(self, value: float) -> float:
         if self._low <= value <= self._high:
             return self._range(0.0)
-        outside = max(value - self._high, self._low - value) if self._high >= self._low else 0.0
-        self._low, self._high = min(self._low, value), max(self._high, value)
-        return self._range(outside)
+        overshoot = max(value - self._high, self._low - value) if self._high >= self._low else 0.0
+        self._low = min(self._low, value)
+        self._high = max(self._high, value)
+        return self._range(overshoot)
 
     def _novelty_of(self, value: float) -> float:
         pairs = zip(self._novelty, self._neighbours(self._scale(value)), strict=True)
-        found = [tail(distance) for tail, distance in pairs]
-        return sum(found) / len(found)
+        surprises = [tail(distance) for tail, distance in pairs]
+        return sum(surprises) / len(surprises)

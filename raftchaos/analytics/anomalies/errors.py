@@ -1,14 +1,15 @@
-"""More errors than usual, or than acceptable: binomial tests of the last minutes.
+"""Detects error rates that are unusually or unacceptably high, with one-sided binomial tests.
 
-With k errors of n requests in the last 1, 5 or 15 minutes and a usual share p, the probability of k or more is
-P(B(n, p) >= k). Errors come in clusters, so k and n are first divided by the design effect φ, the mean of
-(k - n p)² / (n p (1 - p)) over quiet minutes (J. Rao and A. Scott, Annals of Statistics 12, 1984); φ >= 1.
+Given k errors among n requests in the last 1, 5 or 15 minutes and a usual error rate p, the p-value is P(Binomial(n, p)
+>= k). Errors come in clusters, so k and n are first divided by the design effect φ >= 1. This is the mean of (k - n p)²
+/ (n p (1 - p)) over normal minutes (the Rao-Scott correction: J. Rao & A. Scott, Annals of Statistics 12, 1984). A
+second test compares the rate with a fixed limit.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from typing import Final
+from typing import Final, NamedTuple
 
 from scipy.special import betainc
 
@@ -17,97 +18,133 @@ from raftchaos.model.api.analytics import AnomalyType
 
 MINUTE: Final = 60.0
 SUMS: Final = (1, 5, 15)
-NOW: Final = 3  # minutes that tell whether more of them are over
-LINE: Final = 1e-6  # the probability below which there are more errors than usual
-LEAST_SHARE: Final = 0.01  # of requests: fewer errors than this are no finding, however unusual
-BOUND: Final = 0.1  # a share of errors that is too high whatever is usual
-BOUND_LINE: Final = 1e-3  # the probability that is left to a share below the bound
-LEAST: Final = 30  # minutes before anything is compared with what is usual; the bound holds from the first
+NOW: Final = 3
+"""The most recent minutes, which show whether the errors in a longer window are still going on."""
+LINE: Final = 1e-6
+"""The p-value below which the error rate is higher than usual."""
+LEAST_SHARE: Final = 0.01
+"""A lower error rate is never reported, however unusual it is."""
+BOUND: Final = 0.1
+"""A higher error rate is reported even if it is usual."""
+BOUND_LINE: Final = 1e-3
+"""The p-value below which the error rate is higher than `MAX_ACCEPTABLE_RATE`."""
+LEAST: Final = 30
+"""The history needed for a comparison with the usual rate. The fixed limit applies from the first minute."""
 BASE_MINUTES: Final = 1_440.0
-FLOOR: Final = 1e-4  # the least share that is taken as usual
+"""The time constant of the exponentially weighted baseline."""
+FLOOR: Final = 1e-4
+_ANOMALOUS_MINUTE_WEIGHT: Final = 0.1
+"""Anomalous minutes still affect the baseline a little, so that a permanent change eventually becomes usual."""
+_MAX_CHI_SQUARED_FACTOR: Final = 25
+"""A minute adds at most this multiple of the design effect to its estimate, which is five standard deviations."""
 
 
-def at_least(errors: float, requests: float, share: float) -> float:
-    """P(B(requests, share) >= errors), by the incomplete beta function, which takes broken numbers too."""
+def at_least(errors: float, requests: float, rate: float) -> float:
+    """Return P(Binomial(requests, rate) >= errors). The incomplete beta function allows fractional counts."""
     if errors <= 0:
         return 1.0
-    return float(betainc(errors, max(requests - errors, 0.0) + 1, share))
+    return float(betainc(errors, max(requests - errors, 0.0) + 1, rate))
 
 
 def _sums(minutes: list[tuple[float, float]]) -> tuple[float, float]:
     return sum(errors for errors, _ in minutes), sum(requests for _, requests in minutes)
 
 
+class _ErrorWindow(NamedTuple):
+    """The test result for the last `minutes` minutes."""
+
+    relative_p_value: float
+    """The smaller of the two tests' p-values, each divided by its threshold. A value below 1 is significant."""
+    minutes: int
+    errors: float
+    requests: float
+    p_value: float
+    """The p-value of the comparison with the usual rate."""
+
+
 class ErrorWatch:
-    """Watches the share of requests that fail, minute by minute. Least data: half an hour; for the bound a minute."""
+    """Monitors the error rate minute by minute.
+
+    The comparison with the usual rate needs 30 minutes of history, and the one with the fixed limit needs none.
+    """
 
     def __init__(self, metric: str) -> None:
         self.metric = metric
-        self._last: deque[tuple[float, float]] = deque(maxlen=max(SUMS))
-        self._errors, self._requests = 0.0, 0.0
-        self._effect, self._weight = 0.0, 0.0
+        self._recent: deque[tuple[float, float]] = deque(maxlen=max(SUMS))
+        # These four are exponentially weighted sums.
+        self._errors = 0.0
+        self._requests = 0.0
+        self._chi_squared = 0.0
+        self._chi_squared_weight = 0.0
         self._minutes = 0
 
     def update(self, time: float, errors: float, requests: float) -> Signal | None:
-        """Take the errors and requests of the minute that begins at `time`. One without requests says nothing."""
+        """Process the minute that begins at `time`. A minute without requests is ignored."""
         if requests <= 0:
             return None
-        self._last.append((errors, requests))
-        usual = self.usual() if self._minutes >= LEAST else FLOOR  # one request before a fault says nothing of errors
-        effect = self.effect()
-        best: tuple[float, int, float, float, float] | None = None
-        last = list(self._last)
-        for length in SUMS:
-            if length > len(last):
-                break
-            failed, asked = _sums(last[-length:])
-            share = failed / asked
-            failed_now, asked_now = _sums(last[-min(length, NOW) :])
-            now = failed_now / asked_now  # errors are over once it has less than half of what the longer sum has
-            unusual = self._minutes >= LEAST and share >= LEAST_SHARE and share > usual
-            lasts = now - usual >= (share - usual) / 2
-            odds = at_least(failed / effect, asked / effect, usual) if unusual and lasts else 1.0
-            bound = at_least(failed, asked, BOUND) if share > BOUND and now >= share / 2 else 1.0
-            found = min(odds / LINE, bound / BOUND_LINE)
-            if found < 1 and (best is None or found < best[0]):
-                best = found, length, failed, asked, min(odds, 1.0)
-        self._learn(errors, requests, quiet=best is None)
-        if best is None:
+        self._recent.append((errors, requests))
+        # A few requests before a fault say nothing about the usual rate.
+        usual_rate = self.usual() if self._minutes >= LEAST else FLOOR
+        windows = [self._test_window(minutes, usual_rate) for minutes in SUMS if minutes <= len(self._recent)]
+        significant = [window for window in windows if window.relative_p_value < 1]
+        self._learn(errors, requests, is_normal=not significant)
+        if not significant:
             return None
-        _, length, failed, asked, odds = best
-        return self._signal(time, length, failed, asked, usual, odds)
+        return self._signal(time, min(significant, key=lambda window: window.relative_p_value), usual_rate)
 
     def usual(self) -> float:
-        """The share of errors of the last day, at least 0.0001."""
+        """Return the error rate of about the last day, but at least `MIN_USUAL_RATE`."""
+        # The half error and the extra request are the Jeffreys prior.
         return max(FLOOR, (self._errors + 0.5) / (self._requests + 1)) if self._minutes else FLOOR
 
     def effect(self) -> float:
-        """The design effect: how much more the errors of quiet minutes vary than independent ones would."""
-        return max(1.0, self._effect / self._weight) if self._weight > 0 else 1.0
+        """Return the variance of the errors in normal minutes, relative to that of independent errors."""
+        return max(1.0, self._chi_squared / self._chi_squared_weight) if self._chi_squared_weight > 0 else 1.0
 
-    def _signal(self, time: float, length: int, failed: float, asked: float, usual: float, odds: float) -> Signal:
-        share = failed / asked
+    def _test_window(self, minutes: int, usual_rate: float) -> _ErrorWindow:
+        """Test the last `minutes` minutes against the usual rate and against the fixed limit."""
+        recent = list(self._recent)
+        errors, requests = _sums(recent[-minutes:])
+        rate = errors / requests
+        current_errors, current_requests = _sums(recent[-min(minutes, NOW) :])
+        current_rate = current_errors / current_requests
+
+        # In both tests, the errors are over once the latest minutes show less than half of the window's increase.
+        p_value = 1.0
+        is_elevated = self._minutes >= LEAST and rate >= LEAST_SHARE and rate > usual_rate
+        if is_elevated and current_rate - usual_rate >= (rate - usual_rate) / 2:
+            design_effect = self.effect()
+            p_value = at_least(errors / design_effect, requests / design_effect, usual_rate)
+        limit_p_value = 1.0
+        if rate > BOUND and current_rate >= rate / 2:
+            limit_p_value = at_least(errors, requests, BOUND)
+        relative_p_value = min(p_value / LINE, limit_p_value / BOUND_LINE)
+        return _ErrorWindow(relative_p_value, minutes, errors, requests, min(p_value, 1.0))
+
+    def _signal(self, time: float, window: _ErrorWindow, usual_rate: float) -> Signal:
+        rate = window.errors / window.requests
         evidence: dict[str, float | str] = {
-            "errors": failed,
-            "requests": asked,
-            "share": round(share, 5),
-            "usualShare": round(usual, 5),
-            "minutes": length,
-            "probability": odds,
+            "errors": window.errors,
+            "requests": window.requests,
+            "share": round(rate, 5),
+            "usualShare": round(usual_rate, 5),
+            "minutes": window.minutes,
+            "probability": window.p_value,
         }
-        severity = max(0.0, (share - usual) / (1 - usual)) ** 0.5
-        since = time - (length - 1) * MINUTE
+        severity = max(0.0, (rate - usual_rate) / (1 - usual_rate)) ** 0.5
+        since = time - (window.minutes - 1) * MINUTE
         return Signal(AnomalyType.HIGH_ERROR_RATE, self.metric, time + MINUTE, severity, evidence, since=since)
 
-    def _learn(self, errors: float, requests: float, *, quiet: bool) -> None:
-        """Quiet minutes teach what is usual; one that alarms counts for a tenth, so that a lasting change is taken."""
-        weight = 1.0 if quiet else 0.1
-        share = self.usual()
-        if quiet and self._minutes >= LEAST // 2:
-            chi = (errors - requests * share) ** 2 / (requests * share * (1 - share))
-            keep = 1 - 1 / BASE_MINUTES
-            self._effect, self._weight = self._effect * keep + min(chi, 25 * self.effect()), self._weight * keep + 1
-        keep = 1 - weight / BASE_MINUTES
-        self._errors = self._errors * keep + weight * errors
-        self._requests = self._requests * keep + weight * requests
+    def _learn(self, errors: float, requests: float, *, is_normal: bool) -> None:
+        """Update the usual rate with a minute, and the design effect too if the minute was normal."""
+        weight = 1.0 if is_normal else _ANOMALOUS_MINUTE_WEIGHT
+        rate = self.usual()
+        if is_normal and self._minutes >= LEAST // 2:
+            chi_squared = (errors - requests * rate) ** 2 / (requests * rate * (1 - rate))
+            decay = 1 - 1 / BASE_MINUTES
+            self._chi_squared = self._chi_squared * decay + min(chi_squared, _MAX_CHI_SQUARED_FACTOR * self.effect())
+            self._chi_squared_weight = self._chi_squared_weight * decay + 1
+        decay = 1 - weight / BASE_MINUTES
+        self._errors = self._errors * decay + weight * errors
+        self._requests = self._requests * decay + weight * requests
         self._minutes += 1

@@ -1,9 +1,12 @@
-"""Resource exhaustion: a significant trend that reaches the limit within as much time as was analysed.
+"""Predicts resource exhaustion by extrapolating a significant upward trend to the resource's limit.
 
-The trend of the last 20, 120 and 720 minutes is the median of the slopes between all pairs of (at most 40) means of the
-window (H. Theil 1950, P. Sen 1968), with the interval that the ranks give (Sen, JASA 63); it counts if its whole 99.9 %
-interval rises. Nothing is extrapolated further than the window is long, and a level that was reached before without
-harm, as a heap's sawtooth reaches it, is none: the last values must be above all of the last day before the window.
+Windows of the last 20, 120 and 720 minutes are each reduced to about 40 means. Their trend is the Theil-Sen estimator,
+the median of the slopes between all pairs of points (H. Theil 1950; P. Sen, JASA 63, 1968). It is significant if Sen's
+99.9% confidence interval lies above 0.
+
+A trend is never extrapolated further than its window is long. The latest values must also exceed all values of the last
+day before the window. A level that was reached before without harm, such as the peak of a heap's sawtooth, is not
+reported.
 """
 
 from __future__ import annotations
@@ -22,15 +25,20 @@ from raftchaos.model.api.analytics import AnomalyType
 MINUTE: Final = 60.0
 WINDOWS: Final = (20, 120, 720)
 POINTS: Final = 40
-QUANTILE: Final = 3.29  # of the normal distribution: 99.9 % between both sides
-FULL: Final = 0.97  # of the limit: above it there is nothing left to forecast
-RENEWED: Final = 3  # minutes in a row that must say so
+_MIN_POINTS: Final = 10
+QUANTILE: Final = 3.29
+"""The quantile of the normal distribution for a two-sided 99.9% interval."""
+FULL: Final = 0.97
+"""Above this fraction of its limit, a resource counts as exhausted without a forecast."""
+RENEWED: Final = 3
+"""A crossing must be predicted in this many consecutive minutes before it is reported."""
 DAY_MINUTES: Final = 1_440
+_MAX_RHO: Final = 0.9
 
 
 @dataclass(frozen=True, slots=True)
 class Crossing:
-    """When a limit will be reached: seconds from the last value, likely, at the earliest, and at the latest."""
+    """The seconds from the last value until a limit is reached: the estimate, and the bounds of its interval."""
 
     seconds: float
     earliest: float
@@ -38,96 +46,106 @@ class Crossing:
 
 
 def trend_crossing(series: Series, limit: float) -> Crossing | None:
-    """When the robust trend of a series reaches the limit; None if it need not rise, or not within its own length."""
+    """Return when the Theil-Sen trend of a series reaches `limit`.
+
+    Return None if the trend does not rise significantly, or needs longer than the series' own duration.
+    """
     values = _means(series.values[~np.isnan(series.values)])
     count = len(values)
-    if count < 10:
+    if count < _MIN_POINTS:
         return None
     step = len(series) * series.step / count
     first, second = np.triu_indices(count, 1)
     slopes = np.sort((values[second] - values[first]) / (second - first)) / step
     slope = float(np.median(slopes))
     level = float(np.median(values - slope * step * np.arange(count))) + slope * step * (count - 1)
-    width = QUANTILE * math.sqrt(count * (count - 1) * (2 * count + 5) / 18 * _inflation(values, slope * step))
-    place = (len(slopes) - width) / 2
-    if place < 1:
+    # Sen's interval: n (n - 1) (2n + 5) / 18 is the variance of Kendall's S for independent values.
+    interval_ranks = QUANTILE * math.sqrt(count * (count - 1) * (2 * count + 5) / 18 * _inflation(values, slope * step))
+    lower_rank = (len(slopes) - interval_ranks) / 2
+    if lower_rank < 1:
         return None
-    low, high = float(slopes[int(place)]), float(slopes[-1 - int(place)])
-    left = limit - level
-    length = len(series) * series.step
-    if low <= 0 or left > slope * length:
+    low_slope = float(slopes[int(lower_rank)])
+    high_slope = float(slopes[-1 - int(lower_rank)])
+    headroom = limit - level
+    duration = len(series) * series.step
+    if low_slope <= 0 or headroom > slope * duration:
         return None
-    return Crossing(max(0.0, left / slope), max(0.0, left / high), max(0.0, left / low))
+    return Crossing(max(0.0, headroom / slope), max(0.0, headroom / high_slope), max(0.0, headroom / low_slope))
 
 
 def _means(values: Floats) -> Floats:
-    """At most 40 means of runs of equal length; what is left over at the beginning is left out."""
-    run = max(1, len(values) // POINTS)
-    kept = len(values) // run * run
-    return values[len(values) - kept :].reshape(-1, run).mean(axis=1) if kept else values
+    """Reduce values to about `TARGET_POINTS` means of equal blocks. Leftover values at the start are dropped."""
+    block_size = max(1, len(values) // POINTS)
+    used_count = len(values) // block_size * block_size
+    return values[len(values) - used_count :].reshape(-1, block_size).mean(axis=1) if used_count else values
 
 
 def _inflation(values: Floats, slope: float) -> float:
-    """The factor (1 + ρ) / (1 - ρ) by which neighbours that resemble each other widen the variance of the ranks."""
-    rest = values - slope * np.arange(len(values))
-    rest = rest - rest.mean()
-    total = float(rest @ rest)
-    if total <= 1e-12 * float(values @ values):
+    """Return (1 + ρ) / (1 - ρ), the factor by which lag-1 autocorrelation ρ inflates the variance of Kendall's S."""
+    residuals = values - slope * np.arange(len(values))
+    residuals = residuals - residuals.mean()
+    sum_of_squares = float(residuals @ residuals)
+    if sum_of_squares <= 1e-12 * float(values @ values):
         return 1.0
-    rho = (len(values) * float(rest[1:] @ rest[:-1]) / total + 2) / (len(values) - 4)  # less its bias
-    rho = min(max(rho, 0.0), 0.9)
+    # Correct the bias of the sample autocorrelation.
+    rho = (len(values) * float(residuals[1:] @ residuals[:-1]) / sum_of_squares + 2) / (len(values) - 4)
+    rho = min(max(rho, 0.0), _MAX_RHO)
     return (1 + rho) / (1 - rho)
 
 
 class ExhaustionWatch:
-    """Watches how much of a resource is used, minute by minute, against its limit. Least data: 20 minutes."""
+    """Monitors the usage of a resource against its limit, minute by minute. It needs 20 minutes of history."""
 
     def __init__(self, metric: str, limit: float = 100.0) -> None:
         self.metric = metric
         self._limit = limit
         self._buffer = np.zeros(2 * DAY_MINUTES)
-        self._count = 0  # of what the buffer holds
+        self._count = 0  # The number of values in the buffer.
         self._row = 0
 
-    def update(self, time: float, used: float) -> Signal | None:
-        """Take the mean of the minute that begins at `time`, in the unit of the limit. NaN says nothing."""
-        if not math.isfinite(used):
+    def update(self, time: float, usage: float) -> Signal | None:
+        """Process the mean usage of the minute that begins at `time`, in the limit's unit. NaN is ignored."""
+        if not math.isfinite(usage):
             return None
-        self._remember(used)
-        if used >= FULL * self._limit and self._count >= WINDOWS[0]:
-            return self._signal(time, used, Crossing(0.0, 0.0, 0.0), 0)
-        found = self._crossing()
-        self._row = self._row + 1 if found is not None else 0
-        if found is None or self._row < RENEWED:
+        self._remember(usage)
+        if usage >= FULL * self._limit and self._count >= WINDOWS[0]:
+            return self._signal(time, usage, Crossing(0.0, 0.0, 0.0), 0)
+        prediction = self._crossing()
+        self._row = self._row + 1 if prediction is not None else 0
+        if prediction is None or self._row < RENEWED:
             return None
-        return self._signal(time, used, *found)
+        return self._signal(time, usage, *prediction)
 
-    def _remember(self, used: float) -> None:
+    def _remember(self, usage: float) -> None:
         if self._count == len(self._buffer):
             self._buffer[:DAY_MINUTES] = self._buffer[DAY_MINUTES:]
             self._count = DAY_MINUTES
-        self._buffer[self._count] = used
+        self._buffer[self._count] = usage
         self._count += 1
 
     def _crossing(self) -> tuple[Crossing, int] | None:
-        """The first crossing that one of the windows shows, with its length."""
+        """Return the crossing that the shortest possible window predicts, and that window's length in minutes."""
         values = self._buffer[max(0, self._count - DAY_MINUTES) : self._count]
         for length in WINDOWS:
             if len(values) < length:
                 break
-            window, before = values[-length:], values[:-length]
-            recent, early = median(window[-5:].tolist()), median(window[:5].tolist())
-            # the chord of the window must nearly reach the limit before the trend is worth its time
-            if recent + 2 * max(0.0, recent - early) < self._limit or recent <= float(before.max(initial=-math.inf)):
+            window = values[-length:]
+            earlier_values = values[:-length]
+            recent = median(window[-5:].tolist())
+            early = median(window[:5].tolist())
+            # Skip the expensive fit unless twice the window's rise would reach the limit and the level is a new high.
+            if recent + 2 * max(0.0, recent - early) < self._limit or recent <= float(
+                earlier_values.max(initial=-math.inf)
+            ):
                 continue
-            found = trend_crossing(Series.regular(0.0, MINUTE, window), self._limit)
-            if found is not None:
-                return found, length
+            crossing = trend_crossing(Series.regular(0.0, MINUTE, window), self._limit)
+            if crossing is not None:
+                return crossing, length
         return None
 
-    def _signal(self, time: float, used: float, crossing: Crossing, length: int) -> Signal:
+    def _signal(self, time: float, usage: float, crossing: Crossing, length: int) -> Signal:
         evidence: dict[str, float | str] = {
-            "used": round(used, 4),
+            "used": round(usage, 4),
             "limit": self._limit,
             "secondsLeft": round(crossing.seconds, 1),
             "secondsLeftAtLeast": round(crossing.earliest, 1),

@@ -1,4 +1,4 @@
-"""Turns signals into incidents, from opening to close, and checks whether active faults explain them."""
+"""Groups the signals of detectors into incidents, and records which injected faults explain them."""
 
 from __future__ import annotations
 
@@ -13,9 +13,11 @@ from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.model.api.analytics import Anomaly, AnomalyType
 
-HOLD: Final = 300.0  # seconds without a signal after which an incident is over
-OPEN: Final = 1_000  # incidents; one more closes the one that has been silent longest
-CLOSED: Final = 1_000  # incidents that are remembered
+HOLD: Final = 300.0
+"""An incident is closed after this long without a signal."""
+OPEN: Final = 1_000
+"""Beyond this limit, the incident that has been without a signal the longest is closed."""
+CLOSED: Final = 1_000
 
 ACTIONS: Final[dict[AnomalyType, tuple[str, ...]]] = {
     AnomalyType.EVENT_SPIKE: (
@@ -46,10 +48,10 @@ ACTIONS: Final[dict[AnomalyType, tuple[str, ...]]] = {
 
 
 class Incidents:
-    """The incidents of a peer. Every method returns the findings that it changed.
+    """The open and recently closed incidents of a peer. Methods that change incidents return the changed ones.
 
-    An incident is *expected* as long as a fault explains each of its signals. One that begins before its fault, or
-    continues after it, is not.
+    An incident is *expected* as long as a fault explains each of its signals. It is unexpected if it starts before the
+    fault or continues after it.
     """
 
     def __init__(self) -> None:
@@ -62,52 +64,62 @@ class Incidents:
         """Open an incident, or update the one of the same type, metric, node and service."""
         changed = self.advance(signal.time)
         key = (signal.type, signal.metric, node, service)
-        before = self._open.pop(key, None)
-        services = signal.affected if signal.type is AnomalyType.CASCADING_FAILURE else (service,) if service else ()
+        existing = self._open.pop(key, None)
+        if signal.type is AnomalyType.CASCADING_FAILURE:
+            services = signal.affected
+        else:
+            services = (service,) if service else ()
         nodes = (node,) if node else ()
-        causes = tuple(sorted(one.id for one in faults if one.explains(signal.time, nodes, services)))
-        if before is None:
+        causes = tuple(sorted(fault.id for fault in faults if fault.explains(signal.time, nodes, services)))
+        if existing is None:
             while len(self._open) >= OPEN:
                 changed.append(self._close(next(iter(self._open))))
-            after = _opened(signal, causes, node, service)
+            incident = _opened(signal, causes, node, service)
         else:
-            after = _updated(before, signal, causes)
-        self._open[key] = after
-        return [*changed, after]
+            incident = _updated(existing, signal, causes)
+        self._open[key] = incident
+        return [*changed, incident]
 
     def advance(self, now: float) -> list[Anomaly]:
-        """Close incidents without a signal for five minutes at `now`; each ended with its last signal."""
-        silent = [key for key, one in self._open.items() if now - one.updated_at > HOLD]
-        return [self._close(key) for key in silent]
+        """Close the incidents that have had no signal for five minutes. Each ends at the time of its last signal."""
+        expired_keys = [key for key, incident in self._open.items() if now - incident.updated_at > HOLD]
+        return [self._close(key) for key in expired_keys]
 
     def put_back(self, now: float) -> list[Anomaly]:
-        """The clock was set back to `now`: close incidents from the future, which would otherwise stay open."""
-        return [self._close(key) for key, one in list(self._open.items()) if one.updated_at > now]
+        """Close the incidents that lie in the future after the clock was set back, since they would never expire."""
+        return [self._close(key) for key, incident in list(self._open.items()) if incident.updated_at > now]
 
     def since(self, time: float) -> list[Anomaly]:
-        """The incidents that were open at `time` or later, unexpected ones first, then the worst first."""
-        found = [one for one in self._closed.values() if one.closed_at is not None and one.closed_at >= time]
-        return sorted([*self._open.values(), *found], key=lambda one: (one.expected, -one.severity, one.opened_at))
+        """Return the incidents that were open at `time` or later: unexpected ones first, then the most severe."""
+        closed = [
+            incident
+            for incident in self._closed.values()
+            if incident.closed_at is not None and incident.closed_at >= time
+        ]
+        return sorted(
+            [*self._open.values(), *closed],
+            key=lambda incident: (incident.expected, -incident.severity, incident.opened_at),
+        )
 
     def _close(self, key: tuple[str, ...]) -> Anomaly:
-        last = self._open.pop(key)
-        ended = replace(last, closed_at=last.updated_at)
-        self._closed[ended.id] = ended
+        incident = self._open.pop(key)
+        closed = replace(incident, closed_at=incident.updated_at)
+        self._closed[closed.id] = closed
         while len(self._closed) > CLOSED:
             self._closed.popitem(last=False)
-        return ended
+        return closed
 
 
 def _opened(signal: Signal, causes: tuple[str, ...], node: str, service: str) -> Anomaly:
-    began = signal.time if signal.since is None else min(signal.since, signal.time)
-    name = "\0".join((signal.type, signal.metric, node, service, repr(signal.time)))
+    opened_at = signal.time if signal.since is None else min(signal.since, signal.time)
+    identity = "\0".join((signal.type, signal.metric, node, service, repr(signal.time)))
     return Anomaly(
-        id=hashlib.sha256(name.encode()).hexdigest()[:16],
+        id=hashlib.sha256(identity.encode()).hexdigest()[:16],
         type=signal.type,
         metric=signal.metric,
         node=node,
         service=service,
-        opened_at=began,
+        opened_at=opened_at,
         updated_at=signal.time,
         severity=signal.severity,
         expected=bool(causes),
@@ -118,14 +130,14 @@ def _opened(signal: Signal, causes: tuple[str, ...], node: str, service: str) ->
     )
 
 
-def _updated(before: Anomaly, signal: Signal, causes: tuple[str, ...]) -> Anomaly:
-    worse = signal.severity >= before.severity
+def _updated(incident: Anomaly, signal: Signal, causes: tuple[str, ...]) -> Anomaly:
+    is_most_severe = signal.severity >= incident.severity
     return replace(
-        before,
-        updated_at=max(before.updated_at, signal.time),
-        severity=max(before.severity, signal.severity),
-        expected=before.expected and bool(causes),
-        explained_by=tuple(sorted({*before.explained_by, *causes})),
-        affected=tuple(dict.fromkeys((*before.affected, *signal.affected))),
-        evidence=dict(signal.evidence) if worse else before.evidence,
+        incident,
+        updated_at=max(incident.updated_at, signal.time),
+        severity=max(incident.severity, signal.severity),
+        expected=incident.expected and bool(causes),
+        explained_by=tuple(sorted({*incident.explained_by, *causes})),
+        affected=tuple(dict.fromkeys((*incident.affected, *signal.affected))),
+        evidence=dict(signal.evidence) if is_most_severe else incident.evidence,
     )

@@ -1,9 +1,12 @@
-"""Latency that is longer than usual at this time of day, by the surprise of its logarithm.
+"""Detects latency that is higher than usual for the time of day.
 
-r = log q - median of log q in this quarter of an hour of the day and the two beside it (the last 30 minutes of each;
-the last hour before there is a day). Logarithms, since latency grows by factors. The means of the last 1, 3 and 10 such
-residuals each have a surprise (see `surprise`), and the largest one decides. While it alarms nothing is learned, so
-that a second incident surprises as much as the first, until it has lasted an hour: then that is what is usual.
+The detector works on logarithms, because latency grows by factors. A minute's *residual* is its log latency minus the
+seasonal median. That median covers the last 30 readings of this quarter hour of the day and of each adjacent one, or
+the last hour during the first day. The means of the last 1, 3 and 10 residuals each get a surprise (see
+`raftchaos.analytics.anomalies.surprise`), and the largest one decides.
+
+Nothing is learned during an alarm, so a second incident is as surprising as the first. Once an alarm has lasted an
+hour, the detector starts to learn the new level as usual.
 """
 
 from __future__ import annotations
@@ -20,19 +23,24 @@ from raftchaos.model.api.analytics import AnomalyType
 
 MINUTE: Final = 60.0
 MEANS: Final = (1, 3, 10)
-LINE: Final = 5.3  # of the surprise: once in 200 000 minutes, if the tail is as fitted
-EXPONENTIAL: Final = 50  # this many excesses speak for an exponential tail: the tail of few is not to be trusted
-LEAST_FACTOR: Final = 1.2  # a fifth longer is felt; half of it in the last minute is the end
-RECENT: Final = 60  # minutes that say what is usual in the first day
-RENEWED: Final = 60  # minutes of alarm after which what it shows is the new usual
+LINE: Final = 5.3
+"""If the fitted tail is right, a normal minute reaches this surprise once in 200,000 minutes."""
+EXPONENTIAL: Final = 50
+"""The weight, in observations, of the prior for an exponential tail. A fit to few values is unreliable."""
+LEAST_FACTOR: Final = 1.2
+"""The smallest noticeable slowdown. An alarm ends when the latest minute shows less than half of it."""
+RECENT: Final = 60
+"""The number of recent minutes that define the usual latency during the first day."""
+RENEWED: Final = 60
+"""After an alarm has lasted this long, its minutes are learned as usual."""
 
 
 class LatencyWatch:
-    """Watches one quantile of latency in milliseconds, minute by minute. Least data: 160 minutes with requests."""
+    """Monitors one latency quantile, in milliseconds, minute by minute. It needs 160 minutes with requests."""
 
     def __init__(self, metric: str) -> None:
         self.metric = metric
-        self._season = SeasonalMedian(DAY, 96, 30, least=30)
+        self._season = SeasonalMedian(DAY, bins=96, bin_capacity=30, min_readings=30)
         self._recent: deque[float] = deque(maxlen=RECENT)
         self._residuals: deque[float] = deque(maxlen=max(MEANS))
         self._tails = {length: TailSurprise(prior=EXPONENTIAL) for length in MEANS}
@@ -40,39 +48,42 @@ class LatencyWatch:
         self._alarms = 0
 
     def update(self, time: float, latency: float) -> Signal | None:
-        """Take the quantile of the minute that begins at `time`. A minute without requests (NaN) says nothing."""
+        """Process the minute that begins at `time`. A minute without requests (NaN) is ignored."""
         if not (math.isfinite(latency) and latency > 0):
             return None
-        value = math.log(latency)
+        log_latency = math.log(latency)
         usual = self._usual(time)
         if usual is None:
-            self._remember(time, value)
+            self._remember(time, log_latency)
             return None
-        self._residuals.append(value - usual)
-        last = list(self._residuals)
-        means = {length: math.fsum(last[-length:]) / length for length in MEANS if length <= len(last)}
+        self._residuals.append(log_latency - usual)
+        residuals = list(self._residuals)
+        means = {length: math.fsum(residuals[-length:]) / length for length in MEANS if length <= len(residuals)}
         surprises = {length: self._tails[length].of(mean) for length, mean in means.items()}
-        worst = max(surprises, key=lambda length: surprises[length])
-        alarm = surprises[worst] >= LINE and min(means[worst], 2 * last[-1]) >= math.log(LEAST_FACTOR)
-        if self._alarms and not alarm:  # it is over: what it left in the means shall not be learned
-            self._residuals = deque(last[-1:], maxlen=max(MEANS))
-            means = {1: last[-1]}
-        self._alarms = self._alarms + 1 if alarm else 0
-        if not alarm or self._alarms > RENEWED:
+        worst_length = max(surprises, key=lambda length: surprises[length])
+        is_alarm = surprises[worst_length] >= LINE and min(means[worst_length], 2 * residuals[-1]) >= math.log(
+            LEAST_FACTOR
+        )
+        # The alarm has ended. Drop its residuals so that they are not learned.
+        if self._alarms and not is_alarm:
+            self._residuals = deque(residuals[-1:], maxlen=max(MEANS))
+            means = {1: residuals[-1]}
+        self._alarms = self._alarms + 1 if is_alarm else 0
+        if not is_alarm or self._alarms > RENEWED:
             for length, mean in means.items():
                 self._tails[length].learn(mean)
-            self._remember(time, value)
-        if not alarm:
+            self._remember(time, log_latency)
+        if not is_alarm:
             return None
         evidence: dict[str, float | str] = {
             "milliseconds": round(latency, 3),
             "usualMilliseconds": round(math.exp(usual), 3),
-            "factor": round(math.exp(means[worst]), 3),
-            "minutes": worst,
-            "surprise": round(surprises[worst], 2),
+            "factor": round(math.exp(means[worst_length]), 3),
+            "minutes": worst_length,
+            "surprise": round(surprises[worst_length], 2),
         }
-        severity = excess(math.exp(means[worst]))
-        since = time - (worst - 1) * MINUTE
+        severity = excess(math.exp(means[worst_length]))
+        since = time - (worst_length - 1) * MINUTE
         return Signal(AnomalyType.LATENCY, self.metric, time + MINUTE, severity, evidence, since=since)
 
     def _usual(self, time: float) -> float | None:
@@ -81,7 +92,7 @@ class LatencyWatch:
             return usual
         return median(self._recent) if len(self._recent) == RECENT else None
 
-    def _remember(self, time: float, value: float) -> None:
+    def _remember(self, time: float, log_latency: float) -> None:
         self._first = time if self._first is None else self._first
-        self._recent.append(value)
-        self._season.learn(time, value)
+        self._recent.append(log_latency)
+        self._season.learn(time, log_latency)

@@ -1,4 +1,4 @@
-"""What detectors remember: the last numbers in order of size, and the readings of the same time of day or week."""
+"""Sliding windows in which detectors keep their history: sorted by value, or grouped by time of day or week."""
 
 from __future__ import annotations
 
@@ -11,80 +11,88 @@ WEEK = 7 * DAY
 
 
 class Ordered:
-    """The last `most` numbers in ascending order, 16 bytes each. The oldest leaves when one more comes."""
+    """The last `capacity` numbers, sorted in ascending order in `values`. Each takes 16 bytes."""
 
     __slots__ = ("_most", "_oldest", "_recent", "values")
 
-    def __init__(self, most: int) -> None:
+    def __init__(self, capacity: int) -> None:
         self.values = array("d")
-        self._recent = array("d")  # a ring in order of arrival
+        self._recent = array("d")  # A ring buffer in order of arrival.
         self._oldest = 0
-        self._most = most
+        self._most = capacity
 
     def __len__(self) -> int:
         return len(self.values)
 
-    def add(self, value: float, place: int | None = None) -> None:
-        """Remember a finite number. `place`: how many are smaller, if the caller knows."""
-        comes = bisect_left(self.values, value) if place is None else place
+    def add(self, value: float, rank: int | None = None) -> None:
+        """Add a finite number, and evict the oldest one if the window is full.
+
+        `rank` is the number of smaller values. Passing it saves a binary search.
+        """
+        insert_at = bisect_left(self.values, value) if rank is None else rank
         if len(self._recent) < self._most:
             self._recent.append(value)
-            self.values.insert(comes, value)
+            self.values.insert(insert_at, value)
             return
-        leaves = bisect_left(self.values, self._recent[self._oldest])
+        remove_at = bisect_left(self.values, self._recent[self._oldest])
         self._recent[self._oldest] = value
         self._oldest = (self._oldest + 1) % self._most
         values = memoryview(self.values)
-        if comes <= leaves:  # only what lies between the two places moves
-            values[comes + 1 : leaves + 1] = values[comes:leaves]
+        if insert_at <= remove_at:  # Shift only the values between the two positions.
+            values[insert_at + 1 : remove_at + 1] = values[insert_at:remove_at]
         else:
-            comes -= 1
-            values[leaves:comes] = values[leaves + 1 : comes + 1]
-        self.values[comes] = value
+            insert_at -= 1
+            values[remove_at:insert_at] = values[remove_at + 1 : insert_at + 1]
+        self.values[insert_at] = value
 
 
 class SeasonalMedian:
-    """The median of the last `kept` readings at each of `bins` times of a period, with those of the bins beside it.
+    """A running median for each phase of a period, such as each quarter hour of the day.
 
-    A median is not moved by what is unusual as long as that is less than half (P. Huber, Robust Statistics, 1981).
+    The period is divided into `bins`, each of which keeps its last `bin_capacity` readings. The median for a bin
+    includes its two neighbors. Anomalies barely affect a median as long as they make up less than half of the readings
+    (P. Huber, Robust Statistics, 1981).
     """
 
     __slots__ = ("_bins", "_kept", "_least", "_near", "_near_bin", "_next", "_period")
 
-    def __init__(self, period: int, bins: int, kept: int, least: int = 12) -> None:
+    def __init__(self, period: int, bins: int, bin_capacity: int, min_readings: int = 12) -> None:
         self._period = period
-        self._least = least
-        self._kept = kept
+        self._least = min_readings
+        self._kept = bin_capacity
         self._bins = [array("d") for _ in range(bins)]
-        self._next = [0] * bins  # where the oldest of a full bin lies
+        self._next = [0] * bins  # The position of the oldest reading in each full bin.
         self._near_bin = -1
-        self._near: list[float] = []  # the readings of that bin and those beside it, ascending
+        self._near: list[float] = []  # The sorted readings of the cached bin and its neighbors.
 
     def expected(self, time: float) -> float | None:
-        """The usual reading at a time (seconds since the epoch), or None before `least` readings can tell it."""
-        near = self._around(self._bin(time))
-        count = len(near)
-        return None if count < self._least else near[(count - 1) // 2] / 2 + near[count // 2] / 2
+        """Return the median for a time in seconds since the epoch, or None with fewer than `min_readings` readings."""
+        readings = self._around(self._bin(time))
+        count = len(readings)
+        return None if count < self._least else readings[(count - 1) // 2] / 2 + readings[count // 2] / 2
 
     def learn(self, time: float, value: float) -> None:
-        """Remember a finite reading, in place of the oldest of its bin."""
-        here = self._bin(time)
-        near, readings = self._around(here), self._bins[here]
+        """Add a finite reading, replacing the oldest one in its bin if the bin is full."""
+        bin_index = self._bin(time)
+        neighborhood = self._around(bin_index)
+        readings = self._bins[bin_index]
         if len(readings) < self._kept:
             readings.append(value)
         else:
-            oldest = self._next[here]
-            del near[bisect_left(near, readings[oldest])]
+            oldest = self._next[bin_index]
+            del neighborhood[bisect_left(neighborhood, readings[oldest])]
             readings[oldest] = value
-            self._next[here] = (oldest + 1) % self._kept
-        insort_left(near, value)
+            self._next[bin_index] = (oldest + 1) % self._kept
+        insort_left(neighborhood, value)
 
-    def _around(self, here: int) -> list[float]:
-        """Sorted once for as long as readings fall into the same bin."""
-        if here != self._near_bin:
+    def _around(self, bin_index: int) -> list[float]:
+        """Return the sorted readings of a bin and its neighbors. They are cached until another bin is requested."""
+        if bin_index != self._near_bin:
             bins = len(self._bins)
-            self._near_bin = here
-            self._near = sorted(chain(self._bins[here - 1], self._bins[here], self._bins[(here + 1) % bins]))
+            self._near_bin = bin_index
+            self._near = sorted(
+                chain(self._bins[bin_index - 1], self._bins[bin_index], self._bins[(bin_index + 1) % bins])
+            )
         return self._near
 
     def _bin(self, time: float) -> int:

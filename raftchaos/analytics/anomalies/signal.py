@@ -1,4 +1,4 @@
-"""What a watch reports about one moment: an anomaly, its severity, and the evidence."""
+"""The result that an anomaly detector returns for one step."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ from raftchaos.model.api.analytics import AnomalyType
 
 @dataclass(frozen=True, slots=True)
 class Signal:
-    """An anomaly as seen at `time` (seconds since the epoch). `since` is when it began, as far as that can be told.
+    """An anomaly that was observed at `time`, in seconds since the epoch. `since` is its estimated start.
 
-    `severity` is the part of what is usual that is lost: 0 as usual, 0.5 twice as bad, 1 nothing is left.
+    `severity` is the fraction of normal performance that was lost: 0 is normal, 0.5 is twice as bad as usual, and 1 is
+    a total loss.
     """
 
     type: AnomalyType
@@ -25,5 +26,5 @@ class Signal:
 
 
 def excess(ratio: float) -> float:
-    """The severity of something that is `ratio` times as large as usual: 1 - 1 / ratio, 0 below 1."""
+    """Return the severity of a value that is `ratio` times its usual size: 1 - 1 / ratio, but at least 0."""
     return 1 - 1 / ratio if ratio > 1 else 0.0

@@ -1,8 +1,8 @@
-"""How surprising a number is after those before it: `-log10 P(X >= x | past)`, by rank and by a fitted tail.
+"""Scores a value by its *surprise*, `-log10 P(X >= x)`, estimated from the values before it.
 
-A surprise of 3 means that one number in a thousand was as large. Surprises of different things add up, as in Fisher's
-method of combining p-values (R. A. Fisher, Statistical Methods for Research Workers, 1925), so that what is made of
-them needs one line for all metrics, whatever their units.
+A surprise of 3 means that one value in a thousand was at least as large. Surprises of different features can be added,
+as in Fisher's method of combining p-values (R. A. Fisher, Statistical Methods for Research Workers, 1925). One
+threshold therefore works for all metrics, whatever their units.
 """
 
 from __future__ import annotations
@@ -16,76 +16,81 @@ from raftchaos.analytics.anomalies.memory import Ordered
 from raftchaos.analytics.series import Floats
 
 MEMORY = 20_000
-CAP = 10.0  # what a fitted tail says beyond that is no measurement any more
-LEAST = 100  # numbers that must have been seen before anything surprises
-TAIL_SHARE = 0.05  # the largest numbers, to which the tail is fitted
+CAP = 10.0
+"""Beyond this surprise, extrapolating the fitted tail is meaningless."""
+LEAST = 100
+"""With a shorter history, every surprise is 0."""
+TAIL_SHARE = 0.05
+"""The tail is fitted to this fraction of the history: its largest values."""
 TAIL_LEAST = 10
-SHAPES = (0.0, 0.5)  # of the generalised Pareto: from the exponential to one whose variance just ends
+SHAPES = (0.0, 0.5)
+"""The range of the generalized Pareto shape: from the exponential to the point where the variance becomes infinite."""
 
 
 class TailSurprise:
-    """Surprises of a stream of finite numbers, of which the last `memory` are remembered.
+    """Computes surprises for a stream of finite numbers, relative to the last `history_size` of them.
 
-    Within the bulk the surprise is that of the rank, `-log10 (r + 1) / (m + 1)` with r of m remembered numbers at least
-    as large; above the 95 % quantile u it is that of a generalised Pareto distribution, whose shape and scale come from
-    the probability-weighted moments of the excesses (J. Hosking and J. Wallis, Technometrics 29, 1987). Nothing
-    surprises before 100 numbers were seen, and nothing by more than 10. The shape is drawn towards that of the
-    exponential as if `prior` more excesses had spoken for it.
+    Up to the 95% quantile, the surprise is empirical: `-log10((r + 1) / (m + 1))`, where r of the m stored numbers are
+    at least as large. Above it, the peaks-over-threshold method fits a generalized Pareto distribution to the excesses,
+    using probability-weighted moments (J. Hosking & J. Wallis, Technometrics 29, 1987). The fitted shape is shrunk
+    toward the exponential distribution, as if `prior` more excesses had supported that.
     """
 
     __slots__ = ("_past", "_prior")
 
-    def __init__(self, memory: int = MEMORY, prior: int = 0) -> None:
-        self._past = Ordered(memory)
+    def __init__(self, history_size: int = MEMORY, prior: int = 0) -> None:
+        self._past = Ordered(history_size)
         self._prior = prior
 
     def __call__(self, value: float) -> float:
-        """The surprise of a number, from 0 to 10, which is then remembered."""
-        past = self._past
-        count, place = len(past.values), bisect_left(past.values, value)
+        """Return the surprise of a number, from 0 to 10, and add the number to the history."""
+        history = self._past
+        count = len(history.values)
+        rank = bisect_left(history.values, value)
         if count < LEAST:
             surprise = 0.0
-        elif place <= count - max(math.ceil(count * TAIL_SHARE), TAIL_LEAST):  # as `of` finds, without its search
-            surprise = math.log10((count + 1) / (count - place + 1))
+        # The result of `score`, without a second search.
+        elif rank <= count - max(math.ceil(count * TAIL_SHARE), TAIL_LEAST):
+            surprise = math.log10((count + 1) / (count - rank + 1))
         else:
             surprise = self.of(value)
-        past.add(value, place)
+        history.add(value, rank)
         return surprise
 
     def learn(self, value: float) -> None:
-        """Remember a number."""
+        """Add a number to the history."""
         self._past.add(value)
 
     def of(self, value: float) -> float:
-        """The surprise of a number, from 0 to 10."""
-        past = self._past.values
-        count = len(past)
+        """Return the surprise of a number, from 0 to 10, without adding it to the history."""
+        history = self._past.values
+        count = len(history)
         if count < LEAST:
             return 0.0
-        start = count - max(math.ceil(count * TAIL_SHARE), TAIL_LEAST)
-        threshold = past[start]
+        tail_start = count - max(math.ceil(count * TAIL_SHARE), TAIL_LEAST)
+        threshold = history[tail_start]
         if value <= threshold:
-            return min(CAP, math.log10((count + 1) / (count - bisect_left(past, value) + 1)))
-        in_tail = math.log10((count + 1) / (count - start + 1))
-        excesses = np.frombuffer(past[start:]) - threshold
-        return min(
-            CAP, in_tail + pareto_surprise(excesses, value - threshold, 1e-12 + 1e-9 * abs(threshold), self._prior)
-        )
+            return min(CAP, math.log10((count + 1) / (count - bisect_left(history, value) + 1)))
+        threshold_surprise = math.log10((count + 1) / (count - tail_start + 1))
+        excesses = np.frombuffer(history[tail_start:]) - threshold
+        tolerance = 1e-12 + 1e-9 * abs(threshold)
+        return min(CAP, threshold_surprise + pareto_surprise(excesses, value - threshold, tolerance, self._prior))
 
 
-def pareto_surprise(excesses: Floats, excess: float, least: float, prior: int = 0) -> float:
-    """`-log10 P(X >= excess)` under the generalised Pareto distribution fitted to `excesses`, which ascend from 0.
+def pareto_surprise(excesses: Floats, excess: float, tolerance: float, prior: int = 0) -> float:
+    """Return `-log10 P(X >= excess)` under the generalized Pareto distribution fitted to `excesses`.
 
-    With a the mean and b the mean weighted by the share of larger ones, shape = 2 - a / (a - 2 b) and scale =
-    a (1 - shape). Where all excesses are equal to within `least`, anything larger is as surprising as can be.
+    `excesses` has the shape (n,) and ascends from 0. Let a be their mean, and b their mean when each is weighted by the
+    fraction of larger ones. Then shape = 2 - a / (a - 2b) and scale = a (1 - shape). If all excesses are equal to
+    within `tolerance`, any larger value gets the maximum surprise.
     """
     count = len(excesses)
     mean = float(np.add.reduce(excesses)) / count
-    if mean <= least:
-        return CAP if excess > excesses[-1] + least else 0.0
-    weighted = float(excesses.dot(np.arange(count - 1.0, -1.0, -1.0))) / (count * (count - 1))
-    spread = mean - 2 * weighted
-    shape = 2 - mean / spread if spread > 1e-12 * mean else SHAPES[0]
+    if mean <= tolerance:
+        return CAP if excess > excesses[-1] + tolerance else 0.0
+    weighted_mean = float(excesses.dot(np.arange(count - 1.0, -1.0, -1.0))) / (count * (count - 1))
+    l_scale = mean - 2 * weighted_mean
+    shape = 2 - mean / l_scale if l_scale > 1e-12 * mean else SHAPES[0]
     shape = min(max(shape, SHAPES[0]), SHAPES[1]) * count / (count + prior)
-    ratio = excess / (mean * (1 - shape))
-    return math.log10(1 + shape * ratio) / shape if shape > 1e-6 else ratio * math.log10(math.e)
+    scaled_excess = excess / (mean * (1 - shape))
+    return math.log10(1 + shape * scaled_excess) / shape if shape > 1e-6 else scaled_excess * math.log10(math.e)

@@ -1,4 +1,4 @@
-"""What was recorded, and questions about it: `ChaosAnalytics`."""
+"""`ChaosAnalytics`, the in-memory time series store for events and gauges."""
 
 from __future__ import annotations
 
@@ -26,23 +26,30 @@ from raftchaos.errors import DataCorrupt, UsageError
 from raftchaos.records import formats
 from raftchaos.records.record import from_plain, to_plain
 
-_EVENTS_PENDING: Final = 8_192  # events that were recorded one by one and are counted together
-_EVENTS_BATCH: Final = 131_072  # rows of a batch that are counted at once
-_EVENTS_RECENT: Final = 1_000  # single events that are kept for people to look at
-_SERIES_VALUES: Final = 1_000_000  # of one answer
-_RECORDING_MEMORY: Final = 50 * 1024 * 1024  # counts and packed histograms; with what is being written 64 MiB
+_EVENTS_PENDING: Final = 8_192
+"""Events that are recorded individually are buffered, and counted in batches of this size."""
+_EVENTS_BATCH: Final = 131_072
+"""A larger batch is counted in pieces of this many events."""
+_EVENTS_RECENT: Final = 1_000
+"""The number of individual events that are kept for users to inspect."""
+_SERIES_VALUES: Final = 1_000_000
+_RECORDING_MEMORY: Final = 50 * 1024 * 1024
+"""The budget for counts and compressed histograms. With the buckets being written, the total is 64 MiB."""
 
 _VERSION: Final = formats.RECORDING.version
 
 
 class ChaosAnalytics:
-    """Events and readings in buckets of a second (kept for an hour), a minute (two days), five minutes (seven days), an
-    hour (thirty days) and a day (a year), in bounded memory.
+    """A recording of events and gauges in time buckets, in bounded memory.
 
-    Events may come late and in any order: they go to the buckets of their time that are still kept. With a `clock`, as
-    in a peer, that clock is the present, and what is more than five minutes ahead of it is dropped; so a clock that was
-    wrong for a while leaves nothing behind that stays. Without one the newest event is the present, for data of any
-    time; after events that have happened, one that is more than five minutes ahead of the system's clock is dropped.
+    There are five resolutions: a second (kept for an hour), a minute (two days), five minutes (seven days), an hour
+    (thirty days) and a day (a year). Events may arrive late and in any order. They are added to every retained bucket
+    of their time.
+
+    With a `clock`, as in a peer, that clock defines the *present*, and events more than five minutes ahead of it are
+    dropped. A clock that was wrong for a while therefore leaves no permanent traces. Without a clock, the newest event
+    defines the present, so data from any time can be analyzed. Once past events have been recorded, an event more than
+    five minutes ahead of the system clock is dropped in that mode too.
     """
 
     def __init__(self, clock: Clock | None = None) -> None:
@@ -58,12 +65,15 @@ class ChaosAnalytics:
         self._pending: list[ChaosEvent] = []
         self.faults = KnownFaults()
         self.recent: deque[ChaosEvent] = deque(maxlen=_EVENTS_RECENT)
-        """Single events, the newest last: some of those of cells, and those that were recorded one by one."""
+        """Recent individual events, newest last: the samples of traffic buckets, and events from `record_event`."""
         self.dropped = {"late": 0, "ahead": 0, "unsampled": 0}
-        """Events that are in no bucket: none of their time is kept any more, or their clock was wrong; and those of
-        cells that were counted but not kept as single events."""
+        """The number of dropped events, by reason.
 
-    # ---- recording
+        `late` events were older than every retained bucket, and `ahead` events came from a wrong clock. `unsampled`
+        events of traffic buckets were counted, but not kept individually.
+        """
+
+    # ---- Recording
 
     def record_event(
         self,
@@ -78,37 +88,51 @@ class ChaosAnalytics:
         latency_ms: float = math.nan,
         error: bool = False,
     ) -> None:
-        """Record one event; see `ChaosEvent`. Without `at` it happened now. Raises UsageError."""
-        when = self._clock.wall() if at is None else at
-        event = ChaosEvent(when, type, fault, endpoint, protocol, node, status, latency_ms, error).checked()
+        """Record one event (see `ChaosEvent`), by default at the current time. Raises UsageError if it is invalid."""
+        timestamp = self._clock.wall() if at is None else at
+        event = ChaosEvent(timestamp, type, fault, endpoint, protocol, node, status, latency_ms, error).checked()
         self._pending.append(event)
         if len(self._pending) >= _EVENTS_PENDING:
             self._count_pending()
 
     def record_events(self, at: npt.ArrayLike, type: Names, **columns: Any) -> None:
-        """Record a batch: `at` for each event, and columns by the names that `record_event` has, each with one value
-        for all events or one for each. Raises UsageError, and records nothing then.
+        """Record a batch of events.
+
+        `at` has the shape (n,). The other columns have the names of `record_event`'s parameters, and each holds either
+        one value for all events or n values.
+
+        Raises:
+            UsageError: A column is invalid. Nothing is recorded in that case.
         """
         batch = Batch.of_columns(at, {"type": type, **columns})
         for begin in range(0, len(batch.at), _EVENTS_BATCH):
             self._count(batch.rows(begin, begin + _EVENTS_BATCH))
 
-    def record_cell(self, cell: Cell, node: str = "") -> None:
-        """Record what was folded elsewhere, there on this node if the cell does not say where. Raises UsageError, and
-        records nothing then.
+    def record_cell(self, traffic: Cell, node: str = "") -> None:
+        """Record a traffic bucket that was aggregated elsewhere.
+
+        If the bucket has no counts by node, its events are attributed to `node`.
+
+        Raises:
+            UsageError: A sample in the bucket is invalid. Nothing is recorded in that case.
         """
-        samples = [ChaosEvent.read(sample) for sample in cell.samples]
-        if node and "node" not in cell.counts:
-            errors = sum(errors for _, errors in cell.counts.get("type", {}).values())
-            cell.counts["node"] = {node: (cell.events, errors)}
-        self._add(addition_of_cell(cell, self._columns, self._busiest), cell.at + cell.step - 1)
-        self._columns.admit(cell.at)
-        self.dropped["unsampled"] += cell.unsampled
+        samples = [ChaosEvent.read(sample) for sample in traffic.samples]
+        if node and "node" not in traffic.counts:
+            errors = sum(errors for _, errors in traffic.counts.get("type", {}).values())
+            traffic.counts["node"] = {node: (traffic.events, errors)}
+        self._add(addition_of_cell(traffic, self._columns, self._busiest), traffic.at + traffic.step - 1)
+        self._columns.admit(traffic.at)
+        self.dropped["unsampled"] += traffic.unsampled
         self.recent.extend(samples)
 
     def record_reading(self, at: float, **values: float) -> None:
-        """Record readings at this time: of the machine any of `cpu_percent`, `memory_percent`, `disk_percent`,
-        `open_files`; `oldest_request_seconds`, for how long a request has had no answer. Raises UsageError.
+        """Record samples of gauges at time `at`.
+
+        The host's gauges are `cpu_percent`, `memory_percent`, `disk_percent` and `open_files`. `oldest_request_seconds`
+        is the age of the oldest unanswered request.
+
+        Raises:
+            UsageError: A gauge is unknown, or a number is not finite.
         """
         unknown = set(values) - set(GAUGES)
         if unknown or not all(math.isfinite(value) for value in (at, *values.values())):
@@ -117,69 +141,77 @@ class ChaosAnalytics:
         if not self._ahead(at):
             present = self._arrived(at)
             for ring in self._rings:
-                place = ring.place(at, present)
-                if place is not None:
-                    ring.add_gauges(place, row)
+                slot = ring.place(at, present)
+                if slot is not None:
+                    ring.add_gauges(slot, row)
 
-    # ---- questions
+    # ---- Queries
 
     def metrics(self) -> list[str]:
-        """The names of all metrics that there are."""
+        """Return the names of all available metrics."""
         self._count_pending()
         return metrics.known(self._columns)
 
     def counts(self, start: float, end: float, step: int = 60) -> dict[str, dict[str, int]]:
-        """Events by dimension and name in the buckets of `step` seconds that begin from `start` to before `end`."""
+        """Return the event counts by dimension and name, over the buckets of `step` seconds from `start` to `end`."""
         ring, numbers, present = self._asked(start, end, step)
-        places = ring.kept(numbers, present)
-        sums = ring.counts[:, places[places >= 0]].sum(axis=1)
-        found: dict[str, dict[str, int]] = {}
+        slots = ring.kept(numbers, present)
+        sums = ring.counts[:, slots[slots >= 0]].sum(axis=1)
+        counts: dict[str, dict[str, int]] = {}
         for dimension, name, column in self._columns.named():
             if sums[column]:
-                found.setdefault(dimension, {})[name] = int(sums[column])
-        return found
+                counts.setdefault(dimension, {})[name] = int(sums[column])
+        return counts
 
     def series(self, metric: str, start: float, end: float, step: int = 60, *, whole: bool = False) -> Series:
-        """A metric in buckets of `step` seconds, from the one in which `start` lies to the last that begins before
-        `end`, read from the coarsest buckets whose step divides `step`.
+        """Return a metric as a series with a step of `step` seconds.
 
-        A count is 0 where nothing happened, and NaN where nothing was recorded (the recorder was not there, or the
-        bucket is no longer kept); a ratio, a quantile and a reading are NaN where there was nothing to measure. With
-        `whole` so are the buckets of which only a part was recorded by now, whose counts are too low. Raises NotFound
-        with the known metrics, or UsageError.
+        The series runs from the step that contains `start` to the last step that begins before `end`. It is read from
+        the coarsest ring whose step divides `step`.
+
+        A count is 0 where nothing happened, and NaN where the recorder was not running or the bucket has expired.
+        Ratios, quantiles and gauges are NaN where there was nothing to measure. With `whole`, steps that were only
+        partly recorded are NaN too, since their counts would be too low.
+
+        Raises:
+            NotFound: The metric is unknown. The error lists the known metrics.
+            UsageError: The range or the step is invalid.
         """
         self._count_pending()
-        values_of = metrics.find(metric, self._columns)
+        read_values = metrics.find(metric, self._columns)
         ring, numbers, present = self._asked(start, end, step)
-        places = ring.kept(numbers, present)
+        slots = ring.kept(numbers, present)
         covered = self._spans.covers(numbers * ring.step, ring.step, present)
         covered &= ring.keeps(numbers, present)
-        rows = step // ring.step
-        values = values_of(ring, places.reshape(-1, rows))
-        values[~(covered | (places >= 0)).reshape(-1, rows).any(axis=1)] = np.nan
+        buckets_per_step = step // ring.step
+        values = read_values(ring, slots.reshape(-1, buckets_per_step))
+        values[~(covered | (slots >= 0)).reshape(-1, buckets_per_step).any(axis=1)] = np.nan
         if whole:
-            values[~self._spans.whole(numbers[::rows] * ring.step, step, present)] = np.nan
+            values[~self._spans.whole(numbers[::buckets_per_step] * ring.step, step, present)] = np.nan
         return Series.regular(float(numbers[0] * ring.step) if len(numbers) else start, step, values)
 
     def cells(self, start: float, end: float, step: int = 60) -> list[Cell]:
-        """What was recorded, as cells of a resolution's step, for `record_cell` of another: so recordings merge."""
+        """Export a range as traffic buckets, which another recording can merge with `record_bucket`.
+
+        `step` must be the step of one of the rings.
+        """
         ring, numbers, present = self._asked(start, end, step)
         if ring.step != step:
             raise UsageError(f"found a step of {step} s, expected one of {', '.join(str(r.step) for r in self._rings)}")
         names = list(self._columns.named())
         owners = dict(zip(self._endpoints.serials, self._endpoints.names, strict=True)) | {0: ""}
-        places = ring.kept(numbers, present)
-        return [ring.cell(int(place), names, owners) for place in places[places >= 0]]
+        slots = ring.kept(numbers, present)
+        return [ring.cell(int(slot), names, owners) for slot in slots[slots >= 0]]
 
     def gap(self) -> None:
-        """Nothing was recorded since the last event: buckets of that time are unknown, not empty."""
+        """Mark the time since the last event as unrecorded, so that its buckets count as unknown instead of empty."""
         self._count_pending()
         self._spans.end(self._present())
 
-    # ---- keeping
+    # ---- Snapshots and state
 
     def snapshot(self) -> dict[str, Any]:
-        """All of it as plain data, for `storage` or another process."""
+        """Return the whole recording as plain data, for `storage` or another process."""
         self._count_pending()
         return {
             "version": _VERSION,
@@ -193,7 +225,7 @@ class ChaosAnalytics:
 
     @classmethod
     def restored(cls, data: Mapping[str, Any], clock: Clock | None = None) -> ChaosAnalytics:
-        """What a snapshot says; the time since then is a gap. Raises DataCorrupt if it is none of ours."""
+        """Restore a recording. The time since the snapshot becomes a gap. Raises DataCorrupt if it is invalid."""
         self = cls(clock)
         try:
             if data["version"] != _VERSION:
@@ -201,8 +233,8 @@ class ChaosAnalytics:
             for name, table in self._columns.dimensions.items():
                 table.names.restore(data["names"][name])
             self._share_memory()
-            for ring, part in zip(self._rings, data["rings"], strict=True):
-                ring.restore(part)
+            for ring, ring_data in zip(self._rings, data["rings"], strict=True):
+                ring.restore(ring_data)
             self._spans.restore(data["spans"])
             self._busiest.restore(data["weights"], self._spans.newest)
             self.faults.know(from_plain(data["faults"], list[KnownFault]))
@@ -213,29 +245,28 @@ class ChaosAnalytics:
 
     @property
     def present(self) -> float:
-        """What counts as now, seconds since the epoch: see the class."""
+        """The time that counts as now, in seconds since the epoch. See the class's docstring."""
         self._count_pending()
         return self._present()
 
     def over(self, step: int) -> int:
-        """Where the newest bucket of `step` seconds ends of which nothing is still on its way; seconds since the
-        epoch."""
+        """Return the end of the newest step for which no data is still in transit, in seconds since the epoch."""
         return math.floor((self.present - LATE) / step) * step
 
     @property
     def began(self) -> float:
-        """The oldest time that anything was recorded of, seconds since the epoch; the present if nothing was."""
+        """The earliest recorded timestamp in seconds since the epoch, or the present if the recording is empty."""
         self._count_pending()
         return self._spans.oldest if self._spans.newest else self._present()
 
     def busiest(self) -> list[str]:
-        """The endpoints whose latencies are kept apart, the busiest first."""
+        """Return the endpoints that have their own latency histograms, busiest first."""
         self._count_pending()
         names = self._endpoints.names
-        chosen = sorted(self._busiest.chosen, key=lambda number: -self._busiest.weights[number])
-        return [names[number] for number in chosen]
+        endpoint_ids = sorted(self._busiest.chosen, key=lambda endpoint_id: -self._busiest.weights[endpoint_id])
+        return [names[endpoint_id] for endpoint_id in endpoint_ids]
 
-    # ---- inside
+    # ---- Internals
 
     def _present(self) -> float:
         return self._spans.newest if self._follows_data else self._clock.wall()
@@ -245,50 +276,51 @@ class ChaosAnalytics:
         return at > latest and (not self._follows_data or 0 < self._spans.newest <= latest)
 
     def _arrived(self, at: float) -> float:
-        """Something came of this time; the present."""
+        """Record that data for time `at` has arrived, and return the updated present."""
         self._spans.extend(at)
         return self._present()
 
     def _count_pending(self) -> None:
         if self._pending:
-            pending, self._pending = self._pending, []
+            pending = self._pending
+            self._pending = []
             self.recent.extend(pending[-_EVENTS_RECENT:])
             self._count(Batch.of_events(pending))
 
     def _count(self, batch: Batch) -> None:
-        for addition in additions(batch, self._columns, self._busiest):
-            self._add(addition, addition.at)
+        for increment in additions(batch, self._columns, self._busiest):
+            self._add(increment, increment.at)
         self._columns.admit(self._spans.newest)
 
-    def _add(self, addition: Addition, last: float) -> None:
-        """Add to every ring whose buckets can hold it; `last` is the newest second that it may be of."""
-        if self._ahead(addition.at):
-            self.dropped["ahead"] += addition.events
+    def _add(self, increment: Addition, last_second: float) -> None:
+        """Apply an increment to every ring that can hold it. `last_second` is the latest second that it covers."""
+        if self._ahead(increment.at):
+            self.dropped["ahead"] += increment.events
             return
-        self._arrived(addition.at)
-        present = self._arrived(last)
-        kept = False
+        self._arrived(increment.at)
+        present = self._arrived(last_second)
+        is_stored = False
         for ring in self._rings:
-            place = ring.place(addition.at, present) if ring.step % addition.step == 0 else None
-            if place is not None:
-                ring.add(place, addition.columns, addition.counts, addition.cells, addition.numbers)
-                kept = True
-        if not kept:
-            self.dropped["late"] += addition.events
-        self._columns.seen(addition.columns, addition.at)
+            slot = ring.place(increment.at, present) if ring.step % increment.step == 0 else None
+            if slot is not None:
+                ring.add(slot, increment.columns, increment.counts, increment.cells, increment.numbers)
+                is_stored = True
+        if not is_stored:
+            self.dropped["late"] += increment.events
+        self._columns.seen(increment.columns, increment.at)
         self._share_memory()
 
     def _share_memory(self) -> None:
-        """What counts do not need is for histograms."""
+        """Give the histograms all of the memory budget that the counts do not need."""
         used = self._columns.used
         if used != self._columns_used:
             self._columns_used = used
-            left = _RECORDING_MEMORY - used * sum(ring.column_bytes for ring in self._rings)
+            histogram_bytes = _RECORDING_MEMORY - used * sum(ring.column_bytes for ring in self._rings)
             for ring in self._rings:
-                ring.latencies.set_room(int(left * ring.share))
+                ring.latencies.set_room(int(histogram_bytes * ring.share))
 
     def _set_owners(self) -> None:
-        owners = [self._endpoints.serials[number] for number in self._busiest.chosen]
+        owners = [self._endpoints.serials[endpoint_id] for endpoint_id in self._busiest.chosen]
         for ring in self._rings:
             ring.latencies.set_owners(owners)
 
@@ -296,12 +328,15 @@ class ChaosAnalytics:
         for ring in self._rings:
             ring.move(column, into)
         table = self._columns.dimensions["endpoint"]
-        number, is_errors = divmod(column - table.first, 2)
-        if 0 < number < len(table.names) and not is_errors:
-            self._busiest.forget(number)
+        endpoint_id, is_error_column = divmod(column - table.first, 2)
+        if 0 < endpoint_id < len(table.names) and not is_error_column:
+            self._busiest.forget(endpoint_id)
 
     def _asked(self, start: float, end: float, step: int) -> tuple[Ring, npt.NDArray[np.int64], float]:
-        """The ring that answers, the numbers of its buckets, whole multiples of `step`, and the present."""
+        """Validate a query, and return the ring to read, the numbers of its buckets to read, and the present.
+
+        The buckets cover a whole number of steps.
+        """
         self._count_pending()
         if not (math.isfinite(start) and math.isfinite(end) and 0 <= start <= end):
             raise UsageError(
@@ -313,6 +348,7 @@ class ChaosAnalytics:
             steps = (end - start) / step
             raise UsageError(f"found a range of {steps:.0f} steps, expected at most {_SERIES_VALUES}")
         ring = [ring for ring in self._rings if step % ring.step == 0][-1]
-        first, last = int(start // step), math.ceil(end / step)
-        factor = step // ring.step
-        return ring, np.arange(first * factor, last * factor, dtype=np.int64), self._present()
+        first = int(start // step)
+        last = math.ceil(end / step)
+        buckets_per_step = step // ring.step
+        return ring, np.arange(first * buckets_per_step, last * buckets_per_step, dtype=np.int64), self._present()

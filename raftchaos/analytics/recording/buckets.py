@@ -1,4 +1,4 @@
-"""Rings of time buckets: bounded memory, whatever the number, order and timestamps of events."""
+"""Ring buffers of time buckets, whose memory is bounded whatever the number, order and timestamps of events."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from raftchaos.core.measures.cells import Cell
 from raftchaos.core.measures.histogram import COUNT_MOST, LogHistogram
 
 GAUGES: Final = ("cpu_percent", "memory_percent", "disk_percent", "open_files", "oldest_request_seconds")
-"""Readings: a bucket holds their mean."""
+"""The metrics that are sampled instead of counted. A bucket reports the mean of their samples."""
 
 
 class Resolution(NamedTuple):
-    """Buckets of `step` seconds, the last `size` of them, and their part of the memory for histograms."""
+    """A ring's layout: `size` buckets of `step` seconds, and its `share` of the memory for histograms."""
 
     step: int
     size: int
@@ -35,14 +35,16 @@ RESOLUTIONS: Final = (
     Resolution(3600, 720, 0.12),  # thirty days
     Resolution(86_400, 366, 0.06),  # a year
 )
-_WIDE: Final = 3600  # from this step on a bucket may count more than 2^32 events
+_WIDE: Final = 3600  # Buckets of at least this step may count more than 2^32 events.
 _EMPTY: Final = -1
 
 
 class Ring:
-    """The newest buckets of one resolution. A bucket's number is its time divided by the step.
+    """The newest time buckets of one resolution.
 
-    Counts are kept by column, so that a series is one row of memory and a column that nothing uses costs nothing.
+    A bucket's *number* is its start time divided by the step, and its *slot* is the number modulo `size`. `numbers`, of
+    shape (size,), holds the bucket in each slot. `counts` has the shape (columns, size), so that a series is contiguous
+    in memory and an unused column takes no physical memory. The gauge arrays have the shape (len(GAUGES), size).
     """
 
     def __init__(self, resolution: Resolution, columns: int) -> None:
@@ -54,76 +56,85 @@ class Ring:
         self.gauge_counts = np.zeros((len(GAUGES), self.size), dtype=np.uint32)
         self.latencies = Latencies()
         self.share = resolution.share
-        self._most = min(int(np.iinfo(self.counts.dtype).max), COUNT_MOST)  # beyond it a count stays what it is
+        self._most = min(int(np.iinfo(self.counts.dtype).max), COUNT_MOST)  # Counts saturate at this value.
 
     def keeps(self, numbers: Ints, present: float) -> npt.NDArray[np.bool_]:
-        """Whether buckets are kept, given the time now: they are neither too old nor of a time that has not come."""
+        """Return a mask of the bucket numbers that are neither expired nor too far in the future at `present`."""
         return (numbers > present // self.step - self.size) & (numbers <= (present + limits.EVENT_AHEAD) // self.step)
 
     def place(self, at: float, present: float) -> int | None:
-        """Where the bucket of a time lies, emptied if it was another's; None if that bucket is no longer kept.
+        """Return the slot for time `at`, or None if that time is outside the retained range.
 
-        What is further ahead than `limits.EVENT_AHEAD` was written by a clock that was wrong, and gives way.
+        If the slot holds an older bucket, it is cleared. So is a bucket more than `limits.EVENT_AHEAD` in the future,
+        since a wrong clock must have written it.
         """
         number = int(at // self.step)
-        place = number % self.size
-        held = int(self.numbers[place])
-        oldest, newest = present // self.step - self.size + 1, (present + limits.EVENT_AHEAD) // self.step
-        if not oldest <= number <= newest or number < held <= newest:
+        slot = number % self.size
+        occupant = int(self.numbers[slot])
+        oldest = present // self.step - self.size + 1
+        newest = (present + limits.EVENT_AHEAD) // self.step
+        if not oldest <= number <= newest or number < occupant <= newest:
             return None
-        if held != number:
-            if held != _EMPTY:
-                self.counts[np.flatnonzero(self.counts[:, place]), place] = 0  # others take no memory yet
-                self.gauge_sums[:, place] = 0
-                self.gauge_counts[:, place] = 0
-                self.latencies.drop(held)
-            self.numbers[place] = number
-        return place
+        if occupant != number:
+            if occupant != _EMPTY:
+                # Writing zeros to unused columns would allocate their memory.
+                self.counts[np.flatnonzero(self.counts[:, slot]), slot] = 0
+                self.gauge_sums[:, slot] = 0
+                self.gauge_counts[:, slot] = 0
+                self.latencies.drop(occupant)
+            self.numbers[slot] = number
+        return slot
 
-    def add(self, place: int, columns: Ints, counts: Ints, cells: Ints, numbers: Ints) -> None:
-        """Add to a bucket's columns, and to its histograms; see `Latencies.add`."""
-        sums = self.counts[columns, place].astype(np.float64) + counts
-        self.counts[columns, place] = np.minimum(sums, self._most)
-        if len(cells):
-            self.latencies.add(int(self.numbers[place]), cells, numbers)
+    def add(self, slot: int, columns: Ints, counts: Ints, histogram_indices: Ints, histogram_counts: Ints) -> None:
+        """Add to the columns and the histograms of the bucket in `slot`. See `LatencyStore.add`."""
+        sums = self.counts[columns, slot].astype(np.float64) + counts
+        self.counts[columns, slot] = np.minimum(sums, self._most)
+        if len(histogram_indices):
+            self.latencies.add(int(self.numbers[slot]), histogram_indices, histogram_counts)
 
-    def add_gauges(self, place: int, values: Floats) -> None:
-        """Add a reading; NaN where there is none."""
-        known = ~np.isnan(values)
-        self.gauge_sums[known, place] += values[known]
-        self.gauge_counts[known, place] += 1
+    def add_gauges(self, slot: int, values: Floats) -> None:
+        """Add one sample per gauge. `values` has the shape (len(GAUGES),), with NaN for a missing sample."""
+        is_sampled = ~np.isnan(values)
+        self.gauge_sums[is_sampled, slot] += values[is_sampled]
+        self.gauge_counts[is_sampled, slot] += 1
 
     @property
     def column_bytes(self) -> int:
-        """What a column that is used takes."""
+        """The memory that one column in use takes."""
         return int(self.counts[0].nbytes)
 
     def move(self, column: int, into: int) -> None:
-        """What a column has counted belongs to another from now on."""
+        """Add the counts of `column` to the column `into`, and clear `column`."""
         self.counts[into] += self.counts[column]
         self.counts[column] = 0
 
     def kept(self, numbers: Ints, present: float) -> Ints:
-        """The places of buckets; -1 for those that are empty or not kept."""
-        places = numbers % self.size
-        return np.where((self.numbers[places] == numbers) & self.keeps(numbers, present), places, _EMPTY)
+        """Return the slot of each bucket number, or -1 for a bucket that is empty or not retained."""
+        slots = numbers % self.size
+        return np.where((self.numbers[slots] == numbers) & self.keeps(numbers, present), slots, _EMPTY)
 
-    def cell(self, place: int, names: Sequence[tuple[str, str, int]], owners: Mapping[int, str]) -> Cell:
-        """What a bucket holds, given the columns by dimension and name, and the names of the histograms' owners."""
-        number = int(self.numbers[place])
-        cell = Cell(number * self.step, self.step)
-        counts = self.counts[:, place].tolist()
+    def cell(self, slot: int, names: Sequence[tuple[str, str, int]], owners: Mapping[int, str]) -> Cell:
+        """Return the contents of a slot as a traffic bucket.
+
+        Args:
+            slot: The position of the time bucket in the ring.
+            names: The dimension, name and event column of every name.
+            owners: The endpoint name of each histogram owner.
+        """
+        number = int(self.numbers[slot])
+        traffic = Cell(number * self.step, self.step)
+        counts = self.counts[:, slot].tolist()
         for dimension, name, column in names:
             if counts[column]:
-                cell.counts.setdefault(dimension, {})[name] = (counts[column], counts[column + 1])
-        for part in self.latencies.parts(number):
-            if part.owner in owners:
-                pairs = zip(part.buckets.tolist(), part.counts.tolist(), strict=True)
-                cell.latencies[owners[part.owner]] = LogHistogram(dict(pairs))
-        return cell
+                traffic.counts.setdefault(dimension, {})[name] = (counts[column], counts[column + 1])
+        for histogram in self.latencies.parts(number):
+            if histogram.owner in owners:
+                pairs = zip(histogram.buckets.tolist(), histogram.counts.tolist(), strict=True)
+                traffic.latencies[owners[histogram.owner]] = LogHistogram(dict(pairs))
+        return traffic
 
     def snapshot(self) -> dict[str, Any]:
-        """As plain data; what is empty takes no room."""
+        """Return the ring as plain data, without its empty columns."""
         self.latencies.close()
         used = np.flatnonzero(self.counts.any(axis=1))
         return {
@@ -137,7 +148,7 @@ class Ring:
         }
 
     def restore(self, data: Any) -> None:
-        """Take what `snapshot` said. Raises ValueError, KeyError, TypeError or DataCorrupt."""
+        """Restore a snapshot. Raises ValueError, KeyError, TypeError or DataCorrupt if it is invalid."""
         if data["step"] != self.step:
             raise ValueError(f"buckets of {data['step']!r} s in place of {self.step} s")
         used = np.array(data["used"], dtype=np.int64)

@@ -1,4 +1,7 @@
-"""Which endpoints have histograms of their own: the busiest ones."""
+"""Limits on cardinality: how many distinct names are counted, and which endpoints get their own histograms.
+
+`BusiestEndpoints` selects the top endpoints by exponentially decayed event counts.
+"""
 
 from __future__ import annotations
 
@@ -10,63 +13,70 @@ import numpy as np
 from raftchaos import limits
 from raftchaos.analytics.recording.histogram import Ints
 
-_HALVED: Final = 3600.0  # seconds after which an event counts half
-_LOOK: Final = 60.0  # seconds between two looks at who is busiest
-_STAYS: Final = 1.5  # so much busier is a newcomer than one that it displaces, or they would take turns
+_HALVED: Final = 3600.0
+_LOOK: Final = 60.0
+_STAYS: Final = 1.5
+"""An endpoint must be this many times as busy as the one it displaces. Otherwise the two would keep swapping."""
 
 
 class Busiest:
-    """Endpoints by how many events they had of late; an event of an hour ago counts half as much as one of now."""
+    """The endpoints with the most recent events. An event's weight halves every hour."""
 
-    def __init__(self, numbers: int, changed: Callable[[], None], present: Callable[[], float]) -> None:
-        """`changed` is called when other ones are the busiest. `present` is the time now, which may step."""
-        self._changed = changed
+    def __init__(self, endpoint_count: int, on_change: Callable[[], None], present: Callable[[], float]) -> None:
+        """Start with no endpoints selected.
+
+        Args:
+            endpoint_count: The number of endpoint IDs.
+            on_change: Called when the selection changes.
+            present: Returns the current time in seconds, which may jump.
+        """
+        self._changed = on_change
         self._present = present
-        self.weights = np.zeros(numbers)
+        self.weights = np.zeros(endpoint_count)
         self.chosen: list[int] = []
-        """The numbers of the busiest endpoints, in the order of their histograms."""
-        self.rows = np.zeros(numbers, dtype=np.int64)
-        """By number: the row of its histogram, or 0 if it has none."""
+        """The IDs of the busiest endpoints, in the order of their histogram rows."""
+        self.rows = np.zeros(endpoint_count, dtype=np.int64)
+        """The histogram row of each endpoint ID, or 0 if it has none."""
         self._looked = 0.0
 
     def add(self, counts: Ints, at: float) -> None:
-        """This many events of each number came at this time; what comes late counts as much less as it is old."""
+        """Add the events of time `at`, given as a count per endpoint ID. Late events are decayed by their age."""
         present = self._present()
-        full = len(self.chosen) >= limits.EVENT_BUSIEST
+        keep_selection = len(self.chosen) >= limits.EVENT_BUSIEST
         if not 0 <= present - self._looked < _LOOK:
             self.weights *= _aged(present - self._looked)
             self._looked = present
-            full = False
+            keep_selection = False
         self.weights += counts * _aged(present - at)
-        if not full:
+        if not keep_selection:
             self._choose()
 
-    def forget(self, number: int) -> None:
-        """A number belongs to another endpoint."""
-        self.weights[number] = 0.0
+    def forget(self, endpoint_id: int) -> None:
+        """Reset the weight of an ID that is being reassigned to another endpoint."""
+        self.weights[endpoint_id] = 0.0
         self._choose()
 
     def restore(self, weights: list[float], at: float) -> None:
-        """Take what `weights` was at this time. Raises ValueError."""
+        """Restore the weights that were saved at time `at`. Raises ValueError if they are invalid."""
         self.weights[:] = np.array(weights, dtype=np.float64)
         self._looked = at
         self._choose()
 
     def _choose(self) -> None:
-        favoured = self.weights.copy()
-        favoured[self.chosen] *= _STAYS
-        favoured[0] = 0.0  # OTHER is no endpoint
-        order = np.argsort(-favoured, kind="stable")[: limits.EVENT_BUSIEST]
-        wanted = [int(number) for number in order if favoured[number] > 0]
-        if set(wanted) == set(self.chosen):
+        scores = self.weights.copy()
+        scores[self.chosen] *= _STAYS
+        scores[0] = 0.0  # ID 0 is OTHER, which is not a real endpoint.
+        order = np.argsort(-scores, kind="stable")[: limits.EVENT_BUSIEST]
+        top_ids = [int(endpoint_id) for endpoint_id in order if scores[endpoint_id] > 0]
+        if set(top_ids) == set(self.chosen):
             return
-        self.chosen = [number for number in self.chosen if number in wanted]
-        self.chosen += [number for number in wanted if number not in self.chosen]
+        self.chosen = [endpoint_id for endpoint_id in self.chosen if endpoint_id in top_ids]
+        self.chosen += [endpoint_id for endpoint_id in top_ids if endpoint_id not in self.chosen]
         self.rows[:] = 0
         self.rows[self.chosen] = np.arange(1, len(self.chosen) + 1)
         self._changed()
 
 
 def _aged(seconds: float) -> float:
-    """What is left of an event of this long ago."""
+    """Return the weight of an event of this age."""
     return float(0.5 ** (max(0.0, seconds) / _HALVED))

@@ -1,4 +1,4 @@
-"""What is counted in a bucket of time: one column for each name of each dimension, and one for its errors."""
+"""The layout of a time bucket's counters: each name of each dimension has an event column and an error column."""
 
 from __future__ import annotations
 
@@ -12,81 +12,87 @@ from raftchaos.analytics.recording.names import NOTHING, Names
 from raftchaos.core.measures.cells import DIMENSIONS, RATE_LIMITED, REQUEST, SHAPED, Cell
 
 EVENTS = 0
+"""The column that counts all events."""
 ERRORS = 1
-"""The columns of all events, and of those that were errors. Every other pair of columns is laid out alike."""
+"""The column that counts all errors. In every pair of columns, the errors follow the events at this offset."""
 _FIRST = 2
 
 
 @dataclass(frozen=True, slots=True)
 class Dimension:
-    """A dimension and its first column."""
+    """A dimension's table of names, and the first of its columns."""
 
     name: str
     names: Names
     first: int
 
-    def column(self, number: int) -> int:
-        """The column of the events of a name; that of their errors is the next."""
-        return self.first + 2 * number
+    def column(self, name_id: int) -> int:
+        """Return the event column of a name. Its error column is the next one."""
+        return self.first + 2 * name_id
 
 
 class Columns:
     """The columns of all dimensions."""
 
-    def __init__(self, moved: Callable[[int, int], None]) -> None:
-        """`moved(column, into)` is called when a column is about to belong to another name: what it has counted so far
-        belongs to the column `into`.
+    def __init__(self, on_move: Callable[[int, int], None]) -> None:
+        """Lay out the columns.
+
+        `on_move(column, into)` is called just before a column is reassigned to another name. The callback must move the
+        column's counts to the column `into`, which belongs to OTHER.
         """
-        self._moved = moved
+        self._moved = on_move
         self.dimensions: dict[str, Dimension] = {}
-        self.count = _FIRST + 2 * sum(most + 1 for most in DIMENSIONS.values())
+        self.count = _FIRST + 2 * sum(capacity + 1 for capacity in DIMENSIONS.values())
         self._last = np.zeros(self.count)
         first = _FIRST
-        for name, most in DIMENSIONS.items():
-            end = first + 2 * (most + 1)
-            self.dimensions[name] = Dimension(name, Names(most, self._last[first:end:2], self._mover(first)), first)
+        for name, capacity in DIMENSIONS.items():
+            end = first + 2 * (capacity + 1)
+            self.dimensions[name] = Dimension(name, Names(capacity, self._last[first:end:2], self._mover(first)), first)
             first = end
         types = self.dimensions["type"].names
-        for kind in (REQUEST, RATE_LIMITED, SHAPED):  # there is always an answer to a question about these
-            types.last[types.number(kind)] = np.inf
+        # These types are never evicted, so that queries for them always succeed.
+        for event_type in (REQUEST, RATE_LIMITED, SHAPED):
+            types.last[types.number(event_type)] = np.inf
 
-    def of_cell(self, cell: Cell) -> tuple[Ints, Ints]:
-        """The columns that a cell adds to, and how much."""
-        errors = sum(errors for _, errors in cell.counts.get("type", {}).values())
-        added = {EVENTS: cell.events, ERRORS: errors}
-        for dimension, counts in cell.counts.items():
+    def of_cell(self, traffic: Cell) -> tuple[Ints, Ints]:
+        """Return the columns that a traffic bucket adds to, and the amount for each."""
+        errors = sum(errors for _, errors in traffic.counts.get("type", {}).values())
+        amounts = {EVENTS: traffic.events, ERRORS: errors}
+        for dimension, counts in traffic.counts.items():
             table = self.dimensions[dimension]
             for name, (events, failed) in counts.items():
-                number = table.names.number(name)
-                if number != NOTHING:
-                    column = table.column(number)
-                    added[column] = added.get(column, 0) + events
-                    added[column + 1] = added.get(column + 1, 0) + failed
-        return np.fromiter(added, np.int64, len(added)), np.fromiter(added.values(), np.int64, len(added))
+                name_id = table.names.number(name)
+                if name_id != NOTHING:
+                    column = table.column(name_id)
+                    amounts[column] = amounts.get(column, 0) + events
+                    amounts[column + 1] = amounts.get(column + 1, 0) + failed
+        return np.fromiter(amounts, np.int64, len(amounts)), np.fromiter(amounts.values(), np.int64, len(amounts))
 
     def seen(self, columns: Ints, at: float) -> None:
-        """These columns were added to by events of this time."""
+        """Record that these columns counted events at time `at`."""
         self._last[columns] = np.maximum(self._last[columns], at)
 
     def admit(self, at: float) -> None:
-        """Let names that had no event for long make room; see `Names.admit`."""
+        """Replace idle names in every dimension. See `NameTable.replace_idle_names`."""
         for table in self.dimensions.values():
             table.names.admit(at)
 
     @property
     def used(self) -> int:
-        """How many columns belong to a name."""
+        """The number of columns in use."""
         return _FIRST + 2 * sum(len(table.names) for table in self.dimensions.values())
 
     def named(self) -> Iterator[tuple[str, str, int]]:
-        """Every dimension with every name and its column."""
+        """Yield the dimension, name and event column of every name."""
         for dimension, table in self.dimensions.items():
-            for number, name in enumerate(table.names.names):
-                yield dimension, name, table.column(number)
+            for name_id, name in enumerate(table.names.names):
+                yield dimension, name, table.column(name_id)
 
-    def _mover(self, first: int) -> Callable[[int], None]:
-        def replaced(number: int) -> None:
-            self._moved(first + 2 * number, first)
-            self._moved(first + 2 * number + 1, first + 1)
+    def _mover(self, first_column: int) -> Callable[[int], None]:
+        """Return a callback that moves the counts of an evicted name to its dimension's OTHER columns."""
 
-        return replaced
+        def move_to_other(name_id: int) -> None:
+            self._moved(first_column + 2 * name_id, first_column)
+            self._moved(first_column + 2 * name_id + 1, first_column + 1)
+
+        return move_to_other

@@ -1,4 +1,4 @@
-"""Batches and cells as what they add: to which columns of which second, and to which buckets of which histograms."""
+"""Converts batches of events and traffic buckets into increments of a ring's columns and histograms."""
 
 from __future__ import annotations
 
@@ -17,95 +17,125 @@ from raftchaos.core.measures.cells import ALL, Cell
 from raftchaos.core.measures.histogram import BUCKETS
 
 _NONE: Ints = np.zeros(0, dtype=np.int64)
-_SPARSE = 2_000  # values below which sorting them is quicker than counting into all buckets
+_SPARSE = 2_000  # For fewer values, sorting them is faster than counting into an array of all buckets.
 
 
 class Addition(NamedTuple):
-    """What events of the span of `step` seconds from `at` add."""
+    """The amounts that the events of `step` seconds, starting at `at`, add to a time bucket."""
 
     at: int
     step: int
     events: int
     columns: Ints
     counts: Ints
+    """The amount to add to each of `columns`."""
     cells: Ints
-    """Row of a histogram * BUCKETS + bucket, each once; `numbers` is how many."""
+    """Distinct values of `histogram row * BUCKET_COUNT + histogram bucket`."""
     numbers: Ints
+    """The amount to add at each of `histogram_indices`."""
 
 
-def addition_of_cell(cell: Cell, columns: Columns, busiest: Busiest) -> Addition:
-    """What a cell adds."""
+def addition_of_cell(traffic: Cell, columns: Columns, busiest: Busiest) -> Addition:
+    """Return the increment for a traffic bucket, and update the busiest endpoints with it."""
     names = columns.dimensions["endpoint"].names
-    added, counts = columns.of_cell(cell)
-    endpoints = np.zeros(len(busiest.weights), dtype=np.int64)
-    for name, (events, _) in cell.counts.get("endpoint", {}).items():
-        endpoints[max(names.number(name), 0)] += events
-    busiest.add(endpoints, cell.at)
-    cells: dict[int, int] = {}
-    for name, histogram in cell.latencies.items():
+    column_indices, counts = columns.of_cell(traffic)
+    endpoint_events = np.zeros(len(busiest.weights), dtype=np.int64)
+    for name, (events, _) in traffic.counts.get("endpoint", {}).items():
+        endpoint_events[max(names.number(name), 0)] += events
+    busiest.add(endpoint_events, traffic.at)
+    counts_by_index: dict[int, int] = {}
+    for name, histogram in traffic.latencies.items():
         row = 0 if name == ALL else int(busiest.rows[max(names.number(name), 0)])
         if row or name == ALL:
             for bucket, count in histogram.counts.items():
-                place = row * BUCKETS + bucket
-                cells[place] = cells.get(place, 0) + count
-    places, numbers = np.fromiter(cells, np.int64, len(cells)), np.fromiter(cells.values(), np.int64, len(cells))
-    return Addition(cell.at, cell.step, cell.events, added, counts, places, numbers)
+                index = row * BUCKETS + bucket
+                counts_by_index[index] = counts_by_index.get(index, 0) + count
+    histogram_indices = np.fromiter(counts_by_index, np.int64, len(counts_by_index))
+    histogram_counts = np.fromiter(counts_by_index.values(), np.int64, len(counts_by_index))
+    return Addition(
+        traffic.at, traffic.step, traffic.events, column_indices, counts, histogram_indices, histogram_counts
+    )
 
 
 def additions(batch: Batch, columns: Columns, busiest: Busiest) -> Iterator[Addition]:
-    """What a batch adds, second by second; each is to be added before the next is asked for."""
+    """Yield the increment for each second of a batch, and update the busiest endpoints with it.
+
+    The caller must apply each increment before it takes the next, because the histogram rows may change in between.
+    """
     seconds = np.floor(batch.at).astype(np.int64)
-    codes, endpoints = _codes(batch, columns)
-    failed, latency = batch.error, batch.latency_ms
-    measured = ~np.isnan(latency)
+    event_columns, endpoints = _codes(batch, columns)
+    failed = batch.error
+    latency = batch.latency_ms
+    has_latency = ~np.isnan(latency)
     buckets = np.zeros(len(latency), dtype=np.int64)
-    buckets[measured] = buckets_of(latency[measured])
+    buckets[has_latency] = buckets_of(latency[has_latency])
     if (np.diff(seconds) < 0).any():
         order = np.argsort(seconds, kind="stable")
-        seconds, codes, endpoints = seconds[order], codes[:, order], endpoints[order]
-        failed, measured, buckets = failed[order], measured[order], buckets[order]
-    edges = np.flatnonzero(np.diff(seconds)) + 1
-    for begin, end in zip([0, *edges.tolist()], [*edges.tolist(), len(seconds)], strict=True):
+        seconds = seconds[order]
+        event_columns = event_columns[:, order]
+        endpoints = endpoints[order]
+        failed = failed[order]
+        has_latency = has_latency[order]
+        buckets = buckets[order]
+    second_boundaries = np.flatnonzero(np.diff(seconds)) + 1
+    for begin, end in zip([0, *second_boundaries.tolist()], [*second_boundaries.tolist(), len(seconds)], strict=True):
         if begin == end:
             return
-        mine, bad, known = codes[:, begin:end], failed[begin:end], measured[begin:end]
-        counted = np.bincount(mine.ravel(), minlength=columns.count + 2)
-        counted += np.bincount(mine[:, bad].ravel() + ERRORS, minlength=columns.count + 2)
-        counted = counted[: columns.count]
-        added = np.flatnonzero(counted)
+        second_columns = event_columns[:, begin:end]
+        second_failed = failed[begin:end]
+        second_has_latency = has_latency[begin:end]
+        # The two extra columns absorb the events and errors that have no name in a dimension.
+        column_counts = np.bincount(second_columns.ravel(), minlength=columns.count + 2)
+        column_counts += np.bincount(second_columns[:, second_failed].ravel() + ERRORS, minlength=columns.count + 2)
+        column_counts = column_counts[: columns.count]
+        nonzero_columns = np.flatnonzero(column_counts)
         busiest.add(np.bincount(endpoints[begin:end] + 1, minlength=len(busiest.weights) + 1)[1:], int(seconds[begin]))
-        cells, numbers = _cells(endpoints[begin:end][known], buckets[begin:end][known], busiest)
-        yield Addition(int(seconds[begin]), 1, end - begin, added, counted[added], cells, numbers)
+        histogram_indices, histogram_counts = _cells(
+            endpoints[begin:end][second_has_latency], buckets[begin:end][second_has_latency], busiest
+        )
+        yield Addition(
+            int(seconds[begin]),
+            1,
+            end - begin,
+            nonzero_columns,
+            column_counts[nonzero_columns],
+            histogram_indices,
+            histogram_counts,
+        )
 
 
 def _codes(batch: Batch, columns: Columns) -> tuple[Ints, Ints]:
-    """The columns of each event, one row a dimension (those past the last for what it has none of); its endpoint."""
+    """Return the columns that each event counts in, and the endpoint ID of each event.
+
+    For n events, the shapes are (1 + dimensions in use, n) and (n,). An event without a name in a dimension gets the
+    out-of-range column `columns.count`.
+    """
     count = len(batch.at)
-    codes = [np.full(count, EVENTS, dtype=np.int64)]
+    rows = [np.full(count, EVENTS, dtype=np.int64)]
     endpoints = np.full(count, NOTHING, dtype=np.int64)
     for dimension, values in batch.names.items():
         if values == "":
             continue
         table = columns.dimensions[dimension]
         if isinstance(values, str):
-            numbers = np.full(count, table.names.number(values), dtype=np.int64)
+            name_ids = np.full(count, table.names.number(values), dtype=np.int64)
         else:
-            numbers = table.names.numbers(values, count)
-        codes.append(np.where(numbers == NOTHING, columns.count, table.first + 2 * numbers))
+            name_ids = table.names.numbers(values, count)
+        rows.append(np.where(name_ids == NOTHING, columns.count, table.first + 2 * name_ids))
         if dimension == "endpoint":
-            endpoints = numbers
-    return np.stack(codes), endpoints
+            endpoints = name_ids
+    return np.stack(rows), endpoints
 
 
 def _cells(endpoints: Ints, buckets: Ints, busiest: Busiest) -> tuple[Ints, Ints]:
-    """Buckets of the histogram of all, and of those of the busiest endpoints."""
+    """Return the flat indices and counts to add to the overall histogram and to those of the busiest endpoints."""
     if not len(buckets):
         return _NONE, _NONE
     rows = busiest.rows[np.maximum(endpoints, 0)]
-    own = rows > 0
-    cells = np.concatenate([buckets, rows[own] * BUCKETS + buckets[own]])
-    if len(cells) < _SPARSE:
-        return np.unique(cells, return_counts=True)
-    counted = np.bincount(cells, minlength=ROWS * BUCKETS)
-    used = np.flatnonzero(counted)
-    return used, counted[used]
+    has_own_row = rows > 0
+    indices = np.concatenate([buckets, rows[has_own_row] * BUCKETS + buckets[has_own_row]])
+    if len(indices) < _SPARSE:
+        return np.unique(indices, return_counts=True)
+    counts = np.bincount(indices, minlength=ROWS * BUCKETS)
+    nonzero = np.flatnonzero(counts)
+    return nonzero, counts[nonzero]

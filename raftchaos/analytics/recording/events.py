@@ -1,4 +1,4 @@
-"""Single events, and batches of them as columns: checked and bounded where they come in."""
+"""Individual events and columnar batches of events, validated as they enter the recording."""
 
 from __future__ import annotations
 
@@ -14,17 +14,18 @@ from raftchaos.analytics.series import Floats
 from raftchaos.core.measures.cells import DIMENSIONS
 from raftchaos.errors import UsageError
 
-LATEST: Final = 2**35  # seconds since the epoch; milliseconds by mistake are more
-_FAILED: Final = 500  # this status and above says that the service failed
+LATEST: Final = 2**35
+"""The limit for timestamps in seconds since the epoch. It rejects milliseconds that were passed by mistake."""
+_FAILED: Final = 500
 Names = str | Sequence[str]
-"""One name for all rows, or one for each."""
+"""A column of names: either one name for all events, or one name per event."""
 
 
 class ChaosEvent(NamedTuple):
-    """One thing that happened: a request, a fault that touched something, a rate limit, a shaped response.
+    """An occurrence such as a request, a fault's effect, a rate limit being hit, or a shaped response.
 
-    `at` is in seconds since the epoch, `latency_ms` in milliseconds, NaN if it has none. An empty name or a status of 0
-    says that the event has none. `error`: it failed; a status of 500 and above says so, too.
+    `at` is in seconds since the epoch. An empty name, a status of 0 or a latency of NaN means that the event has no
+    such attribute. An event counts as an error if `error` is set or its status is 500 or above.
     """
 
     at: float
@@ -38,22 +39,22 @@ class ChaosEvent(NamedTuple):
     error: bool = False
 
     def checked(self) -> Self:
-        """This event. Raises UsageError if a part of it is none that an event can have."""
-        at, kind, fault, endpoint, protocol, node, status, latency, _ = self
+        """Return this event if it is valid, and raise UsageError otherwise."""
+        at, event_type, fault, endpoint, protocol, node, status, latency, _ = self
         try:
-            names = (kind, fault, endpoint, protocol, node)
-            text = "".join(names)  # quicker than to look at the type of each: it takes only text
-            short = len(text) <= limits.EVENT_NAME or max(map(len, names)) <= limits.EVENT_NAME
-            good = 0 <= at < LATEST and kind != "" and short and 0 <= status < 1000 and not latency < 0
+            names = (event_type, fault, endpoint, protocol, node)
+            text = "".join(names)  # `join` accepts only strings, and is faster than checking each type.
+            names_fit = len(text) <= limits.EVENT_NAME or max(map(len, names)) <= limits.EVENT_NAME
+            is_valid = 0 <= at < LATEST and event_type != "" and names_fit and 0 <= status < 1000 and not latency < 0
         except TypeError:
-            good = False
-        if not good:
+            is_valid = False
+        if not is_valid:
             raise UsageError(_what_is_wrong(self))
         return self
 
     @classmethod
     def read(cls, fields: Mapping[str, Any]) -> Self:
-        """An event that comes from outside, as a map of its parts. Raises UsageError."""
+        """Create an event from an untrusted map of its fields. Raises UsageError if it is invalid."""
         unknown = set(fields) - set(cls._fields)
         if unknown:
             raise UsageError(f"found {', '.join(sorted(map(str, unknown)))!r:.80} in an event, expected {cls._fields}")
@@ -63,8 +64,8 @@ class ChaosEvent(NamedTuple):
 
 
 def _what_is_wrong(event: ChaosEvent) -> str:
-    numbers = (int, float)
-    if not isinstance(event.at, numbers) or not 0 <= event.at < LATEST:
+    numeric_types = (int, float)
+    if not isinstance(event.at, numeric_types) or not 0 <= event.at < LATEST:
         return f"found {event.at!r:.40} as the time of an event, expected seconds since the epoch"
     for name in ("type", "fault", "endpoint", "protocol", "node"):
         value = getattr(event, name)
@@ -78,30 +79,30 @@ def _what_is_wrong(event: ChaosEvent) -> str:
 
 
 class Batch(NamedTuple):
-    """Events as columns of the same length, except that one name may stand for all rows."""
+    """A batch of n events, stored as columns of shape (n,). A column of names may instead be a single name."""
 
     at: Floats
     names: Mapping[str, Names]
-    """By dimension."""
+    """The column of names for each dimension."""
     latency_ms: Floats
     error: npt.NDArray[np.bool_]
 
     @classmethod
     def of_events(cls, events: Sequence[ChaosEvent]) -> Batch:
-        """The columns of checked events."""
-        at, kind, fault, endpoint, protocol, node, status, latency, error = zip(*events, strict=True)
-        states = np.array(status, dtype=np.int64)
+        """Convert validated events to a batch."""
+        at, event_type, fault, endpoint, protocol, node, status, latency, error = zip(*events, strict=True)
+        statuses = np.array(status, dtype=np.int64)
         return cls(
             np.array(at, dtype=np.float64),
-            {"type": kind, "fault": fault, "endpoint": endpoint, "protocol": protocol, "node": node}
-            | {"status": status_names(states)},
+            {"type": event_type, "fault": fault, "endpoint": endpoint, "protocol": protocol, "node": node}
+            | {"status": status_names(statuses)},
             np.array(latency, dtype=np.float64),
-            np.array(error, dtype=np.bool_) | (states >= _FAILED),
+            np.array(error, dtype=np.bool_) | (statuses >= _FAILED),
         )
 
     @classmethod
     def of_columns(cls, at: npt.ArrayLike, columns: Mapping[str, Any]) -> Batch:
-        """The columns of a caller, checked. Raises UsageError."""
+        """Create a batch from a caller's columns. Raises UsageError if they are invalid."""
         times = np.asarray(at, dtype=np.float64)
         count = len(times)
         if not ((times >= 0) & (times < LATEST)).all():
@@ -126,16 +127,16 @@ class Batch(NamedTuple):
         return cls(times, names, latency, error | (status >= _FAILED))
 
     def rows(self, begin: int, end: int) -> Batch:
-        """Some of the rows."""
+        """Return the events from index `begin` up to, but not including, `end`."""
         names = {name: value if isinstance(value, str) else value[begin:end] for name, value in self.names.items()}
         return Batch(self.at[begin:end], names, self.latency_ms[begin:end], self.error[begin:end])
 
 
-def status_names(states: npt.NDArray[np.int64]) -> Names:
-    """Statuses as names; 0 is none."""
-    if not states.any():
+def status_names(statuses: npt.NDArray[np.int64]) -> Names:
+    """Convert statuses to a column of names. Status 0 becomes the empty name."""
+    if not statuses.any():
         return ""
-    return [_STATUS_NAMES[status] for status in states.tolist()]
+    return [_STATUS_NAMES[status] for status in statuses.tolist()]
 
 
 _STATUS_NAMES: Final = ["", *map(str, range(1, 1000))]
@@ -156,14 +157,14 @@ def _numbers(values: Any, default: Any, count: int, dtype: Any) -> npt.NDArray[A
 
 
 def _names(name: str, values: Any, count: int) -> Names:
-    """Checked by the set of them: there are few, however many rows there are."""
+    """Validate a column of names. Only distinct values are checked, since there are few even in a large batch."""
     if isinstance(values, str):
-        different = {values}
+        distinct = {values}
     else:
         if len(values) != count:
             raise UsageError(f"found {len(values)} values of {name} beside {count} times, expected one for each")
-        different = set(values)
-    for value in different:
+        distinct = set(values)
+    for value in distinct:
         if not isinstance(value, str) or len(value) > limits.EVENT_NAME or (name == "type" and not value):
             raise UsageError(f"found {value!r:.40} in {name}, expected names of at most {limits.EVENT_NAME} characters")
     names: Names = values

@@ -1,4 +1,4 @@
-"""Which faults were active, and when, to tell expected findings from unexpected ones."""
+"""Records which faults were active and when, to distinguish expected anomalies from unexpected ones."""
 
 from __future__ import annotations
 
@@ -9,15 +9,16 @@ from msgspec.structs import replace
 
 from raftchaos.records.record import Record
 
-_FAULTS_KNOWN: Final = 1_000  # of which analytics knows when they were active
+_FAULTS_KNOWN: Final = 1_000
 
-AFTERMATH: Final = 120.0  # seconds after its end in which a fault still explains what is seen
+AFTERMATH: Final = 120.0
+"""A fault still explains anomalies for this long after its end."""
 
 
 class KnownFault(Record, frozen=True):
-    """A fault that somebody injected: when it was on (`end` is None while it is), and on which nodes and services.
+    """An injected fault: when it was active, and on which nodes and services.
 
-    No nodes means all of them, and so do no services.
+    `end` is None while the fault is active. An empty set of nodes or services means all of them.
     """
 
     id: str
@@ -27,18 +28,22 @@ class KnownFault(Record, frozen=True):
     services: frozenset[str] = frozenset()
 
     def explains(self, time: float, nodes: Iterable[str], services: Iterable[str]) -> bool:
-        """Whether something that is seen at `time` there may come from the fault: it is active, or was until just now,
-        and touches one of the nodes and one of the services. What is seen nowhere in particular is seen everywhere."""
+        """Return whether this fault could have caused an observation at `time` on these nodes and services.
+
+        The fault must be active or have ended recently, and must affect one of the nodes and one of the services. An
+        empty `nodes` or `services` matches every fault.
+        """
         if not self.start <= time <= (time if self.end is None else self.end + AFTERMATH):
             return False
-        seen_nodes, seen_services = set(nodes), set(services)
-        return (not self.nodes or not seen_nodes or bool(self.nodes & seen_nodes)) and (
-            not self.services or not seen_services or bool(self.services & seen_services)
-        )
+        observed_nodes = set(nodes)
+        observed_services = set(services)
+        nodes_match = not self.nodes or not observed_nodes or bool(self.nodes & observed_nodes)
+        services_match = not self.services or not observed_services or bool(self.services & observed_services)
+        return nodes_match and services_match
 
 
 class KnownFaults:
-    """The latest `_FAULTS_KNOWN` faults."""
+    """The most recently reported faults, up to `_MAX_FAULTS`."""
 
     def __init__(self) -> None:
         self._faults: dict[str, KnownFault] = {}
@@ -47,21 +52,27 @@ class KnownFaults:
         return iter(self._faults.values())
 
     def know(self, faults: Iterable[KnownFault]) -> None:
-        """These faults are, or were, active; a known one is replaced. Beyond the limit the first one is dropped,
-        regardless of the clock, which may be wrong."""
+        """Add active or ended faults, replacing those with the same ID.
+
+        Beyond the limit, faults are evicted in the order in which they were reported, since their timestamps may be
+        wrong.
+        """
         for fault in faults:
             self._faults.pop(fault.id, None)
             self._faults[fault.id] = fault
-        for name in list(self._faults)[:-_FAULTS_KNOWN]:
-            del self._faults[name]
+        for fault_id in list(self._faults)[:-_FAULTS_KNOWN]:
+            del self._faults[fault_id]
 
     def only(self, faults: Iterable[KnownFault], present: float) -> None:
-        """These faults are active, and no others: any other one without an end has ended now."""
-        on = {fault.id: fault for fault in faults}
-        over = [replace(fault, end=present) for fault in self if fault.end is None and fault.id not in on]
-        self.know([*over, *on.values()])
+        """Record that exactly these faults are active. Any other active fault ends at `present`."""
+        active = {fault.id: fault for fault in faults}
+        ended = [replace(fault, end=present) for fault in self if fault.end is None and fault.id not in active]
+        self.know([*ended, *active.values()])
 
     def snapshot(self, present: float) -> list[KnownFault]:
-        """All of them. An active fault ends here, because its real end may never be reported; if it is still active,
-        its peer reports it again."""
+        """Return all faults, with the active ones ending at `present`.
+
+        The real end of an active fault may never be reported. If it is still active after a restart, its peer reports
+        it again.
+        """
         return [fault if fault.end is not None else replace(fault, end=present) for fault in self]

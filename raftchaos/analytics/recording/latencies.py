@@ -1,4 +1,4 @@
-"""The histograms of one ring: those of the buckets that are written now as arrays, all others packed."""
+"""The latency histograms of one ring: dense arrays for the time buckets being written, compressed for the rest."""
 
 from __future__ import annotations
 
@@ -13,14 +13,21 @@ from raftchaos.analytics.recording.histogram import Ints, Part, pack, unpack
 from raftchaos.core.measures.histogram import BUCKETS
 
 ROWS: Final = 1 + limits.EVENT_BUSIEST
-"""Row 0 is of all events; the others are of the endpoints that are busiest now."""
-_OPEN: Final = 2  # buckets that are open at once: this one, and the one before for what comes late
-_READ: Final = 60  # buckets that are kept unpacked: an hour of minutes is read owner after owner
-_OVERHEAD: Final = 150  # bytes of an entry beside its blob
+"""The histograms per time bucket. Row 0 covers all events, and each other row one of the busiest endpoints."""
+_OPEN: Final = 2
+"""The current time bucket stays writable, and so does the previous one for late events."""
+_READ: Final = 60
+"""The size of the cache of decompressed buckets. Anomaly detection reads an hour of minutes once per owner."""
+_OVERHEAD: Final = 150
+"""The memory that a compressed bucket needs in addition to its blob."""
 
 
 class _Open:
-    """A bucket of time that is written: one row of counts for each owner, and the histograms of former owners."""
+    """A time bucket that is being written.
+
+    `rows` has the shape (HISTOGRAM_ROWS, BUCKET_COUNT), with one row per current owner. `former_owners` holds the
+    histograms of endpoints that are no longer among the busiest.
+    """
 
     __slots__ = ("former", "rows")
 
@@ -30,9 +37,10 @@ class _Open:
 
 
 class Latencies:
-    """Histograms by number of the bucket of time and by owner: 0 is all events, other numbers are endpoints.
+    """Latency histograms, indexed by the number of a time bucket and by owner.
 
-    No more bytes are kept than `set_room` said last: the oldest bucket's go, which `forgotten` counts.
+    A histogram's *owner* is the serial number of an endpoint, or 0 for all events. When the compressed histograms
+    exceed the memory budget, the oldest time bucket is evicted and counted in `evicted_buckets`.
     """
 
     def __init__(self) -> None:
@@ -45,44 +53,47 @@ class Latencies:
         self._owners: tuple[int, ...] = (0,)
 
     def set_owners(self, owners: Sequence[int]) -> None:
-        """These are the busiest endpoints from now on, in the order of the rows after the first."""
+        """Set the endpoints that own the rows after row 0, in row order."""
         self.close()
         self._owners = (0, *owners)
 
-    def add(self, number: int, cells: Ints, counts: Ints) -> None:
-        """Add counts to a bucket of time; `cells` are row * BUCKETS + bucket, each at most once."""
+    def add(self, number: int, flat_indices: Ints, counts: Ints) -> None:
+        """Add counts to the histograms of a time bucket.
+
+        `flat_indices` are distinct values of `row * BUCKET_COUNT + histogram bucket`, and `counts` has the same shape.
+        """
         if number not in self._open:
             self._reopen(number)
-        self._open[number].rows.reshape(-1)[cells] += counts
+        self._open[number].rows.reshape(-1)[flat_indices] += counts
 
     def read(self, number: int, owner: int) -> Ints | None:
-        """Counts by bucket; None if nothing of this owner is kept."""
-        for part in self.parts(number):
-            if part.owner == owner:
+        """Return an owner's histogram with the shape (BUCKET_COUNT,), or None if the time bucket has none."""
+        for histogram in self.parts(number):
+            if histogram.owner == owner:
                 counts = np.zeros(BUCKETS, dtype=np.int64)
-                counts[part.buckets] = part.counts
+                counts[histogram.buckets] = histogram.counts
                 return counts
         return None
 
     def parts(self, number: int) -> list[Part]:
-        """All that is kept of a bucket of time."""
+        """Return all histograms of a time bucket."""
         if number in self._open:
             return self._collected(self._open[number])
-        parts = self._unpacked.get(number)
-        if parts is None:
+        histograms = self._unpacked.get(number)
+        if histograms is None:
             blob = self.packed.get(number)
-            parts = self._unpacked[number] = [] if blob is None else unpack(blob)
+            histograms = self._unpacked[number] = [] if blob is None else unpack(blob)
             if len(self._unpacked) > _READ:
                 self._unpacked.popitem(last=False)
-        return parts
+        return histograms
 
-    def set_room(self, room: int) -> None:
-        """This many bytes may be kept from now on."""
-        self._room = room
+    def set_room(self, budget_bytes: int) -> None:
+        """Set the memory budget, and evict the oldest time buckets that exceed it."""
+        self._room = budget_bytes
         self._make_room()
 
     def drop(self, number: int) -> None:
-        """Forget a bucket of time."""
+        """Delete the histograms of a time bucket."""
         self._open.pop(number, None)
         self._unpacked.pop(number, None)
         blob = self.packed.pop(number, None)
@@ -90,12 +101,12 @@ class Latencies:
             self._bytes -= len(blob) + _OVERHEAD
 
     def close(self) -> None:
-        """Pack all that is open."""
+        """Compress all time buckets that are open for writing."""
         for number in list(self._open):
             self._pack(number)
 
     def restore(self, packed: dict[int, bytes]) -> None:
-        """Take what `packed` was. Raises DataCorrupt."""
+        """Restore a saved value of `packed`. Raises DataCorrupt if a blob is damaged."""
         for blob in packed.values():
             unpack(blob)
         self.packed = dict(sorted(packed.items()))
@@ -104,30 +115,31 @@ class Latencies:
         self._make_room()
 
     def _collected(self, bucket: _Open) -> list[Part]:
-        parts = dict(bucket.former)
+        """Return the histogram of all events, followed by those of the busiest endpoints in this time bucket."""
+        by_owner = dict(bucket.former)
         for owner, row in zip(self._owners, bucket.rows, strict=False):
-            (used,) = np.nonzero(row)
-            if len(used):
-                parts[owner] = Part(owner, used, row[used])
-        whole = [parts.pop(0)] if 0 in parts else []
-        endpoints = sorted(parts.values(), key=lambda part: (-int(part.counts.sum()), part.owner))
-        return whole + endpoints[: limits.EVENT_BUSIEST]
+            (nonzero,) = np.nonzero(row)
+            if len(nonzero):
+                by_owner[owner] = Part(owner, nonzero, row[nonzero])
+        overall = [by_owner.pop(0)] if 0 in by_owner else []
+        endpoints = sorted(by_owner.values(), key=lambda histogram: (-int(histogram.counts.sum()), histogram.owner))
+        return overall + endpoints[: limits.EVENT_BUSIEST]
 
     def _reopen(self, number: int) -> None:
         while len(self._open) >= _OPEN:
             self._pack(next(iter(self._open)))
         bucket = _Open()
-        for part in self.parts(number):
-            if part.owner in self._owners:
-                bucket.rows[self._owners.index(part.owner), part.buckets] = part.counts
+        for histogram in self.parts(number):
+            if histogram.owner in self._owners:
+                bucket.rows[self._owners.index(histogram.owner), histogram.buckets] = histogram.counts
             else:
-                bucket.former[part.owner] = part
+                bucket.former[histogram.owner] = histogram
         self.drop(number)
         self._open[number] = bucket
 
     def _pack(self, number: int) -> None:
-        parts = self._collected(self._open.pop(number))
-        self.packed[number] = pack(parts)
+        histograms = self._collected(self._open.pop(number))
+        self.packed[number] = pack(histograms)
         self._unpacked.pop(number, None)
         self._bytes += len(self.packed[number]) + _OVERHEAD
         self._make_room()

@@ -1,4 +1,4 @@
-"""Names of one dimension (endpoints, nodes, …) as numbers, this many and no more."""
+"""`NameTable` maps the names of one dimension, such as endpoints or nodes, to a bounded range of integer IDs."""
 
 from __future__ import annotations
 
@@ -12,76 +12,83 @@ from raftchaos.analytics.series import Floats
 from raftchaos.core.measures.cells import OTHER
 
 NOTHING = -1
-"""The number of the empty name: the event has none of this dimension."""
+"""The ID of the empty name, which means that an event has no value in this dimension."""
 
 
 class Names:
-    """Numbers for up to `most` names, from 1; 0 is OTHER, for all the rest.
+    """Assigns IDs from 1 to at most `capacity` names. Further names share the ID 0, which is OTHER.
 
-    A name that had no event for an hour makes room for one that was missed. `serials` never repeat: they tell a name
-    from one that had its number before.
+    A name without events for an hour gives up its ID to a name that was rejected because the table was full. `serials`
+    are never reused, so they distinguish a name from earlier holders of its ID.
     """
 
-    def __init__(self, most: int, last: Floats, replaced: Callable[[int], None]) -> None:
-        """`last` is by number when it had its last event. `replaced(number)` is called when a number is about to belong
-        to another name.
+    def __init__(self, capacity: int, last_event_times: Floats, on_evict: Callable[[int], None]) -> None:
+        """Create a table that contains only OTHER.
+
+        Args:
+            capacity: The maximum number of names, not counting OTHER.
+            last_event_times: The time of each ID's last event, with the shape (capacity + 1,). The caller updates it.
+            on_evict: Called with an ID just before it is reassigned to another name.
         """
-        self._most = most
-        self._replaced = replaced
+        self._most = capacity
+        self._replaced = on_evict
         self._numbers: _Numbers = _Numbers(self._new)
         self._next_serial = 1
         self._missed: dict[str, None] = {}
         self.names = [OTHER]
         self.serials = [0]
-        self.last = last
+        self.last = last_event_times
 
     def __len__(self) -> int:
         return len(self.names)
 
     def find(self, name: str) -> int | None:
-        """The number of a name that is there."""
+        """Return the ID of a name, or None if it is not in the table."""
         return self._numbers.get(name)
 
     def numbers(self, names: Iterable[str], count: int) -> Ints:
-        """The numbers of this many names; a new one gets a number if there is one left."""
+        """Return the IDs of `count` names as an array. New names get an ID while free ones remain."""
         return np.fromiter(map(self._numbers.__getitem__, names), dtype=np.int64, count=count)
 
     def number(self, name: str) -> int:
-        """The number of one name."""
+        """Return the ID of a name. A new name gets an ID while free ones remain."""
         return self._numbers[name]
 
     def admit(self, at: float) -> None:
-        """Let names whose hour is over at this time make room for names that were missed. Numbers that were looked up
-        before are of no use after it.
+        """Give the IDs of names that have been idle for an hour at time `at` to names that were rejected.
+
+        This invalidates IDs that were looked up earlier.
         """
-        missed, self._missed = self._missed, {}
-        for name in missed:
-            idlest = 1 + int(self.last[1:].argmin())
-            if at - self.last[idlest] < limits.EVENT_IDLE:
+        rejected = self._missed
+        self._missed = {}
+        for name in rejected:
+            idlest_id = 1 + int(self.last[1:].argmin())
+            if at - self.last[idlest_id] < limits.EVENT_IDLE:
                 return
-            self._replaced(idlest)
-            del self._numbers[self.names[idlest]]
-            self.names[idlest], self.last[idlest] = name, at
-            self.serials[idlest] = self._serial()
-            self._numbers[name] = idlest
+            self._replaced(idlest_id)
+            del self._numbers[self.names[idlest_id]]
+            self.names[idlest_id] = name
+            self.last[idlest_id] = at
+            self.serials[idlest_id] = self._serial()
+            self._numbers[name] = idlest_id
 
     def snapshot(self) -> list[list[object]]:
-        """Names with serials and last events, in the order of their numbers from 1."""
-        last = self.last[1 : len(self.names)].tolist()
-        return [list(entry) for entry in zip(self.names[1:], self.serials[1:], last, strict=True)]
+        """Return the name, serial and last event time of each ID, starting with ID 1."""
+        event_times = self.last[1 : len(self.names)].tolist()
+        return [list(entry) for entry in zip(self.names[1:], self.serials[1:], event_times, strict=True)]
 
     def restore(self, entries: list[tuple[str, int, float]]) -> None:
-        """Take what `snapshot` said. Raises ValueError."""
+        """Restore a snapshot. Raises ValueError if it is invalid."""
         if len(entries) > self._most or len({name for name, _, _ in entries}) != len(entries):
             raise ValueError(f"{len(entries)} names, some of them twice or too many")
         for name in self.names[1:]:
             del self._numbers[name]
         del self.names[1:], self.serials[1:]
-        for name, serial, last in entries:
+        for name, serial, event_time in entries:
             self.names.append(str(name))
             self.serials.append(int(serial))
             self._numbers[str(name)] = len(self.names) - 1
-            self.last[len(self.names) - 1] = last
+            self.last[len(self.names) - 1] = event_time
         self._next_serial = max(self.serials) + 1
 
     def _new(self, name: str) -> int:
@@ -100,11 +107,11 @@ class Names:
 
 
 class _Numbers(dict[str, int]):
-    """The look-up itself: a dict is several times as quick as a method of ours."""
+    """A dict that assigns IDs to missing names. A dict lookup is several times faster than a Python method call."""
 
-    def __init__(self, new: Callable[[str], int]) -> None:
+    def __init__(self, assign_id: Callable[[str], int]) -> None:
         super().__init__({"": NOTHING, OTHER: 0})
-        self._new = new
+        self._new = assign_id
 
     def __missing__(self, name: str) -> int:
         return self._new(name)

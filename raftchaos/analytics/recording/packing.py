@@ -1,4 +1,4 @@
-"""Arrays as deflated bytes, and back with every size known beforehand."""
+"""Compresses numpy arrays with zlib, and decompresses them into arrays of a known size."""
 
 from __future__ import annotations
 
@@ -10,12 +10,16 @@ import numpy.typing as npt
 
 
 def packed(array: npt.NDArray[Any]) -> bytes:
-    """The bytes of an array, deflated."""
+    """Return the compressed bytes of an array."""
     return zlib.compress(np.ascontiguousarray(array).tobytes(), 1)
 
 
 def unpack_into(array: npt.NDArray[Any], data: Any) -> None:
-    """Fill an array with what `packed` made of one like it. Raises ValueError if it is anything else."""
+    """Fill `array` from the compressed bytes of an array with the same shape and dtype.
+
+    Raises:
+        ValueError: The data is damaged or has another size.
+    """
     if not isinstance(data, bytes):
         raise ValueError(f"{type(data).__name__} in place of bytes")
     inflater = zlib.decompressobj()

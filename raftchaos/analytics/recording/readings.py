@@ -1,4 +1,4 @@
-"""Readings of this machine: processors, memory, disk, open files."""
+"""Samples the host's use of CPU, memory, disk and file descriptors."""
 
 from __future__ import annotations
 
@@ -11,19 +11,20 @@ _FILES: Final = Path("/proc/sys/fs/file-nr")
 
 
 class Machine:
-    """Reads what the machine of this process uses.
+    """Samples the resource usage of the host on which this process runs.
 
-    `disk_percent` is of the file system that holds `folder`; `open_files` are those of the whole machine, from
-    /proc/sys/fs/file-nr, and of this process where there is no such file.
+    `disk_percent` refers to the file system that holds `folder`. `open_files` covers the whole host, or only this
+    process if /proc/sys/fs/file-nr cannot be read.
     """
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._process = psutil.Process()
-        psutil.cpu_percent(interval=None)  # the first answer says nothing: it has no beginning
+        # The first call returns nothing useful; it only starts the measurement.
+        psutil.cpu_percent(interval=None)
 
     def read(self) -> dict[str, float]:
-        """What `ChaosAnalytics.record_reading` takes. The processors' share is that since the last reading."""
+        """Return the gauges for `ChaosAnalytics.record_reading`. CPU usage is averaged since the previous call."""
         return {
             "cpu_percent": psutil.cpu_percent(interval=None),
             "memory_percent": psutil.virtual_memory().percent,

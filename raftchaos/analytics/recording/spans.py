@@ -1,4 +1,4 @@
-"""When a recorder was running: tells quiet times from unknown ones."""
+"""Tracks when the recorder was running, to distinguish periods without events from periods without data."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ import numpy.typing as npt
 
 from raftchaos.analytics.recording.histogram import Ints
 
-_RECORDING_SPANS: Final = 1_000  # spans in which something recorded; then the oldest two become one
+_RECORDING_SPANS: Final = 1_000  # Beyond this limit, the two oldest spans are merged.
 
 LATE: Final = 10.0
-"""Seconds that cells may come late: two on their way, and more behind a fit."""
+"""The longest delay of a traffic bucket: two seconds in transit, and more while a model is being fitted."""
 
 
 class Spans:
-    """Spans of time from a first to a last event, in the order in which they were recorded."""
+    """The spans of time in which the recorder ran, each from its first to its last event, in recording order."""
 
     def __init__(self) -> None:
         self._spans: list[list[float]] = []
@@ -24,16 +24,19 @@ class Spans:
 
     @property
     def newest(self) -> float:
-        """The newest time that anything was of."""
+        """The latest recorded timestamp, or 0 if there is none."""
         return max((end for _, end in self._spans), default=0.0)
 
     @property
     def oldest(self) -> float:
-        """The oldest time that anything was of."""
+        """The earliest recorded timestamp, or 0 if there is none."""
         return min((begin for begin, _ in self._spans), default=0.0)
 
     def extend(self, at: float) -> None:
-        """Something of this time was recorded. What comes late begins no span before another."""
+        """Extend the current span to include `at`, or start a span if none is open.
+
+        A late event moves the start only of the first span, so that no span starts before an earlier one.
+        """
         if not self._open:
             self._spans.append([at, at])
             self._open = True
@@ -46,12 +49,15 @@ class Spans:
             span[0] = min(span[0], at)
 
     def end(self, present: float) -> None:
-        """The recorder goes; what it recorded of a time that has not come was of a wrong clock."""
+        """Close the current span, and discard times after `present`, which came from a wrong clock."""
         self._spans = self.snapshot(present)
         self._open = False
 
     def covers(self, starts: Ints, step: int, present: float) -> npt.NDArray[np.bool_]:
-        """For intervals that begin at `starts`, whether somebody recorded in them."""
+        """Return a mask of the intervals in which the recorder ran at some point.
+
+        `starts` has the shape (n,) and holds the starts of intervals of `step` seconds. The mask has the same shape.
+        """
         covered = np.zeros(len(starts), dtype=np.bool_)
         for begin, end in self._spans:
             covered |= (starts + step > begin) & (starts <= min(end, present))
@@ -60,22 +66,21 @@ class Spans:
         return covered
 
     def whole(self, starts: Ints, step: int, present: float) -> npt.NDArray[np.bool_]:
-        """For intervals that begin at `starts`, whether somebody recorded in them from beginning to end, and nothing of
-        them is still on its way."""
+        """Return a mask of the intervals that were recorded from start to end, with no data still in transit."""
         ends = [end for _, end in self._spans]
         if self._open:
             ends[-1] = present - LATE
-        found = np.zeros(len(starts), dtype=np.bool_)
+        complete = np.zeros(len(starts), dtype=np.bool_)
         for (begin, _), end in zip(self._spans, ends, strict=True):
-            found |= (starts >= begin) & (starts + step <= end)
-        return found
+            complete |= (starts >= begin) & (starts + step <= end)
+        return complete
 
     def snapshot(self, present: float) -> list[list[float]]:
-        """The spans, none beyond the present."""
+        """Return the spans, clipped to `present`."""
         return [[begin, min(end, present)] for begin, end in self._spans if begin <= present]
 
     def restore(self, spans: list[list[float]]) -> None:
-        """Take what `snapshot` said; the next event begins another span. Raises ValueError."""
+        """Restore a snapshot. The next event starts a new span. Raises ValueError if the snapshot is invalid."""
         if len(spans) > _RECORDING_SPANS:
             raise ValueError(f"{len(spans)} spans")
         self._spans = [[float(begin), float(end)] for begin, end in spans]

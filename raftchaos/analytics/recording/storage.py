@@ -1,4 +1,4 @@
-"""The recording on disk: written atomically, verified when read, set aside if damaged."""
+"""Saves a recording atomically, verifies it when loading, and moves a damaged file aside."""
 
 from __future__ import annotations
 
@@ -12,25 +12,28 @@ from raftchaos.errors import DataCorrupt, MachineUnusable
 from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
 
-_RECORDING_FILE: Final = 96 * 1024 * 1024  # the recording on disk; it compresses to a tenth of that
+_RECORDING_FILE: Final = 96 * 1024 * 1024  # A recording compresses to about a tenth of this.
 
 log = logging.getLogger("raftchaos.analytics")
 
 FILE: Final = "recording"
-"""Its name in the data directory."""
+"""The name of the recording in the data directory."""
 
 
 def save(analytics: ChaosAnalytics, folder: Path) -> None:
-    """Write the recording, with a checksum, atomically. Raises MachineUnusable if that cannot be done."""
+    """Write the recording atomically, with a checksum. Raises HostEnvironmentError if writing fails."""
     write_record(folder / FILE, formats.RECORDING, analytics.snapshot())
 
 
 def load(folder: Path, clock: Clock | None = None) -> ChaosAnalytics:
-    """The recording of this folder, or an empty one if there is none.
+    """Load the recording in `folder`, or return an empty one if there is none.
 
-    A damaged file is renamed to `recording.damaged`, in place of an earlier one, and this is logged: a peer without its
-    history is better than one that does not start. Raises MachineUnusable if the folder cannot be read or written,
-    and UnsupportedFormat for a recording of another version, which stays where it is.
+    A damaged file is logged and renamed to `recording.damaged`, replacing an earlier one. A peer without its history is
+    better than a peer that does not start.
+
+    Raises:
+        HostEnvironmentError: The folder cannot be read or written.
+        UnsupportedFormat: The recording has another format version. The file is left in place.
     """
     path = folder / FILE
     try:
@@ -38,12 +41,12 @@ def load(folder: Path, clock: Clock | None = None) -> ChaosAnalytics:
         data = read_record(path, formats.RECORDING, dict)
         return ChaosAnalytics(clock) if data is None else ChaosAnalytics.restored(data, clock)
     except DataCorrupt as error:
-        aside = path.with_name(f"{FILE}.damaged")
+        damaged_path = path.with_name(f"{FILE}.damaged")
         try:
-            path.replace(aside)
-        except OSError as problem:
-            raise MachineUnusable(f"{error}; and it cannot be set aside: {problem.strerror}") from problem
-        log.error("%s; it was set aside as %s, and a new recording is started", error, aside)
+            path.replace(damaged_path)
+        except OSError as rename_error:
+            raise MachineUnusable(f"{error}; and it cannot be set aside: {rename_error.strerror}") from rename_error
+        log.error("%s; it was set aside as %s, and a new recording is started", error, damaged_path)
         return ChaosAnalytics(clock)
 
 
@@ -51,6 +54,6 @@ def _check_size(path: Path) -> None:
     try:
         size = path.stat().st_size
     except OSError:
-        return  # `read_record` says why, if it is not just that there is none
+        return  # `read_record` reports the error, unless the file is simply missing.
     if size > _RECORDING_FILE:
         raise DataCorrupt(f"{path} is damaged: found {size} bytes, expected at most {_RECORDING_FILE}")

@@ -1,1 +1,13 @@
-"""The impact of an experiment on latency and errors, with confidence intervals."""
+"""Estimates the impact of an experiment on latency and errors, with confidence intervals.
+
+A fault can apply to a random sample of requests. The requests that it leaves out form a *control group*, and the impact
+is the difference between the two groups. Without a control group, the impact is estimated from the metric's course
+before, during and after the fault. The time before the fault is the *baseline*, and a *disturbance* is an interval that
+other faults may have affected.
+
+- `impact` has both estimators. Start reading there.
+- `control_groups` stores the sampled group and the control group, second by second.
+- `samples` compares the latency quantiles and error ratios of two groups.
+- `bootstrap` computes confidence intervals for those comparisons with a block bootstrap.
+- `baseline` finds a baseline without disturbances, and masks the disturbances in a series.
+"""

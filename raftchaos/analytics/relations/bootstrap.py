@@ -1,13 +1,14 @@
-"""Confidence intervals for differences of quantiles or shares, when neighbouring seconds are correlated.
+"""Bootstrap confidence intervals for data in which adjacent seconds are correlated.
 
-Requests of one second share their fate, so they are not independent draws: whole blocks of time are drawn again, with
-replacement and in runs of neighbours (the circular block bootstrap of Politis & Romano 1992; run length n^(1/3), Hall,
-Horowitz & Jing 1995), and the interval is that of the middle 95 % of the differences found (the percentile method,
-Efron 1979).
+Requests in the same second are not independent, so the data is resampled in *blocks* of time. Blocks are drawn with
+replacement, in runs of neighbors (the circular block bootstrap: Politis & Romano 1992). The run length is n^(1/3)
+(Hall, Horowitz & Jing 1995). The interval is the central 95% of the resampled statistics (the percentile method: Efron
+1979).
 """
 
 from __future__ import annotations
 
+import math
 from typing import Final
 
 import numpy as np
@@ -18,31 +19,38 @@ from raftchaos.analytics.series import Floats
 Counts = npt.NDArray[np.float64]
 DRAWS: Final = 1000
 LEAST_BLOCKS: Final = 10
-"""Fewer blocks of time than this carry no interval."""
+"""With fewer blocks of time, no interval is computed."""
+_MIN_DEFINED_FRACTION: Final = 0.9
 
 
 def drawn(blocks: Counts, generator: np.random.Generator) -> Counts:
-    """Sums over `DRAWS` redrawn samples of the rows of `blocks` (blocks of time × cells): samples × cells."""
+    """Resample the rows of `blocks`, and return the column sums of each resample.
+
+    `blocks` has the shape (time blocks, columns), and the result has the shape (RESAMPLES, columns).
+    """
     count = len(blocks)
-    run = max(1, round(count ** (1 / 3)))
-    starts = generator.integers(0, count, size=(DRAWS, -(-count // run)))
-    places = (starts[:, :, None] + np.arange(run)).reshape(DRAWS, -1)[:, :count] % count
+    run_length = max(1, round(count ** (1 / 3)))
+    starts = generator.integers(0, count, size=(DRAWS, math.ceil(count / run_length)))
+    block_indices = (starts[:, :, None] + np.arange(run_length)).reshape(DRAWS, -1)[:, :count] % count
     weights = np.zeros((DRAWS, count))
-    np.add.at(weights, (np.arange(DRAWS)[:, None], places), 1.0)
+    np.add.at(weights, (np.arange(DRAWS)[:, None], block_indices), 1.0)
     return np.asarray(weights @ blocks)
 
 
-def quantiles(counts: Counts, values: Floats, share: float) -> Floats:
-    """The `share` quantile of each row of `counts`, whose cells stand for the ascending `values`; NaN if empty."""
+def quantiles(counts: Counts, values: Floats, q: float) -> Floats:
+    """Return the q-quantile of each histogram in `counts`, or NaN for an empty one.
+
+    `counts` has the shape (histograms, buckets), and `values` holds the ascending value of each bucket.
+    """
     total = counts.sum(axis=1)
-    reached = np.cumsum(counts, axis=1) >= np.maximum(total * share, 1e-12)[:, None]
-    return np.where(total > 0, values[np.argmax(reached, axis=1)], np.nan)
+    reaches_quantile = np.cumsum(counts, axis=1) >= np.maximum(total * q, 1e-12)[:, None]
+    return np.where(total > 0, values[np.argmax(reaches_quantile, axis=1)], np.nan)
 
 
 def interval(differences: Floats) -> tuple[float, float] | None:
-    """The middle 95 % of the differences; None if most of them are unknown."""
-    known = differences[~np.isnan(differences)]
-    if len(known) < len(differences) * 0.9:
+    """Return the central 95% of the resampled differences, or None if more than a tenth of them are NaN."""
+    defined = differences[~np.isnan(differences)]
+    if len(defined) < len(differences) * _MIN_DEFINED_FRACTION:
         return None
-    low, high = np.quantile(known, [0.025, 0.975])
+    low, high = np.quantile(defined, [0.025, 0.975])
     return float(low), float(high)

@@ -1,4 +1,4 @@
-"""The time without faults, as the baseline of a task."""
+"""Finds the time without other faults, which serves as the baseline for a task's impact."""
 
 from __future__ import annotations
 
@@ -10,47 +10,57 @@ from raftchaos.analytics.recording.faults import AFTERMATH
 from raftchaos.analytics.series import Series
 
 Span = tuple[float, float]
-"""From when to when, seconds since the epoch."""
+"""A start and an end, in seconds since the epoch."""
 _OWN: float = 5.0
-"""Seconds by which the faults of a task may seem to outlast it: clocks of peers differ."""
+"""The clocks of peers differ, so a task's own faults may appear to extend this far beyond the task."""
 
 
 def troubled(faults: Iterable[Span], start: float, end: float) -> list[Span]:
-    """When something else than the task that had its faults on from `start` to `end` may have been felt: other faults,
-    each with its aftermath, those that overlap as one, in order."""
-    found: list[Span] = []
-    for first, last in sorted(faults):
-        if first >= start - _OWN and last <= end + _OWN:
+    """Return the sorted, disjoint intervals that faults of other tasks may have affected.
+
+    Each interval includes the aftermath of its fault. Faults between `start` and `end` belong to the task itself, and
+    are ignored.
+    """
+    disturbances: list[Span] = []
+    for fault_start, fault_end in sorted(faults):
+        if fault_start >= start - _OWN and fault_end <= end + _OWN:
             continue
-        if found and first <= found[-1][1]:
-            found[-1] = found[-1][0], max(found[-1][1], last + AFTERMATH)
+        if disturbances and fault_start <= disturbances[-1][1]:
+            disturbances[-1] = disturbances[-1][0], max(disturbances[-1][1], fault_end + AFTERMATH)
         else:
-            found.append((first, last + AFTERMATH))
-    return found
+            disturbances.append((fault_start, fault_end + AFTERMATH))
+    return disturbances
 
 
-def calm_since(trouble: Iterable[Span], start: float, wanted: float, most: float) -> float:
-    """How far back from `start` one has to look for this many seconds without trouble; no further than `most`
-    seconds."""
-    at = start
-    for first, last in sorted(trouble, reverse=True):
-        if first >= at:
+def calm_since(disturbances: Iterable[Span], start: float, needed_seconds: float, max_lookback: float) -> float:
+    """Return the time from which there are `needed_seconds` without disturbances until `start`.
+
+    The result is at most `max_lookback` seconds before `start`.
+    """
+    cursor = start
+    for disturbance_start, disturbance_end in sorted(disturbances, reverse=True):
+        if disturbance_start >= cursor:
             continue
-        calm = max(0.0, at - last)
-        if calm >= wanted:
+        undisturbed_seconds = max(0.0, cursor - disturbance_end)
+        if undisturbed_seconds >= needed_seconds:
             break
-        wanted, at = wanted - calm, first
-    return max(at - wanted, start - most, 0.0)
+        needed_seconds = needed_seconds - undisturbed_seconds
+        cursor = disturbance_start
+    return max(cursor - needed_seconds, start - max_lookback, 0.0)
 
 
-def without(series: Series, trouble: Iterable[Span], start: float, end: float) -> Series:
-    """The series with gaps where there was trouble before `start` or after `end`, and where a step lies on both sides
-    of one of them, as it says half of either; that of `end` stays if no whole step lies between."""
-    values, ends = series.values.copy(), series.times + series.step
+def without(series: Series, disturbances: Iterable[Span], start: float, end: float) -> Series:
+    """Return a copy of the series with gaps where there were disturbances before `start` or after `end`.
+
+    A step that straddles `start` or `end` also becomes a gap, because it mixes two phases. The step that straddles
+    `end` is kept if there is no complete reading between `start` and `end`.
+    """
+    values = series.values.copy()
+    ends = series.times + series.step
     values[(series.times < start) & (ends > start)] = np.nan
     if ((series.times >= start) & (ends <= end) & np.isfinite(values)).any():
         values[(series.times < end) & (ends > end)] = np.nan
-    beside = (series.times < start) | (series.times >= end)
-    for first, last in trouble:
-        values[beside & (ends > first) & (series.times < last)] = np.nan
+    outside_task = (series.times < start) | (series.times >= end)
+    for disturbance_start, disturbance_end in disturbances:
+        values[outside_task & (ends > disturbance_start) & (series.times < disturbance_end)] = np.nan
     return Series(series.times, values, series.step)

@@ -1,4 +1,4 @@
-"""The two groups of faults that take a sample, second by second: what was taken in, and what was left out."""
+"""Stores, second by second, the requests that faults sampled and the control group that they left out."""
 
 from __future__ import annotations
 
@@ -13,39 +13,44 @@ from raftchaos.analytics.relations.measured import Requests
 from raftchaos.core.measures.cells import CONTROL, SAMPLED, Cell
 from raftchaos.core.measures.histogram import LogHistogram, value_of
 
-_GROUP_CELLS: Final = 3_600  # seconds with sampled and unsampled requests that are kept: an hour, 2 MiB
+_GROUP_CELLS: Final = 3_600  # An hour of both groups takes 2 MiB.
 
 
 class _Second(NamedTuple):
     at: int
     groups: Mapping[str, tuple[int, int, bytes]]
-    """Requests, errors and the packed histogram of each group."""
+    """The request count, error count and packed latency histogram of each group."""
 
 
 class ControlGroups:
-    """The last seconds in which a fault took a sample, in bounded memory. They do not survive their process.
+    """The most recent seconds in which a fault sampled requests. They are kept in memory only.
 
-    Of several such faults at once a request is in the sample if one of them has taken it in.
+    If several such faults are active, a request is in the sampled group if any of them selected it.
     """
 
     def __init__(self) -> None:
         self._seconds: deque[_Second] = deque(maxlen=_GROUP_CELLS)
 
-    def add(self, cell: Cell) -> None:
-        """Keep the groups of a second, if it has any."""
-        if cell.groups:
-            packed = {name: (one[0], one[1], msgpack.packb(one[2].packed())) for name, one in cell.groups.items()}
-            self._seconds.append(_Second(cell.at, packed))
+    def add(self, traffic: Cell) -> None:
+        """Store the groups of a one-second traffic bucket, if it has any."""
+        if traffic.groups:
+            packed = {
+                name: (requests, errors, msgpack.packb(latencies.packed()))
+                for name, (requests, errors, latencies) in traffic.groups.items()
+            }
+            self._seconds.append(_Second(traffic.at, packed))
 
     def between(self, start: float, end: float) -> tuple[Requests, Requests] | None:
-        """What was taken in and what was left out from `start` to `end`, seconds since the epoch, in blocks of a
-        second; None if one of the two had no request."""
-        seconds = [one for one in self._seconds if start <= one.at < end]
-        rows = {name: [_read(one, name) for one in seconds] for name in (SAMPLED, CONTROL)}
-        if not all(any(requests for requests, _, _ in found) for found in rows.values()):
+        """Return the sampled group and the control group from `start` to `end`, in blocks of one second.
+
+        Times are in seconds since the epoch. Return None if either group has no requests.
+        """
+        seconds = [second for second in self._seconds if start <= second.at < end]
+        rows = {name: [_read(second, name) for second in seconds] for name in (SAMPLED, CONTROL)}
+        if not all(any(requests for requests, _, _ in group_rows) for group_rows in rows.values()):
             return None
         buckets = sorted(
-            {bucket for found in rows.values() for _, _, latencies in found for bucket in latencies.counts}
+            {bucket for group_rows in rows.values() for _, _, latencies in group_rows for bucket in latencies.counts}
         )
         return _requests(rows[SAMPLED], buckets), _requests(rows[CONTROL], buckets)
 

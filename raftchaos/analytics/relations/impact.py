@@ -1,9 +1,9 @@
-"""The impact of an experiment: compared with its control group if it has one, else with the time around it.
+"""Estimates the impact of an experiment from its control group, or else from the time before and after it.
 
-A control group went through the same minutes, so the difference to it is the effect, whatever else happened. Without
-one the metric is followed through before, during and after by a regression on its level, its trend, the fault and what
-stays of it (an interrupted time series; Bernal, Cummins & Gasparrini 2017, *Int. J. Epidemiology* 46), with errors that
-resemble the one before (AR(1), generalised least squares).
+A control group experienced the same minutes, so the difference from it is the fault's effect, whatever else happened.
+Without one, the metric is regressed on a constant, a linear trend, and indicators for "during" and "after" the fault.
+This is an interrupted time series analysis (Bernal, Cummins & Gasparrini 2017, *Int. J. Epidemiology* 46). It is fitted
+by generalized least squares with AR(1) errors.
 """
 
 from __future__ import annotations
@@ -21,36 +21,41 @@ from raftchaos.model.api.analytics import Estimate, Impact
 _SHORT: Final = {f"latency_p{share}": f"p{share}" for share in (50, 95, 99)} | {"error_ratio": "share of errors"}
 LEAST_BEFORE: Final = 12
 LEAST_DURING: Final = 3
-"""Fewer values than these before and during carry no interval."""
+"""With fewer readings before or during the fault, the effect is a difference of means without an interval."""
+_RHO_ITERATIONS: Final = 4
+_MAX_RHO: Final = 0.98
 
 
 def impact_by_control(faulted: Requests, control: Requests, seed: int) -> tuple[Impact, ...]:
-    """What the fault did to latency (median and 95th percentile, ms) and to the share of errors (percentage points)."""
-    found = [
-        (f"latency_p{round(100 * share)}", "ms", quantile_change(control, faulted, share, seed))
-        for share in (0.50, 0.95)
-    ]
+    """Return the fault's effect on p50 and p95 latency (in ms) and on the error ratio (in percentage points)."""
+    effects = [(f"latency_p{round(100 * q)}", "ms", quantile_change(control, faulted, q, seed)) for q in (0.50, 0.95)]
     errors = error_share_change(control, faulted, seed)
-    found.append(("error_ratio", "%", _scaled(errors, 100.0)))
+    effects.append(("error_ratio", "%", _scaled(errors, 100.0)))
     return tuple(
         Impact(metric=metric, unit=unit, effect=effect, method="controlGroup", sentence=sentence(metric, unit, effect))
-        for metric, unit, effect in found
+        for metric, unit, effect in effects
         if not math.isnan(effect.value)
     )
 
 
 def impact_by_time(metric: str, unit: str, series: Series, start: float, end: float) -> Impact:
-    """What happened to `metric` between `start` and `end` (seconds since the epoch), and what stayed afterwards.
+    """Estimate the effect on `metric` of a fault from `start` to `end`, and the effect that remained afterward.
 
-    Raises UsageError if `end` is not after `start`, or if nothing was measured before or while the fault was active.
+    Times are in seconds since the epoch.
+
+    Raises:
+        UsageError: `end` is not after `start`, or there are no readings before or during the fault.
     """
     if not start < end:
         raise UsageError(f"found a time from {start} to {end}, expected an end after its start")
-    known = ~np.isnan(series.values)
-    times, values = series.times[known], series.values[known]
-    if metric == "error_ratio":  # in percentage points, as against a control group
-        unit, values = "%", 100 * values
-    before, during = times < start, (times >= start) & (times < end)
+    has_reading = ~np.isnan(series.values)
+    times = series.times[has_reading]
+    values = series.values[has_reading]
+    if metric == "error_ratio":  # Use percentage points, as `impact_by_control` does.
+        unit = "%"
+        values = 100 * values
+    before = times < start
+    during = (times >= start) & (times < end)
     if not before.any() or not during.any():
         raise UsageError(
             f"found {before.sum()} values of {metric} before and {during.sum()} during the fault, expected some of each"
@@ -61,7 +66,8 @@ def impact_by_time(metric: str, unit: str, series: Series, start: float, end: fl
         lasting = Estimate(value=float(values[after].mean() - values[before].mean())) if after.any() else None
     else:
         fit = _interrupted(times, values, during, after, series.step)
-        effect, lasting = fit.during, fit.after
+        effect = fit.during
+        lasting = fit.after
     return Impact(
         metric=metric,
         unit=unit,
@@ -73,7 +79,7 @@ def impact_by_time(metric: str, unit: str, series: Series, start: float, end: fl
 
 
 def sentence(metric: str, unit: str, effect: Estimate) -> str:
-    """The effect as a report says it: `+212 ms p95 (95 % 180 to 240)`."""
+    """Format an effect for a report, such as `+212 ms p95 (95 % 180 to 240)`."""
     name = _SHORT.get(metric, metric)
     number = f"{effect.value:+.3g}" if abs(effect.value) < 100 else f"{effect.value:+.0f}"
     head = " ".join(word for word in (number, unit, name) if word)
@@ -88,7 +94,11 @@ class _Interrupted(NamedTuple):
 
 
 def _interrupted(times: Floats, values: Floats, during: np.ndarray, after: np.ndarray, step: float) -> _Interrupted:
-    """The regression, with ρ from its residuals, corrected for its bias (ρ̂ + (1 + 4ρ̂)/n, Kendall 1954)."""
+    """Fit the regression by iterated Prais-Winsten estimation, and return its effects with 95% intervals.
+
+    All arrays have the shape (n,), and `during` and `after` are masks. The autocorrelation ρ is estimated from the
+    residuals and corrected for its bias as ρ̂ + (1 + 4ρ̂)/n (Kendall 1954).
+    """
     from scipy.stats import t as student
 
     trend = (times - times[0]) / max(step, times[-1] - times[0])
@@ -97,31 +107,36 @@ def _interrupted(times: Floats, values: Floats, during: np.ndarray, after: np.nd
         columns.append(after.astype(np.float64))
     design = np.column_stack(columns)
     rho = 0.0
-    weights = np.zeros(design.shape[1])
-    for _ in range(4):
-        weights = np.linalg.lstsq(_quasi(design, rho), _quasi(values[:, None], rho)[:, 0], rcond=None)[0]
-        left = values - design @ weights
-        spread = float(left @ left)
-        rho = float(left[1:] @ left[:-1]) / spread if spread > 0 else 0.0
-        rho = min(0.98, max(0.0, rho + (1 + 4 * rho) / len(values)))
-    whitened, target = _quasi(design, rho), _quasi(values[:, None], rho)[:, 0]
-    weights = np.linalg.lstsq(whitened, target, rcond=None)[0]
-    left = target - whitened @ weights
-    free = len(values) - design.shape[1]
-    covariance = float(left @ left) / free * np.linalg.pinv(whitened.T @ whitened)
-    independent = max(2.0, free * (1 - rho) / (1 + rho))
-    reach = float(student.ppf(0.975, independent)) * np.sqrt(np.diag(covariance))
-    told = [Estimate(value=float(w), low=float(w - r), high=float(w + r)) for w, r in zip(weights, reach, strict=True)]
-    return _Interrupted(told[2], told[3] if after.any() else None)
+    coefficients = np.zeros(design.shape[1])
+    for _ in range(_RHO_ITERATIONS):
+        coefficients = np.linalg.lstsq(_quasi(design, rho), _quasi(values[:, None], rho)[:, 0], rcond=None)[0]
+        residuals = values - design @ coefficients
+        sum_of_squares = float(residuals @ residuals)
+        rho = float(residuals[1:] @ residuals[:-1]) / sum_of_squares if sum_of_squares > 0 else 0.0
+        rho = min(_MAX_RHO, max(0.0, rho + (1 + 4 * rho) / len(values)))
+    whitened = _quasi(design, rho)
+    target = _quasi(values[:, None], rho)[:, 0]
+    coefficients = np.linalg.lstsq(whitened, target, rcond=None)[0]
+    residuals = target - whitened @ coefficients
+    degrees_of_freedom = len(values) - design.shape[1]
+    covariance = float(residuals @ residuals) / degrees_of_freedom * np.linalg.pinv(whitened.T @ whitened)
+    effective_degrees = max(2.0, degrees_of_freedom * (1 - rho) / (1 + rho))
+    margins = float(student.ppf(0.975, effective_degrees)) * np.sqrt(np.diag(covariance))
+    _intercept, _trend, during_effect, *after_effect = (
+        Estimate(value=float(coefficient), low=float(coefficient - margin), high=float(coefficient + margin))
+        for coefficient, margin in zip(coefficients, margins, strict=True)
+    )
+    return _Interrupted(during_effect, after_effect[0] if after_effect else None)
 
 
 def _quasi(rows: np.ndarray, rho: float) -> np.ndarray:
-    """Rows less ρ times the one before (Prais & Winsten 1954): errors that were AR(1) are independent in them."""
+    """Subtract ρ times the previous row from each row, which makes AR(1) errors independent (Prais & Winsten 1954)."""
     return np.vstack([rows[:1] * math.sqrt(1 - rho * rho), rows[1:] - rho * rows[:-1]])
 
 
 def _scaled(estimate: Estimate, factor: float) -> Estimate:
-    low, high = estimate.low, estimate.high
+    low = estimate.low
+    high = estimate.high
     return Estimate(
         value=estimate.value * factor,
         low=None if low is None else low * factor,

@@ -1,4 +1,4 @@
-"""What was measured of requests over a time, block by block."""
+"""Compares the latency quantiles and error ratios of two groups of requests, with bootstrap intervals."""
 
 from __future__ import annotations
 
@@ -14,10 +14,13 @@ from raftchaos.model.api.analytics import Estimate
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Requests:
-    """Requests over a time: for each block (a second, a minute) a histogram of latencies and a count of errors.
+    """The latencies and errors of a group of requests, in blocks of time such as seconds.
 
-    `values` are the latencies that the cells stand for, ms, ascending. `counts` has a row per block and a column per
-    cell. `errors` are the requests of each block that were answered with an error, `requests` all of each.
+    Attributes:
+        values: The ascending latency of each histogram bucket in milliseconds, with the shape (buckets,).
+        counts: The latency histogram of each block, with the shape (blocks, buckets).
+        errors: The number of failed requests in each block, with the shape (blocks,).
+        requests: The number of requests in each block, with the shape (blocks,).
     """
 
     values: Floats
@@ -33,42 +36,43 @@ class Requests:
                 "requests, expected one of each a block, with a value for each cell"
             )
 
-    def quantile(self, share: float) -> float:
-        """The latency, ms, that `share` of all requests did not pass; NaN without any."""
-        return float(quantiles(self.counts.sum(axis=0, keepdims=True), self.values, share)[0])
+    def quantile(self, q: float) -> float:
+        """Return the q-quantile of all latencies in milliseconds, or NaN if there are none."""
+        return float(quantiles(self.counts.sum(axis=0, keepdims=True), self.values, q)[0])
 
     def error_share(self) -> float:
-        """Errors of all requests, 0 to 1; NaN without any."""
+        """Return the fraction of requests that failed, or NaN if there are no requests."""
         total = float(self.requests.sum())
         return float(self.errors.sum()) / total if total else float("nan")
 
 
-def quantile_change(first: Requests, second: Requests, share: float, seed: int) -> Estimate:
-    """By how many ms the quantile of `second` is above that of `first`. Both must have the same `values`."""
-    found = second.quantile(share) - first.quantile(share)
+def quantile_change(first: Requests, second: Requests, q: float, seed: int) -> Estimate:
+    """Return the q-quantile of `second` minus that of `first`, in milliseconds. Both must have the same `values`."""
+    difference = second.quantile(q) - first.quantile(q)
     if min(len(first.counts), len(second.counts)) < LEAST_BLOCKS:
-        return Estimate(value=found)
+        return Estimate(value=difference)
     generator = np.random.default_rng(seed)
-    used = (first.counts.sum(axis=0) + second.counts.sum(axis=0)) > 0
-    before, after = (
-        quantiles(drawn(side.counts[:, used], generator), side.values[used], share) for side in (first, second)
+    nonempty = (first.counts.sum(axis=0) + second.counts.sum(axis=0)) > 0
+    first_quantiles, second_quantiles = (
+        quantiles(drawn(sample.counts[:, nonempty], generator), sample.values[nonempty], q)
+        for sample in (first, second)
     )
-    return _estimate(found, after - before)
+    return _estimate(difference, second_quantiles - first_quantiles)
 
 
 def error_share_change(first: Requests, second: Requests, seed: int) -> Estimate:
-    """By how much the share of errors of `second` is above that of `first`, -1 to 1."""
-    found = second.error_share() - first.error_share()
+    """Return the error ratio of `second` minus that of `first`, from -1 to 1."""
+    difference = second.error_share() - first.error_share()
     if min(len(first.requests), len(second.requests)) < LEAST_BLOCKS:
-        return Estimate(value=found)
+        return Estimate(value=difference)
     generator = np.random.default_rng(seed)
-    shares = []
-    for side in (first, second):
-        sums = drawn(np.column_stack([side.errors, side.requests]), generator)
-        shares.append(np.where(sums[:, 1] > 0, sums[:, 0] / np.maximum(sums[:, 1], 1.0), np.nan))
-    return _estimate(found, shares[1] - shares[0])
+    ratios = []
+    for sample in (first, second):
+        sums = drawn(np.column_stack([sample.errors, sample.requests]), generator)
+        ratios.append(np.where(sums[:, 1] > 0, sums[:, 0] / np.maximum(sums[:, 1], 1.0), np.nan))
+    return _estimate(difference, ratios[1] - ratios[0])
 
 
-def _estimate(found: float, differences: Floats) -> Estimate:
-    bounds = interval(differences)
-    return Estimate(value=found) if bounds is None else Estimate(value=found, low=bounds[0], high=bounds[1])
+def _estimate(difference: float, resampled_differences: Floats) -> Estimate:
+    bounds = interval(resampled_differences)
+    return Estimate(value=difference) if bounds is None else Estimate(value=difference, low=bounds[0], high=bounds[1])

@@ -1,4 +1,4 @@
-"""Where the level or slope of a series changed, as opposed to the drift that autocorrelation causes."""
+"""Finds the points where the level or slope of a series changed, as opposed to autocorrelated wandering."""
 
 from __future__ import annotations
 
@@ -7,122 +7,143 @@ from typing import Any
 
 import numpy as np
 
-from raftchaos.analytics.series import Floats
+from raftchaos.analytics.series import MAD_TO_SIGMA, Floats
 from raftchaos.analytics.trends.dependence import HIGHEST
 
-SHORTEST = 8  # readings of one part
-_PENALTY = 4.0  # times log n for each further part: 2 for its line, 1 for its place, 1 since ρ and σ are estimates
-_WINDOW = 9  # readings of the running median
-_OUTLIER = 3.0  # deviations: further from the running median a reading is drawn in
-_MAD = 1.4826
-_ROUNDING = 1e-9  # of the largest reading
+SHORTEST = 8
+_PENALTY = 4.0
+"""The cost of a segment in units of log n: 2 for its line, 1 for its position, and 1 because ρ and σ are estimates."""
+_WINDOW = 9
+_OUTLIER = 3.0
+"""Readings are clipped at this many standard deviations from the running median."""
+_ROUNDING = 1e-9
+"""Variation below this fraction of the largest reading is rounding error."""
 
 
 def change_points(values: Floats) -> list[int]:
-    """The first readings of each part but the first, found by optimal partitioning.
+    """Return the index at which each segment after the first begins, found by optimal partitioning.
 
-    The readings are whitened, yₜ − ρ yₜ₋₁, with an estimate of ρ that changes do not disturb; each part is a straight
-    line. The parts minimise Σ squared residuals/σ² + 4 log n a part (Jackson et al. 2005; the penalised cost of
-    Killick et al. 2012). A straight trend has no change point. O(n²) in at most 1440 readings; no gaps.
+    The readings are whitened as yₜ − ρ yₜ₋₁, with an estimate of ρ that is robust to changes. Each segment is a
+    straight line, so a linear trend has no change point. The partition minimizes the sum of squared residuals over σ²,
+    plus 4 log n per segment (Jackson et al. 2005, with the penalized cost of Killick et al. 2012).
+
+    `values` has the shape (n,) and no gaps. The time is O(n²), so callers pass at most 1440 readings.
     """
     count = len(values)
     if count < 3 * SHORTEST or np.ptp(values) == 0:
         return []
     rho = steady_rho(values)
-    raw = values[1:] - rho * values[:-1]
-    white = _tamed(raw)
-    # where most readings are the same, as of errors or of a service that is down, their median says that none differ
-    deviation, rounding = _deviation(np.diff(white)), _ROUNDING * float(np.abs(values).max())
+    whitened = values[1:] - rho * values[:-1]
+    clipped = _tamed(whitened)
+    # If most readings are equal, as with errors or a service that is down, the robust deviation is 0. The ordinary
+    # standard deviation is used then.
+    deviation = _deviation(np.diff(clipped))
+    rounding = _ROUNDING * float(np.abs(values).max())
     if deviation <= rounding:
-        deviation = float(np.std(np.diff(raw)))
+        deviation = float(np.std(np.diff(whitened)))
+    # The difference of two independent values has twice their variance.
     deviation /= np.sqrt(2)
     if deviation <= rounding:
         return []
-    found = _confirmed(values, [place + 1 for place in _partition(white / deviation, _PENALTY * np.log(count))])
-    return [_sharpened(values, place) for place in found]
+    points = _confirmed(values, [point + 1 for point in _partition(clipped / deviation, _PENALTY * np.log(count))])
+    return [_sharpened(values, point) for point in points]
 
 
-def _sharpened(values: Floats, place: int) -> int:
-    """The first reading of the new level. Whitening may hide it among its neighbours, and what has just begun is
-    shorter than a part."""
-    latest = place == len(values) - SHORTEST
-    nearby = range(place - 2, place + (SHORTEST if latest else 3))
-    parts = {at: (values[place - SHORTEST : at], values[at : place + SHORTEST]) for at in nearby}
-    return min(parts, key=lambda at: sum(len(part) * float(np.var(part)) for part in parts[at]))
+def _sharpened(values: Floats, point: int) -> int:
+    """Move a change point to the nearby index that best separates the two levels.
+
+    Whitening can blur the position, and a very recent change may be shorter than the minimum segment.
+    """
+    is_last_possible = point == len(values) - SHORTEST
+    nearby = range(point - 2, point + (SHORTEST if is_last_possible else 3))
+    splits = {index: (values[point - SHORTEST : index], values[index : point + SHORTEST]) for index in nearby}
+    return min(splits, key=lambda index: sum(len(segment) * float(np.var(segment)) for segment in splits[index]))
 
 
-def _confirmed(values: Floats, found: list[int]) -> list[int]:
-    """The change points without which the series is described worse: n log Σ e² + 4 log n a point, where ρ is estimated
-    anew for each set of points. What a low ρ took for a change is thus told from wandering with a high one."""
-    best = _criterion(values, found)
-    while found:
-        fewer = min(
-            ([*found[:at], *found[at + 1 :]] for at in range(len(found))), key=lambda one: _criterion(values, one)
+def _confirmed(values: Floats, points: list[int]) -> list[int]:
+    """Remove change points by backward elimination, as long as that does not worsen the information criterion.
+
+    The criterion estimates ρ again for each set of points. This exposes apparent changes that are really the wandering
+    of a series with a higher ρ than first estimated.
+    """
+    best_criterion = _criterion(values, points)
+    while points:
+        best_subset = min(
+            ([*points[:index], *points[index + 1 :]] for index in range(len(points))),
+            key=lambda subset: _criterion(values, subset),
         )
-        if _criterion(values, fewer) > best:
+        if _criterion(values, best_subset) > best_criterion:
             break
-        found, best = fewer, _criterion(values, fewer)
-    return found
+        points = best_subset
+        best_criterion = _criterion(values, best_subset)
+    return points
 
 
-def _criterion(values: Floats, found: list[int]) -> float:
+def _criterion(values: Floats, points: list[int]) -> float:
+    """Return n log Σ e² + 4 log n per point, where e are the whitened residuals of a line through each segment."""
     count = len(values)
-    rest = values.copy()
-    bounds = [0, *found, count]
+    residuals = values.copy()
+    bounds = [0, *points, count]
     for begin, end in itertools.pairwise(bounds):
-        place = np.arange(end - begin) - (end - begin - 1) / 2
-        slope = float(place @ rest[begin:end]) / float(place @ place)
-        rest[begin:end] -= rest[begin:end].mean() + slope * place
-    square = float(rest @ rest)
-    rho = float(rest[1:] @ rest[:-1]) / square if square > 0 else 0.0
-    errors = rest[1:] - rho * rest[:-1]
-    return count * float(np.log(errors @ errors + 1e-300)) + _PENALTY * float(np.log(count)) * len(found)
+        offsets = np.arange(end - begin) - (end - begin - 1) / 2
+        slope = float(offsets @ residuals[begin:end]) / float(offsets @ offsets)
+        residuals[begin:end] -= residuals[begin:end].mean() + slope * offsets
+    sum_of_squares = float(residuals @ residuals)
+    rho = float(residuals[1:] @ residuals[:-1]) / sum_of_squares if sum_of_squares > 0 else 0.0
+    errors = residuals[1:] - rho * residuals[:-1]
+    return count * float(np.log(errors @ errors + 1e-300)) + _PENALTY * float(np.log(count)) * len(points)
 
 
 def steady_rho(values: Floats) -> float:
-    """ρ of AR(1) around a level that jumps: (median |y₃ − y₁|)²/(median |y₂ − y₁|)² − 1 (Chakar et al. 2017)."""
-    one, two = np.median(np.abs(np.diff(values))), np.median(np.abs(values[2:] - values[:-2]))
-    return float(np.clip((two / one) ** 2 - 1, 0.0, HIGHEST)) if one > 0 else 0.0
+    """Estimate ρ robustly to level shifts, as (median |yₜ₊₂ − yₜ| / median |yₜ₊₁ − yₜ|)² − 1 (Chakar et al. 2017)."""
+    lag1_change = np.median(np.abs(np.diff(values)))
+    lag2_change = np.median(np.abs(values[2:] - values[:-2]))
+    return float(np.clip((lag2_change / lag1_change) ** 2 - 1, 0.0, HIGHEST)) if lag1_change > 0 else 0.0
 
 
 def _deviation(values: Floats) -> float:
-    return float(_MAD * np.median(np.abs(values - np.median(values))))
+    return float(MAD_TO_SIGMA * np.median(np.abs(values - np.median(values))))
 
 
-def _tamed(white: Floats) -> Floats:
+def _tamed(values: Floats) -> Floats:
+    """Clip the values that are far from the running median, like a Hampel filter."""
     from scipy.ndimage import median_filter
 
-    ends = white.copy()  # which continue beyond the series: the last reading alone is no level
-    ends[0], ends[-1] = np.median(white[:3]), np.median(white[-3:])
-    middle = median_filter(ends, size=_WINDOW, mode="nearest")
-    reach = _OUTLIER * (_deviation(white - middle) or float(np.std(white - middle)))
-    return np.asarray(middle + np.clip(white - middle, -reach, reach))
+    # The filter repeats the end values beyond the series. Smooth them, so that one last reading is not a new level.
+    smoothed_ends = values.copy()
+    smoothed_ends[0] = np.median(values[:3])
+    smoothed_ends[-1] = np.median(values[-3:])
+    running_median = median_filter(smoothed_ends, size=_WINDOW, mode="nearest")
+    max_distance = _OUTLIER * (_deviation(values - running_median) or float(np.std(values - running_median)))
+    return np.asarray(running_median + np.clip(values - running_median, -max_distance, max_distance))
 
 
-def _partition(white: Floats, penalty: float) -> list[int]:
-    count = len(white)
-    place = np.arange(count, dtype=np.float64) / count
-    columns = (np.ones(count), place, place**2, white, place * white, white**2)
-    sums = [np.r_[0.0, np.cumsum(column)] for column in columns]
-    best = np.full(count + 1, np.inf)
-    best[0] = -penalty
-    last = np.zeros(count + 1, dtype=int)
+def _partition(values: Floats, penalty: float) -> list[int]:
+    """Return the segment starts that minimize the penalized cost, by dynamic programming."""
+    count = len(values)
+    x = np.arange(count, dtype=np.float64) / count
+    columns = (np.ones(count), x, x**2, values, x * values, values**2)
+    prefix_sums = [np.r_[0.0, np.cumsum(column)] for column in columns]
+    best_cost = np.full(count + 1, np.inf)
+    best_cost[0] = -penalty
+    last_segment_start = np.zeros(count + 1, dtype=int)
     for end in range(SHORTEST, count + 1):
-        begin = np.arange(0, end - SHORTEST + 1)
-        total = best[begin] + _line_costs(sums, begin, end) + penalty
-        last[end] = int(np.argmin(total))
-        best[end] = total[last[end]]
-    found = []
-    at = int(last[count])
-    while at > 0:
-        found.append(at)
-        at = int(last[at])
-    return found[::-1]
+        starts = np.arange(0, end - SHORTEST + 1)
+        costs = best_cost[starts] + _line_costs(prefix_sums, starts, end) + penalty
+        last_segment_start[end] = int(np.argmin(costs))
+        best_cost[end] = costs[last_segment_start[end]]
+    points = []
+    point = int(last_segment_start[count])
+    while point > 0:
+        points.append(point)
+        point = int(last_segment_start[point])
+    return points[::-1]
 
 
-def _line_costs(sums: list[Floats], begin: Any, end: int) -> Floats:
-    """The squared residuals of the best line from each beginning to this end."""
-    size, x, xx, y, xy, yy = (column[end] - column[begin] for column in sums)
-    spread, together = xx - x * x / size, xy - x * y / size
-    explained = np.divide(together**2, spread, out=np.zeros_like(spread), where=spread > 1e-12)
+def _line_costs(prefix_sums: list[Floats], starts: Any, end: int) -> Floats:
+    """Return the sum of squared residuals of the least-squares line from each of `starts` to `end`."""
+    size, x, xx, y, xy, yy = (column[end] - column[starts] for column in prefix_sums)
+    centered_xx = xx - x * x / size
+    centered_xy = xy - x * y / size
+    explained = np.divide(centered_xy**2, centered_xx, out=np.zeros_like(centered_xx), where=centered_xx > 1e-12)
     return np.asarray(np.maximum(0.0, yy - y * y / size - explained))

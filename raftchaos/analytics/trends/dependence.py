@@ -1,7 +1,7 @@
-"""How much independent information a series has, given the correlation of neighbouring readings.
+"""Estimates lag-1 autocorrelation, and from it the amount of independent information in a series.
 
-Every test here allows for errors that follow an autoregression of order one. Hamed–Rao corrections and HAC variances
-were measured beside it and are wrong several times as often when neighbours are alike.
+All trend tests assume AR(1) errors. Hamed-Rao corrections and HAC variances were measured as alternatives, and gave
+wrong results several times as often on autocorrelated series.
 """
 
 from __future__ import annotations
@@ -12,62 +12,67 @@ import numpy as np
 
 from raftchaos.analytics.series import Floats
 
-HIGHEST = 0.99  # of ρ: beyond it nothing can be told from a series of any length that is looked at here
+HIGHEST = 0.99
+"""With a higher ρ, no series of the lengths analyzed here allows a conclusion."""
 LOWEST = -0.9
 
 
 @dataclass(frozen=True)
 class Dependence:
-    """Correlation ρ of neighbours, and what `count` readings are worth with it."""
+    """The lag-1 autocorrelation ρ of a series of `count` readings."""
 
     rho: float
     count: int
 
     @property
     def independent(self) -> float:
-        """This many independent readings say as much about a mean or a slope: n (1 − ρ)/(1 + ρ), at most n."""
+        """The equivalent number of independent readings for a mean or slope: n (1 − ρ)/(1 + ρ), at most n."""
         return self.count / self.inflation
 
     @property
     def inflation(self) -> float:
-        """The variance of a slope against that of independent readings: (1 + ρ)/(1 − ρ), at least 1."""
+        """The variance of a slope relative to that from independent readings: (1 + ρ)/(1 − ρ), at least 1."""
         return max(1.0, (1 + self.rho) / (1 - self.rho))
 
     @property
     def degrees(self) -> float:
-        """Degrees of freedom of t for a slope: (n − 2)(1 − ρ)/(1 + ρ), at most n − 2."""
+        """The degrees of freedom of a slope's t statistic: (n − 2)(1 − ρ)/(1 + ρ), at most n − 2."""
         return (self.count - 2) / self.inflation
 
 
-def dependence(rest: Floats) -> Dependence:
-    """Of the residuals of a fitted line; NaN where there is no reading.
+def dependence(residuals: Floats) -> Dependence:
+    """Estimate ρ from the residuals of a fitted line, which have the shape (n,) and NaN for gaps.
 
-    ρ = (n r₁ + 2)/(n − 4), since r₁ of residuals of a line is too small by about (2 + 4ρ)/n
-    (Marriott & Pope 1954 for the mean; the same expansion with a slope).
+    The sample autocorrelation r₁ of such residuals is too small by about (2 + 4ρ)/n, so the estimate is (n r₁ + 2)/(n −
+    4). Marriott & Pope (1954) derive this bias for a fitted mean; the same expansion is used here with a slope.
     """
-    known = np.isfinite(rest)
-    count = int(known.sum())
-    square = float(np.mean(rest[known] ** 2)) if count else 0.0
-    both = known[1:] & known[:-1]
-    if count <= 4 or square <= 0 or not both.any():
+    has_reading = np.isfinite(residuals)
+    count = int(has_reading.sum())
+    mean_square = float(np.mean(residuals[has_reading] ** 2)) if count else 0.0
+    has_pair = has_reading[1:] & has_reading[:-1]
+    if count <= 4 or mean_square <= 0 or not has_pair.any():
         return Dependence(0.0, count)
-    first = float(np.mean(rest[1:][both] * rest[:-1][both])) / square
-    return Dependence(float(np.clip((count * first + 2) / (count - 4), LOWEST, HIGHEST)), count)
+    sample_rho = float(np.mean(residuals[1:][has_pair] * residuals[:-1][has_pair])) / mean_square
+    return Dependence(float(np.clip((count * sample_rho + 2) / (count - 4), LOWEST, HIGHEST)), count)
 
 
-def whitened(columns: Floats, places: Floats, rho: float) -> Floats:
-    """Columns whose rows are k = places[i] − places[i − 1] steps apart, so weighted that AR(1) errors become
-    independent.
+def whitened(columns: Floats, positions: Floats, rho: float) -> Floats:
+    """Transform rows so that their AR(1) errors become independent (Prais & Winsten 1954).
 
-    Row i becomes (row i − ρᵏ row i − 1)/√((1 − ρ²ᵏ)/(1 − ρ²)), the first √(1 − ρ²) row (Prais & Winsten 1954, with gaps
-    as Savin & White 1978).
+    If row i comes k steps after its predecessor, it becomes (rowᵢ − ρᵏ rowᵢ₋₁)/√((1 − ρ²ᵏ)/(1 − ρ²)), which allows for
+    gaps (Savin & White 1978). The first row is multiplied by √(1 − ρ²).
+
+    Args:
+        columns: The data, with the shape (n,) or (n, columns). The result has the same shape.
+        positions: The ascending step number of each row, with the shape (n,).
+        rho: The lag-1 autocorrelation.
     """
-    keep = np.sqrt(1 - rho**2)
+    first_row_scale = np.sqrt(1 - rho**2)
     if rho == 0:
         return columns
-    steps = np.diff(places)
-    carried = np.sign(rho) ** steps * np.abs(rho) ** steps
-    weight = keep / np.sqrt(1 - carried**2)
+    steps = np.diff(positions)
+    lagged_rho = np.sign(rho) ** steps * np.abs(rho) ** steps
+    weight = first_row_scale / np.sqrt(1 - lagged_rho**2)
     shape = (-1, *[1] * (columns.ndim - 1))
-    rest = (columns[1:] - carried.reshape(shape) * columns[:-1]) * weight.reshape(shape)
-    return np.concatenate([columns[:1] * keep, rest])
+    later_rows = (columns[1:] - lagged_rho.reshape(shape) * columns[:-1]) * weight.reshape(shape)
+    return np.concatenate([columns[:1] * first_row_scale, later_rows])

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import math
+
 import numpy as np
 import numpy.typing as npt
 
 from raftchaos.analytics.forecasts.decomposition import periodic_season
 from raftchaos.analytics.forecasts.seasonality import detrended, seasonal_means
-from raftchaos.analytics.series import Floats
+from raftchaos.analytics.series import MAD_TO_SIGMA, Floats
 
-_ODD = 4.0  # deviations from its place in the season
-_MAD = 1.4826
-_WAVES = 3  # that tell the shape of a season
+_ODD = 4.0
+"""A reading is an outlier if it is this many standard deviations from the median of its phase."""
+_WAVES = 3
+"""The number of Fourier terms that approximate the shape of a season."""
 
 
 def without_season(values: Floats, period: int) -> tuple[Floats, npt.NDArray[np.bool_]]:
@@ -21,53 +24,68 @@ def without_season(values: Floats, period: int) -> tuple[Floats, npt.NDArray[np.
     that is the only one at its phase says nothing about a trend and becomes NaN. The residuals about the trend line are
     scaled up for the degrees of freedom that the season has used, so that tests for a trend keep their error rate.
     """
-    odd = odd_ones(detrended(values), period)
-    known = np.isfinite(values) & ~odd
+    outliers = odd_ones(detrended(values), period)
+    usable = np.isfinite(values) & ~outliers
     phase = np.arange(len(values)) % period
-    paired = known & (np.bincount(phase[known], minlength=period) > 1)[phase]
+    paired = usable & (np.bincount(phase[usable], minlength=period) > 1)[phase]
     if not paired.any():
-        return values, odd
-    places = np.arange(len(values), dtype=np.float64)
-    places -= places[paired].mean()
-    told, at = np.where(paired, values, np.nan), np.where(paired, places, np.nan)
-    apart = at - seasonal_means(at, period)
-    evidence = float(np.nansum(apart**2))
+        return values, outliers
+    positions = np.arange(len(values), dtype=np.float64)
+    positions -= positions[paired].mean()
+    paired_values = np.where(paired, values, np.nan)
+    paired_positions = np.where(paired, positions, np.nan)
+    within_phase_positions = paired_positions - seasonal_means(paired_positions, period)
+    within_phase_squares = float(np.nansum(within_phase_positions**2))
     # STL accepts no gaps. They get the values that a line and the means of their phases predict (Mundlak 1978).
-    line = float(np.nansum(apart * told)) / evidence * places + np.nanmean(told)
-    expected = line + seasonal_means(np.where(known, values - line, np.nan), period)
-    adjusted = values - periodic_season(np.where(known, values, expected), period)
-    line = np.polyval(np.polyfit(places[paired], adjusted[paired], 1), places)
-    rest = adjusted - line
+    line = float(np.nansum(within_phase_positions * paired_values)) / within_phase_squares * positions + np.nanmean(
+        paired_values
+    )
+    expected = line + seasonal_means(np.where(usable, values - line, np.nan), period)
+    adjusted = values - periodic_season(np.where(usable, values, expected), period)
+    line = np.polyval(np.polyfit(positions[paired], adjusted[paired], 1), positions)
+    residuals = adjusted - line
     count = int(paired.sum())
-    widened = count / (count - len(np.unique(phase[paired]))) * float(np.nansum(at**2)) / evidence
-    return np.where(odd, line + rest, np.where(paired, line + rest * np.sqrt(widened), np.nan)), odd
+    variance_factor = (
+        count / (count - len(np.unique(phase[paired]))) * float(np.nansum(paired_positions**2)) / within_phase_squares
+    )
+    return np.where(
+        outliers, line + residuals, np.where(paired, line + residuals * np.sqrt(variance_factor), np.nan)
+    ), outliers
 
 
-def odd_ones(rest: Floats, period: int) -> npt.NDArray[np.bool_]:
-    """Which readings, of a series without a trend, are far from the others at their place in the season.
+def odd_ones(detrended_values: Floats, period: int) -> npt.NDArray[np.bool_]:
+    """Return a mask of the readings that are far from the others at the same phase of the season.
 
-    Of two that differ it is the one that is further from the shape which the places about them have: a few waves.
+    `detrended_values` and the mask have the shape (n,). If a phase has only two readings and they disagree, the outlier
+    is the one further from a Fourier fit to the other phases. No outliers are reported unless most phases have at least
+    two readings and no outlier.
     """
-    cycles = -(-len(rest) // period)
+    cycles = math.ceil(len(detrended_values) / period)
     padded = np.full(cycles * period, np.nan)
-    padded[: len(rest)] = rest
+    padded[: len(detrended_values)] = detrended_values
     rows = padded.reshape(cycles, period)
-    there = np.isfinite(rows).sum(axis=0)
-    middle = np.full(period, np.nan)
-    middle[there > 1] = np.nanmedian(rows[:, there > 1], axis=0)
-    silent = ~np.isfinite(rows).any(axis=1, keepdims=True)  # a day without any reading
-    away = np.where(silent | (there < 2), 0.0, rows - middle)
-    rows -= np.nanmedian(away, axis=1, keepdims=True)  # the line is told by all
-    middle[there > 1] = np.nanmedian(rows[:, there > 1], axis=0)
-    away = np.abs(rows - middle)
-    odd = away > _ODD * _MAD * np.median(away[away > 0]) if (away > 0).any() else away > 0
-    calm = (there > 1) & ~odd.any(axis=0)
-    twos = np.flatnonzero((there == 2) & odd.any(axis=0))
-    if calm.sum() <= period / 2:
-        return np.zeros(len(rest), dtype=np.bool_)
-    if len(twos):
+    phase_counts = np.isfinite(rows).sum(axis=0)
+    phase_medians = np.full(period, np.nan)
+    phase_medians[phase_counts > 1] = np.nanmedian(rows[:, phase_counts > 1], axis=0)
+
+    # Remove each cycle's own level, estimated from all of its phases. This is one round of median polish.
+    is_empty_cycle = ~np.isfinite(rows).any(axis=1, keepdims=True)
+    offsets = np.where(is_empty_cycle | (phase_counts < 2), 0.0, rows - phase_medians)
+    rows -= np.nanmedian(offsets, axis=1, keepdims=True)
+    phase_medians[phase_counts > 1] = np.nanmedian(rows[:, phase_counts > 1], axis=0)
+
+    distances = np.abs(rows - phase_medians)
+    outliers = distances > 0
+    if outliers.any():
+        outliers = distances > _ODD * MAD_TO_SIGMA * np.median(distances[distances > 0])
+    clean_phases = (phase_counts > 1) & ~outliers.any(axis=0)
+    ambiguous_phases = np.flatnonzero((phase_counts == 2) & outliers.any(axis=0))
+    if clean_phases.sum() <= period / 2:
+        return np.zeros(len(detrended_values), dtype=np.bool_)
+    if len(ambiguous_phases):
         angles = 2 * np.pi * np.outer(np.arange(period) / period, np.arange(1, _WAVES + 1))
-        waves = np.column_stack([np.ones(period), np.sin(angles), np.cos(angles)])
-        shape = waves @ np.linalg.lstsq(waves[calm], middle[calm], rcond=None)[0]
-        odd[np.nanargmin(np.abs(rows - shape)[:, twos], axis=0), twos] = False
-    return np.asarray(odd.reshape(-1)[: len(rest)])
+        basis = np.column_stack([np.ones(period), np.sin(angles), np.cos(angles)])
+        fourier_fit = basis @ np.linalg.lstsq(basis[clean_phases], phase_medians[clean_phases], rcond=None)[0]
+        closer_cycles = np.nanargmin(np.abs(rows - fourier_fit)[:, ambiguous_phases], axis=0)
+        outliers[closer_cycles, ambiguous_phases] = False
+    return np.asarray(outliers.reshape(-1)[: len(detrended_values)])

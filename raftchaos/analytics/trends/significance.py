@@ -1,4 +1,4 @@
-"""Is there a trend? Generalised least squares, and Mann–Kendall as its version on ranks."""
+"""Tests for a linear trend under AR(1) errors: generalized least squares, Mann-Kendall, and a test for drift."""
 
 from __future__ import annotations
 
@@ -12,111 +12,138 @@ from raftchaos.analytics.trends.dependence import Dependence, dependence, whiten
 
 @dataclass(frozen=True)
 class Verdict:
-    """What a test says."""
+    """The result of a test for a trend."""
 
     rate: float
-    """Slope per step (of Mann–Kendall: Theil–Sen's)."""
+    """The slope per step. For the Mann-Kendall test, this is the Theil-Sen estimator."""
     low: float
     high: float
-    """95 % interval of the slope."""
+    """`low` and `high` bound the 95% confidence interval of the slope."""
     statistic: float
-    """Distributed as t without a trend."""
+    """The test statistic, which has a t distribution if there is no trend."""
     dependence: Dependence
     rest: Floats
-    """The readings less the line."""
+    """The readings minus the fitted line, with the shape (n,)."""
 
     @property
     def rising(self) -> float:
-        """Probability that the slope is above 0: that of t with the statistic, all slopes being as likely
-        beforehand."""
+        """The posterior probability that the slope is positive, under a flat prior."""
         from scipy.stats import t
 
         return float(t.cdf(self.statistic, self.dependence.degrees))
 
     @property
     def p_value(self) -> float:
-        """Two-sided."""
+        """The two-sided p-value."""
         return 2 * min(self.rising, 1 - self.rising)
 
 
-def least_squares(places: Floats, values: Floats, apart: Floats | None = None) -> Verdict:
-    """A straight line with AR(1) errors: ordinary residuals give ρ, the line is fitted anew to whitened readings.
+def least_squares(positions: Floats, values: Floats, level_shift: Floats | None = None) -> Verdict:
+    """Fit a line with AR(1) errors by feasible generalized least squares, and test its slope.
 
-    t with (n − 2)(1 − ρ)/(1 + ρ) degrees of freedom. `places` are step numbers, ascending; `values` have no gaps. The
-    line may lie higher or lower where `apart` is 1 instead of 0; its slope is the same there.
+    The residuals of an ordinary fit give ρ, and the line is then fitted again to the whitened readings. The t statistic
+    has (n − 2)(1 − ρ)/(1 + ρ) degrees of freedom.
+
+    Args:
+        positions: The ascending step number of each reading, with the shape (n,).
+        values: The readings, with the shape (n,) and without gaps.
+        level_shift: An optional indicator of shape (n,). Where it is 1, the line has another level but the same slope.
     """
     from scipy.stats import t
 
-    columns = [np.ones_like(places), places - places.mean(), *([] if apart is None else [apart])]
+    columns = [np.ones_like(positions), positions - positions.mean()]
+    if level_shift is not None:
+        columns.append(level_shift)
     design = np.stack(columns, axis=1)
-    rest = _beyond_rounding(values - design @ np.linalg.lstsq(design, values, rcond=None)[0], values)
-    found = dependence(_on_grid(places, rest))
-    white, target = whitened(design, places, found.rho), whitened(values, places, found.rho)
-    gram = np.linalg.inv(white.T @ white)
-    line = gram @ (white.T @ target)
-    variance = float(np.sum((target - white @ line) ** 2)) / (len(values) - 2)
-    error = float(np.sqrt(variance * gram[1, 1]))
-    rate = float(_beyond_rounding(line[1] * (places - places[0]), values)[-1] / (places[-1] - places[0]))
-    reach = float(t.ppf(0.975, found.degrees)) * error
-    return Verdict(rate, rate - reach, rate + reach, _ratio(rate, error), found, values - design @ line)
+    residuals = _beyond_rounding(values - design @ np.linalg.lstsq(design, values, rcond=None)[0], values)
+    autocorrelation = dependence(_on_grid(positions, residuals))
+    white_design = whitened(design, positions, autocorrelation.rho)
+    white_values = whitened(values, positions, autocorrelation.rho)
+    inverse_gram = np.linalg.inv(white_design.T @ white_design)
+    coefficients = inverse_gram @ (white_design.T @ white_values)
+    variance = float(np.sum((white_values - white_design @ coefficients) ** 2)) / (len(values) - 2)
+    standard_error = float(np.sqrt(variance * inverse_gram[1, 1]))
+    slope = float(
+        _beyond_rounding(coefficients[1] * (positions - positions[0]), values)[-1] / (positions[-1] - positions[0])
+    )
+    margin = float(t.ppf(0.975, autocorrelation.degrees)) * standard_error
+    return Verdict(
+        slope,
+        slope - margin,
+        slope + margin,
+        _ratio(slope, standard_error),
+        autocorrelation,
+        values - design @ coefficients,
+    )
 
 
-def mann_kendall(places: Floats, values: Floats) -> Verdict:
-    """Mann–Kendall with the variance that AR(1) ranks leave it, and Theil–Sen's slope with the same.
+def mann_kendall(positions: Floats, values: Floats) -> Verdict:
+    """Run the Mann-Kendall test with a correction for autocorrelation, and estimate the Theil-Sen slope.
 
-    S = Σ sign(yⱼ − yᵢ), i < j; var S = n (n − 1)(2n + 5)/18, less the ties, times (1 + ρ)/(1 − ρ), ρ being that of the
-    ranks of the readings less Theil–Sen's line (Mann 1945, Kendall 1975; the correction of von Storch 1995, applied
-    to the variance instead of to the readings). The interval of the slope are the slopes at rank (N ± t √var S)/2
-    (Sen 1968).
+    The statistic is S = Σ sign(yⱼ − yᵢ) over i < j (Mann 1945, Kendall 1975). Its variance is n (n − 1)(2n + 5)/18,
+    reduced for ties and multiplied by (1 + ρ)/(1 − ρ), where ρ is the autocorrelation of the ranks of the residuals.
+    This is the correction of von Storch (1995), applied to the variance instead of the readings. The slope's interval
+    is bounded by the pairwise slopes at the ranks (N ± t √var S)/2 (Sen 1968).
+
+    `positions` and `values` are as for `least_squares`.
     """
     from scipy.stats import rankdata, t
 
     count = len(values)
     first, second = np.triu_indices(count, 1)
-    change = values[second] - values[first]
-    slopes = np.sort(change / (places[second] - places[first]))
-    rate = float(np.median(slopes))
-    rest = values - rate * places
-    rest = _beyond_rounding(rest - np.median(rest), values)
-    ranks = rankdata(rest)
-    found = dependence(_on_grid(places, ranks - ranks.mean()))
+    differences = values[second] - values[first]
+    slopes = np.sort(differences / (positions[second] - positions[first]))
+    slope = float(np.median(slopes))
+    residuals = values - slope * positions
+    residuals = _beyond_rounding(residuals - np.median(residuals), values)
+    ranks = rankdata(residuals)
+    autocorrelation = dependence(_on_grid(positions, ranks - ranks.mean()))
     ties = np.unique(values, return_counts=True)[1]
-    pairs = count * (count - 1) * (2 * count + 5) - float(np.sum(ties * (ties - 1) * (2 * ties + 5)))
-    deviation = float(np.sqrt(max(pairs, 0.0) / 18 * found.inflation))
-    score = float(np.sum(np.sign(change)))
-    score -= np.sign(score)  # a whole number stands for the interval around it
-    reach = float(t.ppf(0.975, found.degrees)) * deviation
-    low = int(np.clip(np.floor((len(slopes) - reach) / 2), 0, len(slopes) - 1))
-    high = int(np.clip(np.ceil((len(slopes) + reach) / 2), 0, len(slopes) - 1))
-    return Verdict(rate, float(slopes[low]), float(slopes[high]), _ratio(score, deviation), found, rest)
+    variance_numerator = count * (count - 1) * (2 * count + 5) - float(np.sum(ties * (ties - 1) * (2 * ties + 5)))
+    deviation = float(np.sqrt(max(variance_numerator, 0.0) / 18 * autocorrelation.inflation))
+    score = float(np.sum(np.sign(differences)))
+    score -= np.sign(score)  # The continuity correction.
+    interval_ranks = float(t.ppf(0.975, autocorrelation.degrees)) * deviation
+    low_rank = int(np.clip(np.floor((len(slopes) - interval_ranks) / 2), 0, len(slopes) - 1))
+    high_rank = int(np.clip(np.ceil((len(slopes) + interval_ranks) / 2), 0, len(slopes) - 1))
+    return Verdict(
+        slope, float(slopes[low_rank]), float(slopes[high_rank]), _ratio(score, deviation), autocorrelation, residuals
+    )
 
 
-def drift(steps: Floats) -> Verdict:
-    """The mean of the steps from reading to reading, for series that continue from where they are: a disk that fills, a
-    counter. Their distances from a line are too alike to say anything, their steps are not. `rest` are the steps."""
+def drift(increments: Floats) -> Verdict:
+    """Test whether the mean of a series' first differences, `increments`, differs from 0.
+
+    This suits series that behave like a random walk, such as a counter or a disk that fills. Their residuals from a
+    line are too correlated for a test, but their increments are not. The result's residuals are those of the
+    increments.
+    """
     from scipy.stats import t
 
-    rate = float(steps.mean())
-    rest = _beyond_rounding(steps - rate, steps)
-    # what never falls rises, however much its steps resemble each other
-    found = Dependence(0.0, len(steps)) if steps.min() * steps.max() > 0 else dependence(rest)
-    error = float(np.std(rest, ddof=2)) * float(np.sqrt(found.inflation / len(steps)))
-    reach = float(t.ppf(0.975, found.degrees)) * error
-    return Verdict(rate, rate - reach, rate + reach, _ratio(rate, error), found, rest)
+    slope = float(increments.mean())
+    residuals = _beyond_rounding(increments - slope, increments)
+    # A strictly monotonic series has a trend, however correlated its increments are.
+    autocorrelation = (
+        Dependence(0.0, len(increments)) if increments.min() * increments.max() > 0 else dependence(residuals)
+    )
+    standard_error = float(np.std(residuals, ddof=2)) * float(np.sqrt(autocorrelation.inflation / len(increments)))
+    margin = float(t.ppf(0.975, autocorrelation.degrees)) * standard_error
+    return Verdict(slope, slope - margin, slope + margin, _ratio(slope, standard_error), autocorrelation, residuals)
 
 
-def _ratio(value: float, error: float) -> float:
-    return value / error if error > 0 else float(np.sign(value)) * 1e6
+def _ratio(estimate: float, standard_error: float) -> float:
+    """Return the estimate in standard errors, or a very large number with its sign if the fit is perfect."""
+    return estimate / standard_error if standard_error > 0 else float(np.sign(estimate)) * 1e6
 
 
-def _beyond_rounding(rest: Floats, values: Floats) -> Floats:
-    """Residuals, or zeros where they are but the rounding of a perfect line, which looks like dependence."""
-    return rest if np.abs(rest).max() > 1e-9 * np.abs(values).max() else np.zeros_like(rest)
+def _beyond_rounding(residuals: Floats, values: Floats) -> Floats:
+    """Return zeros if the residuals are only the rounding errors of a perfect fit, which would look correlated."""
+    return residuals if np.abs(residuals).max() > 1e-9 * np.abs(values).max() else np.zeros_like(residuals)
 
 
-def _on_grid(places: Floats, values: Floats) -> Floats:
-    """The values at their step numbers, NaN between."""
-    at = np.round(places - places[0]).astype(int)
-    grid = np.full(int(at[-1]) + 1, np.nan)
-    grid[at] = values
+def _on_grid(positions: Floats, values: Floats) -> Floats:
+    """Return an array with each value at its step number, and NaN for the missing steps."""
+    indices = np.round(positions - positions[0]).astype(int)
+    grid = np.full(int(indices[-1]) + 1, np.nan)
+    grid[indices] = values
     return grid

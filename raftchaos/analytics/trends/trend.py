@@ -1,9 +1,12 @@
-"""The trend of a series: direction, rate, confidence and change points, at a cost that does not grow with its
-length."""
+"""Finds the trend of a series: its direction, rate, confidence and change points.
+
+Long series are downsampled first, which bounds the cost of the quadratic algorithms.
+"""
 
 from __future__ import annotations
 
 import itertools
+import math
 from typing import Literal, NamedTuple
 
 import numpy as np
@@ -12,307 +15,374 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.forecasts.seasonality import MAX_KNOTS, find_periods, seasonal_means
 from raftchaos.analytics.forecasts.wording import duration, reading_count
-from raftchaos.analytics.series import Floats, Series
+from raftchaos.analytics.series import MAD_TO_SIGMA, Floats, Series
 from raftchaos.analytics.trends.changes import change_points
 from raftchaos.analytics.trends.dependence import Dependence
 from raftchaos.analytics.trends.seasons import without_season
 from raftchaos.analytics.trends.significance import Verdict, drift, least_squares, mann_kendall
 from raftchaos.model.api.analytics import ChangePoint, Direction, Trend
 
-MOST_POINTS = 1_440  # a longer series is put together to this many means first
+MOST_POINTS = 1_440
+"""A longer series is downsampled to at most this many means."""
 LEAST_READINGS = 10
-LEAST_INDEPENDENT = 8.0  # with fewer, the test is wrong more often than it says
-LEVEL = 0.05  # two-sided, of the test
-LEAST_CHANGE = 1.0  # of a trend over the whole time, in deviations about it, told from their median
-SWING = 0.3  # a standard deviation of this share of the median divides stable from volatile
-_BETTER = 4.0  # times log n: by so much a level of its own describes readings better than a line, as of change points
-_DRIFT = 1e-3  # two-sided, of a test that a series fails more easily than the others
-_MAD = 1.4826
-_STRAY = 10.0  # deviations
-_FEW = 0.01  # of the readings
-_HEAVY_TAILS = 3.0  # excess kurtosis of the residuals above which ranks decide
+LEAST_INDEPENDENT = 8.0
+"""With a smaller effective sample size, the tests exceed their nominal error rate."""
+LEVEL = 0.05
+"""The two-sided significance level of the trend tests."""
+LEAST_CHANGE = 1.0
+"""A trend must change the series by more than this many robust standard deviations of its residuals."""
+SWING = 0.3
+"""A series without a trend is volatile if its standard deviation exceeds this fraction of its median."""
+_BETTER = 4.0
+"""The cost of a level shift in the information criterion, in units of log n. Change points have the same cost."""
+_DRIFT = 1e-3
+"""The two-sided significance level of the drift test. It is stricter, since that test rejects more easily."""
+_STRAY = 10.0
+_FEW = 0.01
+_HEAVY_TAILS = 3.0
+"""If the excess kurtosis of the residuals is higher, the rank-based Mann-Kendall test decides."""
 _HOUR = 3_600.0
 _DAY = 86_400.0
 _ROUNDING = 1e-9
-_CLEAR = 0.3  # of the squares beside a line and a season: so much a step explains that may hide a season
-_UNITS = (  # of rates, from so many hours on that the series is long
+_CLEAR = 0.3
+"""A level shift may hide a season if it explains this fraction of the variance that a line and a season leave."""
+_UNITS = (
     (730 * 24, "a year", 365.25 * 24),
     (72, "a day", 24.0),
     (0.5, "an hour", 1.0),
     (0, "a minute", 1 / 60),
 )
+"""The units for rates, as (minimum length of the series in hours, wording, hours per unit)."""
 _Test = Literal["generalisedLeastSquares", "mannKendall"]
 
 
 class _Rest(NamedTuple):
-    """A series without its seasons."""
+    """A seasonally adjusted series."""
 
     periods: tuple[int, ...]
     values: Floats
     odd: npt.NDArray[np.bool_]
-    """Which are far from their place in a season."""
+    """A mask of the readings that are outliers for their phase of a season."""
     changes: list[int]
-    """Where the readings changed, once condensed."""
+    """The change points, as indices into the downsampled values."""
     criterion: float
-    """Schwarz's: how far the readings are from these levels, and how much it took to say so."""
+    """The Bayesian information criterion (BIC) of the seasons and the segment levels. Lower is better."""
 
 
 def find_trend(series: Series, metric: str = "value") -> Trend:
-    """The trend of a series.
+    """Return the trend of a series.
 
-    It is computed on the series as adjusted by STL for the detected seasons. What happened in one season only is a
-    change, not a trend. A long series is reduced to at most 1440 means.
+    The detected seasons are removed with STL first. Something that happened in only one cycle counts as a change, not
+    as a trend. A long series is downsampled to at most 1440 means. The direction is one of the following:
 
-    *increasing* or *decreasing* where the slope differs from 0 at 5 % and comes to more than the readings vary about
-    it, its confidence the probability of that sign; else *stable* or *volatile* by the deviation about the trend, its
-    confidence the probability that the true deviation lies on this side of 30 % of the median. *unknown* with fewer
-    than 10 readings, or with less information than 8 independent ones have.
+    - *increasing* or *decreasing* if the slope is significant at the 5% level and the total change exceeds the
+      variation around the line. The confidence is the probability that the slope has this sign.
+    - *stable* or *volatile* otherwise, depending on whether the standard deviation around the line is below 30% of the
+      median. The confidence is the probability that the true deviation is on that side.
+    - *unknown* with fewer than 10 readings, or an effective sample size below 8.
     """
     series = _spaced(series)
-    periods, rest, odd, found, _ = _without_seasons(series)
-    times, values, step = condensed(series.times, np.where(odd, np.nan, rest), series.step)
+    periods, adjusted, outliers, change_indices, _ = _without_seasons(series)
+    times, values, step = condensed(series.times, np.where(outliers, np.nan, adjusted), series.step)
     if len(values) < LEAST_READINGS:
-        told = f"not enough data: {reading_count(len(values))}, at least {LEAST_READINGS} are needed"
-        return _without(metric, "unknown", 0.0, len(values), told)
+        sentence = f"not enough data: {reading_count(len(values))}, at least {LEAST_READINGS} are needed"
+        return _without(metric, "unknown", 0.0, len(values), sentence)
     if np.ptp(values) == 0:
-        rhythm = np.nanmax(series.values) > np.nanmin(series.values)
-        told = f"only follows its rhythm, around {values[0]:.4g}" if rhythm else f"never changed: it is {values[0]:g}"
-        return _without(metric, "stable", 1.0, len(values), f"{metric} {told}")
-    places = np.round((times - times[0]) / step)
-    changes = _changes(series, rest, found)
-    apart, moved = _apart(times, values, changes, metric)
-    deciding = ranked = least_squares(places, values, apart)
+        if np.nanmax(series.values) > np.nanmin(series.values):
+            sentence = f"{metric} only follows its rhythm, around {values[0]:.4g}"
+        else:
+            sentence = f"{metric} never changed: it is {values[0]:g}"
+        return _without(metric, "stable", 1.0, len(values), sentence)
+
+    # `decisive_fit` determines the direction, and `rate_fit` the reported rate. First try a line with a level shift.
+    positions = np.round((times - times[0]) / step)
+    changes = _changes(series, adjusted, change_indices)
+    level_shift, preamble = _apart(times, values, changes, metric)
+    decisive_fit = rate_fit = least_squares(positions, values, level_shift)
     test: _Test = "generalisedLeastSquares"
-    if apart is None or _says_little(deciding):
-        moved, fitted, ranked = "", least_squares(places, values), mann_kendall(places, values)
-        if _kurtosis(fitted.rest) > _HEAVY_TAILS:
+
+    # Without a useful level shift, fit a plain line. The rate then comes from the robust Theil-Sen estimator.
+    if level_shift is None or _says_little(decisive_fit):
+        preamble = ""
+        linear_fit = least_squares(positions, values)
+        rate_fit = mann_kendall(positions, values)
+        if _kurtosis(linear_fit.rest) > _HEAVY_TAILS:
             test = "mannKendall"
-        deciding = ranked if test == "mannKendall" else fitted
-        if ranked.rate * fitted.rate <= 0:  # as of errors, where most pairs of readings are both 0
-            ranked = deciding
-    if _says_little(deciding):
-        steps = np.diff(values) / np.diff(places)
-        leaps = _strays(steps)  # of a counter whose process was restarted
-        going = drift(steps[~leaps])
-        if going.p_value < _DRIFT and not _says_little(going):
-            deciding, ranked, test = going, going, "generalisedLeastSquares"
-            count = int(leaps.sum())
-            moved = f"apart from {count} leap{'s' * (count > 1)}, " if count else ""
-        elif changes and not periods and (latest := _latest(series, changes, metric)).direction != "unknown":
-            return latest
+        decisive_fit = rate_fit if test == "mannKendall" else linear_fit
+        # The slopes can disagree, for example for errors, where both readings of most pairs are 0.
+        if rate_fit.rate * linear_fit.rate <= 0:
+            rate_fit = decisive_fit
+
+    # If the residuals are too correlated for a line, test for drift, or else analyze only the latest segment.
+    if _says_little(decisive_fit):
+        increments = np.diff(values) / np.diff(positions)
+        jumps = _strays(increments)  # A counter jumps when its process restarts.
+        drift_fit = drift(increments[~jumps])
+        if drift_fit.p_value < _DRIFT and not _says_little(drift_fit):
+            decisive_fit = rate_fit = drift_fit
+            test = "generalisedLeastSquares"
+            jump_count = int(jumps.sum())
+            noun = "leap" if jump_count == 1 else "leaps"
+            preamble = f"apart from {jump_count} {noun}, " if jump_count else ""
+        elif changes and not periods:
+            latest_trend = _latest(series, changes, metric)
+            if latest_trend.direction != "unknown":
+                return latest_trend
+
     level = float(np.median(np.abs(values)))
-    direction, confidence = _direction(deciding, level, abs(deciding.rate) * float(places[-1]))
-    per_hour = _HOUR / step
+    direction, confidence = _direction(decisive_fit, level, abs(decisive_fit.rate) * float(positions[-1]))
+    steps_per_hour = _HOUR / step
+    description = _sentence(
+        "it" if preamble.endswith("that ") else metric,
+        direction,
+        confidence,
+        decisive_fit,
+        rate_fit.rate * steps_per_hour,
+        float(np.ptp(times)),
+        is_seasonal=bool(periods),
+        is_mostly_zero=level == 0,
+    )
     return Trend(
         metric=metric,
         direction=direction,
         confidence=confidence,
-        rate_per_hour=ranked.rate * per_hour,
-        rate_low=ranked.low * per_hour,
-        rate_high=ranked.high * per_hour,
-        p_value=min(1.0, deciding.p_value),
+        rate_per_hour=rate_fit.rate * steps_per_hour,
+        rate_low=rate_fit.low * steps_per_hour,
+        rate_high=rate_fit.high * steps_per_hour,
+        p_value=min(1.0, decisive_fit.p_value),
         test=test,
-        swing=float(np.std(deciding.rest)) / level if level > 0 else 0.0,
+        swing=float(np.std(decisive_fit.rest)) / level if level > 0 else 0.0,
         readings=len(values),
-        independent=deciding.dependence.independent,
+        independent=decisive_fit.dependence.independent,
         change_points=changes,
-        sentence=moved
-        + _sentence(
-            "it" if moved.endswith("that ") else metric,
-            direction,
-            confidence,
-            deciding,
-            ranked.rate * per_hour,
-            float(np.ptp(times)),
-            rhythm=bool(periods),
-            mostly_none=level == 0,
-        )
-        + _of_strays(values, deciding.rest),
+        sentence=preamble + description + _of_strays(values, decisive_fit.rest),
     )
 
 
-def _says_little(verdict: Verdict) -> bool:
-    return verdict.dependence.independent < LEAST_INDEPENDENT
+def _says_little(fit: Verdict) -> bool:
+    return fit.dependence.independent < LEAST_INDEPENDENT
 
 
 def _apart(times: Floats, values: Floats, changes: tuple[ChangePoint, ...], metric: str) -> tuple[Floats | None, str]:
-    """Where the readings had another level, for a while or for good, as ones among zeros, and what is said of it.
+    """Find the temporary or permanent level shift that fits the readings best.
 
-    None unless that describes them better than a straight line does: a deploy that makes all requests slower, or an
-    outage, is no trend that continues.
+    Return an indicator of shape (n,) that is 1 during the shift, and the start of a sentence that describes it. Return
+    (None, "") unless the shift fits better than a straight line. This keeps an outage, or a deployment that slows all
+    requests, from being reported as a continuing trend.
     """
     line = np.polynomial.Polynomial.fit(times, values, 1)
-    least, best, moved = float(np.sum((values - line(times)) ** 2)), None, ""
-    least *= float(len(values)) ** (-_BETTER / len(values))  # so much better, n log of the squares, it has to be
-    parts = [(change, later.at) for change, later in itertools.pairwise(changes)]
-    for change, end in [*parts, *((change, np.inf) for change in changes)]:
-        part = (times >= change.at) & (times < end)
-        if part.all() or not part.any():
+    best_squares = float(np.sum((values - line(times)) ** 2))
+    indicator = None
+    preamble = ""
+    # The shift must beat the line by its penalty in n log(squares).
+    best_squares *= float(len(values)) ** (-_BETTER / len(values))
+    temporary_shifts = [(change, later.at) for change, later in itertools.pairwise(changes)]
+    for change, end in [*temporary_shifts, *((change, np.inf) for change in changes)]:
+        shifted = (times >= change.at) & (times < end)
+        if shifted.all() or not shifted.any():
             continue
-        square = sum(float(np.sum((values[side] - values[side].mean()) ** 2)) for side in (part, ~part))
-        if square < least:
-            least, best = square, part.astype(np.float64)
-            passing = f" for {duration(end - change.at)}" if end < np.inf else ""
-            moved = f"{metric} went from {change.before:.4g} to {change.after:.4g}{passing}; apart from that "
-    return best, moved
+        squares = sum(float(np.sum((values[side] - values[side].mean()) ** 2)) for side in (shifted, ~shifted))
+        if squares < best_squares:
+            best_squares = squares
+            indicator = shifted.astype(np.float64)
+            duration_text = f" for {duration(end - change.at)}" if end < np.inf else ""
+            preamble = f"{metric} went from {change.before:.4g} to {change.after:.4g}{duration_text}; apart from that "
+    return indicator, preamble
 
 
 def _without_seasons(series: Series) -> _Rest:
-    """A level that changed for good hides the rhythm of a day, or looks like that of a week: the seasons are also
-    looked for without it, and the better description counts."""
-    first = _rest_of(series, np.zeros(len(series)))
-    if (moved := _moved_for_good(series)) is None:
-        return first
-    second = _rest_of(series, moved)
-    return second if second.periods and second.criterion < first.criterion else first
+    """Remove the detected seasons from a series.
+
+    A permanent level shift can hide a daily season or look like a weekly one. Seasons are therefore also detected with
+    the shift removed, and the result with the better BIC is used.
+    """
+    plain = _rest_of(series, np.zeros(len(series)))
+    if (shift := _moved_for_good(series)) is None:
+        return plain
+    with_shift = _rest_of(series, shift)
+    return with_shift if with_shift.periods and with_shift.criterion < plain.criterion else plain
 
 
-def _rest_of(series: Series, moved: Floats) -> _Rest:
-    """`moved`: what is taken out before the seasons are looked for, and put back."""
-    periods = find_periods(Series(series.times, series.values - moved, series.step))
-    rest, odd = series.values - moved, np.zeros(len(series), dtype=np.bool_)
+def _rest_of(series: Series, shift: Floats) -> _Rest:
+    """Detect and remove seasons. `shift`, of shape (n,), is subtracted beforehand and added back afterward."""
+    periods = find_periods(Series(series.times, series.values - shift, series.step))
+    adjusted = series.values - shift
+    outliers = np.zeros(len(series), dtype=np.bool_)
     for period in periods:
-        rest, also = without_season(rest, period)
-        odd |= also
-    values = condensed(series.times, rest + moved, series.step)[1]
-    found = change_points(values)
-    square = sum(float(np.sum((part - part.mean()) ** 2)) for part in np.split(values, found) if len(part))
-    parameters = _BETTER * len(found) + sum(min(period, MAX_KNOTS) for period in periods)
-    criterion = len(values) * np.log(square + 1e-300) + parameters * np.log(len(values) + 1)
-    return _Rest(periods, rest + moved, odd, found, float(criterion))
+        adjusted, period_outliers = without_season(adjusted, period)
+        outliers |= period_outliers
+    values = condensed(series.times, adjusted + shift, series.step)[1]
+    change_indices = change_points(values)
+    squares = sum(
+        float(np.sum((segment - segment.mean()) ** 2)) for segment in np.split(values, change_indices) if len(segment)
+    )
+    parameters = _BETTER * len(change_indices) + sum(min(period, MAX_KNOTS) for period in periods)
+    criterion = len(values) * np.log(squares + 1e-300) + parameters * np.log(len(values) + 1)
+    return _Rest(periods, adjusted + shift, outliers, change_indices, float(criterion))
 
 
 def _moved_for_good(series: Series) -> Floats | None:
-    """The one step that describes the readings best beside a line and the rhythm of a day, if it is a large one; 0
-    before it. All places are tried at once: the sums from each to the end tell how much a step there explains."""
-    count, day, known = len(series), round(_DAY / series.step), np.isfinite(series.values)
-    period = day if 1 < day <= count / 2 else 1
+    """Return the step function that best explains what a line and a daily season leave, or None if it is small.
 
-    def since(column: Floats) -> Floats:
+    The result has the shape (n,) and is 0 before the step. The line and the season are projected out of both the
+    readings and the step (the Frisch-Waugh-Lovell theorem). Suffix sums then evaluate all positions at once.
+    """
+    count = len(series)
+    steps_per_day = round(_DAY / series.step)
+    has_reading = np.isfinite(series.values)
+    period = steps_per_day if 1 < steps_per_day <= count / 2 else 1
+
+    def suffix_sums(column: Floats) -> Floats:
         return np.asarray(np.cumsum(column[::-1], axis=0)[::-1])
 
-    line, target = (
-        np.where(known, one - seasonal_means(np.where(known, one, np.nan), period), 0.0)
-        for one in (np.arange(count, dtype=np.float64), series.values)
-    )
-    if not line.any() or not target.any():
+    def subtract_phase_means(column: Floats) -> Floats:
+        return np.where(has_reading, column - seasonal_means(np.where(has_reading, column, np.nan), period), 0.0)
+
+    line = subtract_phase_means(np.arange(count, dtype=np.float64))
+    residuals = subtract_phase_means(series.values)
+    if not line.any() or not residuals.any():
         return None
-    target = target - line * (line @ target) / (line @ line)
-    there = np.zeros((-(-count // period), period))
-    there.reshape(-1)[:count] = known
-    beside = there * (1 - (2 * since(there) - 1) / np.maximum(there.sum(axis=0), 1))
-    size = since(beside.reshape(-1)[:count]) - since(line) ** 2 / (line @ line)
-    height = np.divide(since(target), size, out=np.zeros(count), where=size > _ROUNDING * count)
-    less = height * since(target)
-    if less.max() <= _CLEAR * float(target @ target):
+    residuals = residuals - line * (line @ residuals) / (line @ line)
+
+    # Compute the squared norm of a step at each position, after the season and the line are projected out of it.
+    presence = np.zeros((math.ceil(count / period), period))
+    presence.reshape(-1)[:count] = has_reading
+    norm_terms = presence * (1 - (2 * suffix_sums(presence) - 1) / np.maximum(presence.sum(axis=0), 1))
+    step_norms = suffix_sums(norm_terms.reshape(-1)[:count]) - suffix_sums(line) ** 2 / (line @ line)
+
+    heights = np.divide(suffix_sums(residuals), step_norms, out=np.zeros(count), where=step_norms > _ROUNDING * count)
+    explained = heights * suffix_sums(residuals)
+    if explained.max() <= _CLEAR * float(residuals @ residuals):
         return None
-    leap = np.nan_to_num(np.abs(np.diff(series.values, prepend=np.nan)))  # of two days either may have moved
-    best = int(np.argmax(less / less.max() + leap / max(leap.max(), 1e-300) / 1_000))
-    return np.where(np.arange(count) >= best, height[best], 0.0)
+    # With two days of data, a step on either day fits equally well. The larger jump between readings breaks the tie.
+    jumps = np.nan_to_num(np.abs(np.diff(series.values, prepend=np.nan)))
+    best = int(np.argmax(explained / explained.max() + jumps / max(jumps.max(), 1e-300) / 1_000))
+    return np.where(np.arange(count) >= best, heights[best], 0.0)
 
 
 def _latest(series: Series, changes: tuple[ChangePoint, ...], metric: str) -> Trend:
-    """The trend since the last change, for a series that has no single one: what continues now is what matters."""
+    """Return the trend since the last change point, which is the relevant one if there is no overall trend."""
     since = changes[-1].at
-    found = find_trend(series.between(since, np.inf), metric)
-    lasting = duration(float(series.times[-1]) + series.step - since)
-    return replace(found, change_points=changes, sentence=f"since its last change, {lasting} ago: {found.sentence}")
+    trend = find_trend(series.between(since, np.inf), metric)
+    elapsed = duration(float(series.times[-1]) + series.step - since)
+    return replace(trend, change_points=changes, sentence=f"since its last change, {elapsed} ago: {trend.sentence}")
 
 
 def _spaced(series: Series) -> Series:
-    """The means of as many steps each as readings are mostly apart: neighbours are needed to see how alike they are."""
-    known = np.flatnonzero(np.isfinite(series.values))
-    apart = int(np.median(np.diff(known))) if len(known) > 1 else 1
-    if apart == 1:
+    """Average a sparse series over the median distance between its readings.
+
+    Autocorrelation can only be estimated from readings in adjacent steps.
+    """
+    reading_indices = np.flatnonzero(np.isfinite(series.values))
+    spacing = int(np.median(np.diff(reading_indices))) if len(reading_indices) > 1 else 1
+    if spacing == 1:
         return series
-    counts = np.bincount(known // apart)
-    sums = np.bincount(known // apart, weights=series.values[known])
+    counts = np.bincount(reading_indices // spacing)
+    sums = np.bincount(reading_indices // spacing, weights=series.values[reading_indices])
     means = np.divide(sums, counts, out=np.full(len(sums), np.nan), where=counts > 0)
-    return Series.regular(float(series.times[0]), series.step * apart, means)
+    return Series.regular(float(series.times[0]), series.step * spacing, means)
 
 
 def condensed(times: Floats, values: Floats, step: float) -> tuple[Floats, Floats, float]:
-    """Readings without gaps, and their step: if there are more than 1440, means of as many neighbours each as that
-    takes."""
-    known = np.isfinite(values)
-    size = -(-len(values) // MOST_POINTS) if known.sum() > MOST_POINTS else 1
-    if size == 1:
-        return times[known], values[known], step
-    block = np.arange(len(values)) // size
-    counts = np.bincount(block[known], minlength=int(block[-1]) + 1)
-    sums = np.bincount(block[known], weights=values[known], minlength=len(counts))
-    full = counts > size // 2
-    starts = times[0] + step * size * np.flatnonzero(full)
-    return starts, sums[full] / counts[full], step * size
+    """Return the times and values without gaps, and their step.
+
+    More than `MAX_POINTS` readings are averaged in equal blocks. A block is dropped unless more than half of it has
+    readings.
+    """
+    has_reading = np.isfinite(values)
+    block_size = math.ceil(len(values) / MOST_POINTS) if has_reading.sum() > MOST_POINTS else 1
+    if block_size == 1:
+        return times[has_reading], values[has_reading], step
+    block = np.arange(len(values)) // block_size
+    counts = np.bincount(block[has_reading], minlength=int(block[-1]) + 1)
+    sums = np.bincount(block[has_reading], weights=values[has_reading], minlength=len(counts))
+    is_usable = counts > block_size // 2
+    starts = times[0] + step * block_size * np.flatnonzero(is_usable)
+    return starts, sums[is_usable] / counts[is_usable], step * block_size
 
 
-def _direction(verdict: Verdict, level: float, change: float) -> tuple[Direction, float]:
-    """`change`: by how much the line rises or falls from the first reading to the last."""
-    if _says_little(verdict):
+def _direction(fit: Verdict, level: float, total_change: float) -> tuple[Direction, float]:
+    """Return the direction of a trend and the confidence in it.
+
+    Args:
+        fit: The result of the trend test.
+        level: The median of the absolute readings.
+        total_change: The absolute change of the line from the first reading to the last.
+    """
+    if _says_little(fit):
         return "unknown", 0.0
-    # of thousands of readings less differs from 0, but no day is like the one before, and nobody would call it a trend
-    spread = _MAD * float(np.median(np.abs(verdict.rest - np.median(verdict.rest))))
-    rising = verdict.rising if change > LEAST_CHANGE * spread else 0.5
-    if rising > 1 - LEVEL / 2:
-        return "increasing", rising
-    if rising < LEVEL / 2:
-        return "decreasing", 1 - rising
-    calm = _calm(verdict.rest[~_strays(verdict.rest)], verdict.dependence, level)
-    return ("stable", calm) if calm >= 0.5 else ("volatile", 1 - calm)
+    # With thousands of readings, even a tiny slope is significant. Days always differ a little, so that is no trend.
+    spread = MAD_TO_SIGMA * float(np.median(np.abs(fit.rest - np.median(fit.rest))))
+    probability_rising = fit.rising if total_change > LEAST_CHANGE * spread else 0.5
+    if probability_rising > 1 - LEVEL / 2:
+        return "increasing", probability_rising
+    if probability_rising < LEVEL / 2:
+        return "decreasing", 1 - probability_rising
+    probability_stable = _calm(fit.rest[~_strays(fit.rest)], fit.dependence, level)
+    return ("stable", probability_stable) if probability_stable >= 0.5 else ("volatile", 1 - probability_stable)
 
 
-def _strays(rest: Floats) -> npt.NDArray[np.bool_]:
-    """The few readings, if any, that are far from all others: a single one makes nothing volatile."""
-    away = np.abs(rest - np.median(rest))
-    far = away > _STRAY * _MAD * np.median(away)
-    return far if far.mean() <= _FEW else np.zeros(len(rest), dtype=np.bool_)
+def _strays(values: Floats) -> npt.NDArray[np.bool_]:
+    """Return a mask of the extreme values if they are rare, so that a single one does not make a series volatile."""
+    distances = np.abs(values - np.median(values))
+    is_extreme = distances > _STRAY * MAD_TO_SIGMA * np.median(distances)
+    return is_extreme if is_extreme.mean() <= _FEW else np.zeros(len(values), dtype=np.bool_)
 
 
-def _calm(rest: Floats, found: Dependence, level: float) -> float:
-    """Probability that the true deviation is below the limit: of (n σ̂²)/σ² as χ², with what AR(1) leaves of its
-    degrees of freedom, (n − 2)(1 − ρ²)/(1 + ρ²) (Bayley & Hammersley 1946)."""
+def _calm(residuals: Floats, autocorrelation: Dependence, level: float) -> float:
+    """Return the probability that the true standard deviation is below `VOLATILITY_THRESHOLD` times `level`.
+
+    The scaled sample variance has a χ² distribution. Under AR(1) errors, its effective degrees of freedom are (n − 2)(1
+    − ρ²)/(1 + ρ²) (Bayley & Hammersley 1946).
+    """
     from scipy.stats import chi2
 
     if level <= 0:
         return 0.0
-    degrees = max(1.0, (found.count - 2) * (1 - found.rho**2) / (1 + found.rho**2))
-    return float(chi2.sf(degrees * float(np.var(rest)) / (SWING * level) ** 2, degrees))
+    degrees = max(1.0, (autocorrelation.count - 2) * (1 - autocorrelation.rho**2) / (1 + autocorrelation.rho**2))
+    return float(chi2.sf(degrees * float(np.var(residuals)) / (SWING * level) ** 2, degrees))
 
 
-def _kurtosis(rest: Floats) -> float:
-    """Excess of the fourth moment over that of a normal distribution."""
-    largest = float(np.abs(rest).max())
+def _kurtosis(residuals: Floats) -> float:
+    """Return the kurtosis of the residuals minus that of a normal distribution, which is 3."""
+    largest = float(np.abs(residuals).max())
     if largest == 0:
         return 0.0
-    rest = rest / largest  # whose powers are numbers whatever the unit is
-    return float(np.mean(rest**4)) / float(np.mean(rest**2)) ** 2 - 3
+    residuals = residuals / largest  # Scaling keeps the fourth powers finite in any unit.
+    return float(np.mean(residuals**4)) / float(np.mean(residuals**2)) ** 2 - 3
 
 
-def _changes(series: Series, rest: Floats, found: list[int]) -> tuple[ChangePoint, ...]:
-    """Where `rest`, the series without its seasons, changed. Both levels are told as in the season of the shorter part,
-    so that they are values that people have seen."""
-    times, values, _ = condensed(series.times, rest, series.step)
-    seasons = condensed(series.times, series.values - rest, series.step)[1]
-    bounds = [0, *found, len(values)]
+def _changes(series: Series, adjusted: Floats, change_indices: list[int]) -> tuple[ChangePoint, ...]:
+    """Return the time of each change point in `adjusted`, with the levels before and after it.
+
+    The seasonal component of the shorter segment is added to both levels, so that they resemble values that users have
+    actually seen.
+    """
+    times, values, _ = condensed(series.times, adjusted, series.step)
+    seasons = condensed(series.times, series.values - adjusted, series.step)[1]
+    bounds = [0, *change_indices, len(values)]
     changes = []
-    for begin, place, end in zip(bounds, found, bounds[2:], strict=False):
-        shorter = slice(begin, place) if place - begin < end - place else slice(place, end)
-        usual = np.median(seasons[shorter])
-        parts = values[begin:place], values[place:end]
-        levels = [float(np.median(part)) for part in parts]
-        if levels[0] == levels[1]:  # as of errors, most of which are 0 before and after they begin
-            levels = [float(np.mean(part)) for part in parts]
-        before, after = (level + float(usual) for level in levels)
-        changes.append(ChangePoint(at=float(times[place]), before=before, after=after))
+    for begin, point, end in zip(bounds, change_indices, bounds[2:], strict=False):
+        shorter = slice(begin, point) if point - begin < end - point else slice(point, end)
+        seasonal_offset = np.median(seasons[shorter])
+        segments = values[begin:point], values[point:end]
+        levels = [float(np.median(segment)) for segment in segments]
+        if levels[0] == levels[1]:  # For errors, most readings may be 0 both before and after the change.
+            levels = [float(np.mean(segment)) for segment in segments]
+        before, after = (level + float(seasonal_offset) for level in levels)
+        changes.append(ChangePoint(at=float(times[point]), before=before, after=after))
     return tuple(changes)
 
 
-def _of_strays(values: Floats, rest: Floats) -> str:
-    if len(rest) != len(values) or not np.median(np.abs(values)) or not (far := _strays(rest)).any():
+def _of_strays(values: Floats, residuals: Floats) -> str:
+    """Return a clause that mentions isolated outliers, or "" if there are none."""
+    if len(residuals) != len(values) or not np.median(np.abs(values)):
         return ""
-    worst = values[int(np.argmax(np.abs(rest - np.median(rest))))]
-    count = int(far.sum())
-    return f"; {count} reading{' is' if count == 1 else 's are'} far from the rest, such as {worst:.7g}"
+    count = int(_strays(residuals).sum())
+    if not count:
+        return ""
+    most_extreme = values[int(np.argmax(np.abs(residuals - np.median(residuals))))]
+    return f"; {count} reading{' is' if count == 1 else 's are'} far from the rest, such as {most_extreme:.7g}"
 
 
 def _without(metric: str, direction: Direction, confidence: float, readings: int, sentence: str) -> Trend:
@@ -336,22 +406,24 @@ def _sentence(
     metric: str,
     direction: Direction,
     confidence: float,
-    verdict: Verdict,
+    fit: Verdict,
     per_hour: float,
     seconds: float,
     *,
-    rhythm: bool,
-    mostly_none: bool,
+    is_seasonal: bool,
+    is_mostly_zero: bool,
 ) -> str:
-    worth = verdict.dependence.independent
+    effective_size = fit.dependence.independent
     if direction == "unknown":
-        return f"not enough independent data: the {verdict.dependence.count} readings say as much as {worth:.0f} would"
-    sure = f"{100 * min(confidence, 0.9999):.4g} % sure"
+        count = fit.dependence.count
+        return f"not enough independent data: the {count} readings say as much as {effective_size:.0f} would"
+    confidence_text = f"{100 * min(confidence, 0.9999):.4g} % sure"
     if direction in ("increasing", "decreasing"):
-        unit, hours = next((unit, hours) for least, unit, hours in _UNITS if seconds >= least * _HOUR)
-        return f"{metric} is {direction} by {abs(per_hour) * hours:.3g} {unit} ({sure})"
-    side = "less" if direction == "stable" else "more"
-    told = f"{'apart from its seasons ' * rhythm}it varies by {side} than {100 * SWING:.0f} % of its median"
-    if mostly_none:
+        unit, hours = next((unit, hours) for min_hours, unit, hours in _UNITS if seconds >= min_hours * _HOUR)
+        return f"{metric} is {direction} by {abs(per_hour) * hours:.3g} {unit} ({confidence_text})"
+    comparison = "less" if direction == "stable" else "more"
+    qualifier = "apart from its seasons " if is_seasonal else ""
+    variation = f"{qualifier}it varies by {comparison} than {100 * SWING:.0f} % of its median"
+    if is_mostly_zero:
         return f"{metric} is {direction}: no trend, and most of its readings are 0"
-    return f"{metric} is {direction}: no trend, and {told} ({sure})"
+    return f"{metric} is {direction}: no trend, and {variation} ({confidence_text})"

@@ -1,1 +1,1 @@
-"""What peers measure: the traffic of a second, histograms, the health of a node."""
+"""Statistics that a peer collects without numpy: traffic counts, latency histograms and health scores."""

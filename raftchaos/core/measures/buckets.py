@@ -1,4 +1,7 @@
-"""Histograms for Prometheus: counts at or below each bound, and the sum."""
+"""Latency histograms that need no numpy, for the data plane and the main process.
+
+`FixedBucketHistogram` has caller-defined upper bounds, like a Prometheus histogram.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,7 @@ from collections.abc import Sequence
 
 
 class Buckets:
-    """How many observations fell at or below each bound, and their sum."""
+    """A Prometheus-style histogram: the number of observations up to each bound, and their sum."""
 
     def __init__(self, bounds: Sequence[float]) -> None:
         self.bounds = tuple(bounds)
@@ -15,15 +18,16 @@ class Buckets:
         self.total = 0.0
 
     def observe(self, value: float) -> None:
-        """Takes one observation; a negative one (a clock was read twice) counts as 0."""
+        """Record an observation. A negative one, which two readings of a clock can produce, counts as 0."""
         value = max(value, 0.0)
         self._counts[bisect_left(self.bounds, value)] += 1
         self.total += value
 
     def cumulative(self) -> list[int]:
-        """For each bound, and at last for infinity: the observations at or below it."""
-        found, below = [], 0
+        """Return the number of observations at or below each bound, followed by the total count."""
+        cumulative_counts = []
+        running_count = 0
         for count in self._counts:
-            below += count
-            found.append(below)
-        return found
+            running_count += count
+            cumulative_counts.append(running_count)
+        return cumulative_counts

@@ -1,7 +1,9 @@
-"""The events of one span of time, summed up: counts by dimension, and latencies by endpoint.
+"""Traffic buckets: the events of one time interval, aggregated into counts and latency histograms.
 
-The data plane makes one a second, main passes their bytes on unchanged, and analytics adds them up. Peers also send
-each other their recordings as cells.
+An *event* is a request or another occurrence, such as a rate limit being hit. A bucket counts events by *dimension*
+(type, endpoint, status and so on) and holds a latency histogram per endpoint. The data plane produces one bucket per
+second, the main process forwards its bytes unchanged, and the analyst adds the buckets up. Recordings are also
+exchanged between peers as buckets.
 """
 
 from __future__ import annotations
@@ -30,94 +32,105 @@ DIMENSIONS: Final = {
     "node": _EVENT_NODES,
     "status": limits.EVENT_STATUSES,
 }
-"""What events are counted by, and how many names of each are kept apart; the rest are counted as OTHER."""
+"""The dimensions by which events are counted, each with its limit of distinct names. Further names count as OTHER."""
 OTHER: Final = "other"
 ALL: Final = ""
-"""In place of an endpoint: the latencies of all."""
+"""The pseudo-endpoint that stands for all endpoints together."""
 REQUEST: Final = "request"
 LOAD: Final = "load"
-"""The type of the requests of a load, which sees them as their client. They have cells of their own, in which the name
-of the load, behind this word, stands for their endpoint."""
+"""The event type of a load's requests, as measured by the client. Loads have buckets of their own, in which the
+endpoint is "load <name>".
+"""
 SAMPLED: Final = "sampled"
+"""The group of requests that a fault's sampling selected."""
 CONTROL: Final = "control"
-"""The two groups of a fault that takes a sample."""
+"""The group of requests that a fault's sampling left out."""
 RATE_LIMITED: Final = "rate_limited"
 SHAPED: Final = "shaped"
-HUNG: Final = 1.0  # seconds
-_LATEST: Final = 2**35  # seconds since the epoch: the year 3058
+HUNG: Final = 1.0
+"""A request that has waited this long suggests that the service hangs."""
+_LATEST: Final = 2**35  # Seconds since the epoch, in the year 3058.
 _ENDPOINTS: Final = Meta(max_length=limits.EVENT_ENDPOINTS + 2)
 
 _Count = Annotated[int, Meta(ge=0, le=COUNT_MOST)]
 _Name = Annotated[str, Meta(max_length=limits.EVENT_NAME)]
 Counts = dict[_Name, tuple[_Count, _Count]]
-"""Events, and how many of them were errors, by name."""
+"""The number of events and the number of errors among them, by name."""
 T = TypeVar("T")
 
 
 def endpoint_of_load(name: str) -> str:
-    """What stands for the endpoint of its requests."""
+    """Return the pseudo-endpoint under which a load's requests are counted."""
     return f"{LOAD} {name}"
 
 
 class Waiting(NamedTuple):
-    """Requests that have had no part of an answer yet, at the end of a cell. They count as requests in the cell in
-    which they end, and in no other."""
+    """The requests that have not received any part of a response at the end of a bucket.
+
+    Each is counted as a request only in the bucket in which it ends.
+    """
 
     requests: _Count = 0
     oldest: Annotated[float, Meta(ge=0, lt=_LATEST)] = 0.0
-    """For how long the oldest one has, seconds; 0 if none waits."""
+    """The age of the oldest pending request in seconds, or 0 if there is none."""
 
     @classmethod
-    def of(cls, waited: Collection[float]) -> Waiting:
-        """Requests that have waited for these numbers of seconds."""
-        return cls(len(waited), max(waited, default=0.0))
+    def of(cls, ages: Collection[float]) -> Waiting:
+        """Summarize pending requests, given the age of each in seconds."""
+        return cls(len(ages), max(ages, default=0.0))
 
     def plus(self, other: Waiting) -> Waiting:
-        """Both together."""
+        """Return the combination of both sets of pending requests."""
         return Waiting(self.requests + other.requests, max(self.oldest, other.oldest))
 
 
 class Totals(NamedTuple):
-    """What the clients of one proxy got, or those of all: requests, and exchanges in protocols that nobody reads."""
+    """The requests that the clients of one proxy, or of all proxies, completed.
+
+    For protocols that the proxy does not parse, each exchange of data counts as a request.
+    """
 
     requests: _Count
     errors: _Count
-    """Those that failed: with a status of 500 or above, or without a whole response."""
+    """The requests that got a status of 500 or above, or no complete response."""
     latencies: LogHistogram
-    """Of those that were answered, ms."""
+    """The latencies of the answered requests, in milliseconds."""
     waiting: Waiting
-    """What was open at the end."""
+    """The requests that were still pending at the end."""
 
     @property
     def answered(self) -> int:
-        """Those that got a whole response, whatever its status."""
+        """The number of requests that got a complete response, whatever its status."""
         return min(self.latencies.count, self.requests)
 
     @property
     def hung(self) -> bool:
-        """Whether nobody was answered, though somebody had waited for a second or longer."""
+        """Whether no request ended although one had been waiting for at least a second."""
         return not self.requests and self.waiting.oldest >= HUNG
 
 
 class Group(NamedTuple):
-    """Requests that faults with a sample have checked."""
+    """The requests that the sampling of faults either selected or left out."""
 
     requests: _Count
     errors: _Count
     latencies: LogHistogram
-    """Of those that were answered, ms."""
+    """The latencies of the answered requests, in milliseconds."""
 
 
 Arrivals = Annotated[dict[_Name, tuple[_Count, _Count]], Meta(max_length=limits.PROXIES)]
-"""What clients began, by proxy: requests over HTTP, and connections; clients that only continued to send something on
-old connections count as one. A proxy that refuses connections is left out, since nobody sees who tries."""
+"""The number of HTTP requests and of connections that clients started, by proxy.
+
+Clients that only sent data on existing connections count as one. A proxy that refuses connections is omitted, because
+attempts to connect to it cannot be observed.
+"""
 
 
 class Cell(Struct):
-    """Events of the span of `step` seconds that begins at `at`, seconds since the epoch.
+    """The aggregated events of the `step` seconds that start at `at`, in seconds since the epoch.
 
-    Every event has one type, so the events of all types are all events. `samples` are single events, as maps;
-    `unsampled` is how many others were only counted.
+    Every event has exactly one type, so the counts by type add up to the total. `samples` holds some individual events
+    as maps, and `unsampled` is the number of events that were only counted.
     """
 
     at: Annotated[int, Meta(ge=0, le=_LATEST)]
@@ -127,46 +140,54 @@ class Cell(Struct):
     samples: Annotated[list[dict[str, Any]], Meta(max_length=limits.CELL_SAMPLES)] = field(default_factory=list)
     unsampled: _Count = 0
     groups: Annotated[dict[_Name, Group], Meta(max_length=2)] = field(default_factory=dict)
-    """`SAMPLED` is what the sample of a fault took in, `CONTROL` what every sample left out; the rest is in neither."""
+    """`SAMPLED` holds the requests that some fault's sampling selected, and `CONTROL` those that every sampling left
+    out. Other requests are in neither group.
+    """
     waiting: Waiting = field(default_factory=Waiting)
     arrivals: Arrivals = field(default_factory=dict)
     proxies: Annotated[dict[_Name, Totals], Meta(max_length=limits.PROXIES)] = field(default_factory=dict)
-    """By proxy, those that anybody used."""
+    """The totals of each proxy that had clients."""
     kept: _Count = 0
-    """Connections that clients had open for all of it: mostly those of pools."""
+    """The number of client connections that stayed open throughout the bucket, mostly those of connection pools."""
     operations: Operations = field(default_factory=list)
-    """Commands and queries, by proxy and name. They are no events: their exchanges are counted as requests."""
+    """Statistics of commands and queries, by proxy and name. They add no events, since their exchanges already count as
+    requests.
+    """
 
     @property
     def events(self) -> int:
-        """All events."""
+        """The total number of events."""
         return sum(events for events, _ in self.counts.get("type", {}).values())
 
     def encode(self) -> bytes:
-        """As bytes, for another process."""
+        """Serialize the bucket with MessagePack, to send it to another process."""
         return msgspec.msgpack.encode(self, enc_hook=LogHistogram.packed)
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """A cell from another process, validated and bounded. Raises UsageError."""
-        cell = _decoded(data, cls)
-        for dimension, names in cell.counts.items():
-            if len(names) > DIMENSIONS.get(dimension, -1) + 1:
-                raise UsageError(f"found {len(names)} counts by {dimension!r:.40}, which are too many for a cell")
-            _check(names)
-        for parts in (cell.groups, cell.proxies):
-            _check({name: part[:2] for name, part in parts.items()})
-        return cell
+        """Deserialize a bucket from another process, and validate its contents and size.
+
+        Raises:
+            UsageError: The data is not a valid bucket.
+        """
+        bucket = _decoded(data, cls)
+        for dimension, counts in bucket.counts.items():
+            if len(counts) > DIMENSIONS.get(dimension, -1) + 1:
+                raise UsageError(f"found {len(counts)} counts by {dimension!r:.40}, which are too many for a cell")
+            _check(counts)
+        for totals_by_name in (bucket.groups, bucket.proxies):
+            _check({name: entry[:2] for name, entry in totals_by_name.items()})
+        return bucket
 
 
 class _Dimensions(Struct):
     type: Counts = field(default_factory=dict)
     endpoint: Raw = Raw(b"\x80")
-    """Read for a single one only; by default an empty map."""
+    """Decoded only when a single endpoint is requested. The default is an empty MessagePack map."""
 
 
 class _Summary(Struct):
-    """What `totals` needs of a cell; the rest is passed over."""
+    """The fields of a bucket that `decode_totals` needs. `Raw` fields are decoded on demand."""
 
     counts: _Dimensions
     latencies: dict[str, Raw]
@@ -175,24 +196,29 @@ class _Summary(Struct):
 
 
 def totals(data: bytes, endpoint: str = ALL, proxy: str | None = None) -> Totals:
-    """The requests of an encoded cell, or only those of one endpoint or one proxy; decodes no other, which would take
-    long. What waits has no endpoint yet, so it counts with ALL only, or with the load of the cell. Raises UsageError.
+    """Return the request totals of an encoded bucket, optionally for just one endpoint or one proxy.
+
+    The other endpoints and proxies are not decoded, because that would be slow. Pending requests have no endpoint yet,
+    so they are included only for ALL_ENDPOINTS, or for the load that the bucket belongs to.
+
+    Raises:
+        UsageError: The data is not a valid bucket.
     """
-    cell = _decoded(data, _Summary)
+    bucket = _decoded(data, _Summary)
     if proxy is not None:
-        nothing = Totals(0, 0, LogHistogram(), Waiting())
-        return _decoded(cell.proxies[proxy], Totals) if proxy in cell.proxies else nothing
-    histogram = _decoded(cell.latencies[endpoint], LogHistogram) if endpoint in cell.latencies else LogHistogram()
+        empty = Totals(0, 0, LogHistogram(), Waiting())
+        return _decoded(bucket.proxies[proxy], Totals) if proxy in bucket.proxies else empty
+    histogram = _decoded(bucket.latencies[endpoint], LogHistogram) if endpoint in bucket.latencies else LogHistogram()
     if endpoint == ALL:
-        _check(cell.counts.type)
-        return Totals(*cell.counts.type.get(REQUEST, (0, 0)), histogram, cell.waiting)
-    names = _decoded(cell.counts.endpoint, Counts)
-    waiting = cell.waiting if LOAD in cell.counts.type and endpoint in names else Waiting()
-    return Totals(*names.get(endpoint, (0, 0)), histogram, waiting)
+        _check(bucket.counts.type)
+        return Totals(*bucket.counts.type.get(REQUEST, (0, 0)), histogram, bucket.waiting)
+    endpoint_counts = _decoded(bucket.counts.endpoint, Counts)
+    pending = bucket.waiting if LOAD in bucket.counts.type and endpoint in endpoint_counts else Waiting()
+    return Totals(*endpoint_counts.get(endpoint, (0, 0)), histogram, pending)
 
 
 class Arrived(Struct):
-    """Of a cell, what clients began in it, and the connections that they kept."""
+    """The fields of a bucket that describe client activity: new requests and connections, and open connections."""
 
     at: int
     arrivals: Arrivals = field(default_factory=dict)
@@ -200,7 +226,7 @@ class Arrived(Struct):
 
     @classmethod
     def of(cls, data: bytes) -> Self:
-        """That of an encoded cell. Raises UsageError."""
+        """Decode these fields from an encoded bucket. Raises UsageError if it is invalid."""
         return _decoded(data, cls)
 
 
@@ -209,25 +235,25 @@ class _Operated(Struct):
 
 
 def operations_of(data: bytes) -> list[Operation]:
-    """The commands and queries of an encoded cell. Raises UsageError."""
+    """Return the command and query statistics of an encoded bucket. Raises UsageError if it is invalid."""
     return _decoded(data, _Operated).operations
 
 
 def second_of(data: bytes) -> int:
-    """When an encoded cell began, seconds since the epoch. Raises UsageError."""
+    """Return the start of an encoded bucket in seconds since the epoch. Raises UsageError if it is invalid."""
     return Arrived.of(data).at
 
 
-def _decoded(data: bytes | Raw, kind: type[T]) -> T:
+def _decoded(data: bytes | Raw, target_type: type[T]) -> T:
     if len(memoryview(data)) > limits.CELL:
         raise UsageError(f"found a cell of {len(memoryview(data))} bytes, expected at most {limits.CELL}")
     try:
-        return msgspec.msgpack.decode(data, type=kind, dec_hook=LogHistogram.from_packed)
+        return msgspec.msgpack.decode(data, type=target_type, dec_hook=LogHistogram.from_packed)
     except (msgspec.DecodeError, RecursionError) as error:
         raise UsageError(f"not a valid cell: {error}") from None
 
 
-def _check(names: Counts) -> None:
-    for name, (events, errors) in names.items():
+def _check(counts: Counts) -> None:
+    for name, (events, errors) in counts.items():
         if errors > events:
             raise UsageError(f"found {errors} errors of {events} events for {name!r}, expected no more errors")

@@ -1,13 +1,15 @@
-"""The health score of a target: plain arithmetic, done in main.
+"""The health score of a node or service, from 0 to 100. It is simple enough for the main process to compute.
 
-    score = 100 − Σ loss,   loss of a component = weight · (100 − points) / Σ weights of the components that are known
+The score is a weighted sum of *components* such as availability and latency (see `COMPONENT_SCALES`):
 
-An unknown component is left out and the weights of the others are rescaled, so that missing data neither raises nor
-lowers the score. The points of each are a straight line between a value at which nothing is lost and one at which
-everything is (`SCALES`), as error budgets and saturation limits are (Google, *Site Reliability Engineering*, chapters 4
-and 6). A service that does not answer, or only with errors, scores 0 however good the rest is: so a component with a
-value `gone` takes more than its weight beyond `bad`, on a second straight line. All amounts are counted in hundredths
-of a point, as whole numbers, so that the factors add up exactly.
+    score = 100 − Σ loss,   loss of a component = weight · (100 − points) / Σ weights of the known components
+
+Unknown components are omitted and the other weights are rescaled, so missing data neither raises nor lowers the score.
+A component's points fall linearly from 100 at its `good` value to 0 at its `bad` value, like error budgets and
+saturation limits (Google, *Site Reliability Engineering*, chapters 4 and 6). A service that does not answer, or answers
+only with errors, must score 0 however good the other components are. Beyond `bad`, a component with a `fatal` value
+therefore loses more than its weight, again linearly. Losses are counted in whole hundredths of a point, so that the
+reported factors add up exactly.
 """
 
 from __future__ import annotations
@@ -20,38 +22,40 @@ from typing import Final
 from raftchaos.model.api.analytics import Factor, HealthScore
 
 SICK: Final = 60
-"""No experiment should begin while a health is below this."""
+"""No experiment should start while a health score is below this value."""
 HUNDREDTHS: Final = 100 * 100
-"""A whole score in hundredths of a point."""
+"""The maximum score, in hundredths of a point."""
 
 
 SERVES: Final = ("availability", "errors", "latency")
-"""Components that tell whether a service answers. Without any of them the health is unknown, however empty the machine
-is."""
+"""The components that show whether a service answers. If all are unknown, so is the score, however idle the machine is.
+"""
 TOTAL: Final = "total"
-"""In place of a component: the whole score."""
+"""The pseudo-component that stands for the overall score."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scale:
-    """How a measurement becomes points: 100 up to `good`, 0 from `bad` on, a straight line between."""
+    """The linear mapping from a measurement to points: 100 at `good` or better, and 0 at `bad` or worse."""
 
     weight: int
     good: float
     bad: float
     meaning: str
-    """What is measured, for a person."""
+    """A description of the measurement, for users."""
     gone: float = math.inf
-    """From here on nothing is left of the whole score."""
+    """The measurement at which the overall score reaches 0."""
 
     def points(self, value: float) -> float:
-        """0 to 100."""
+        """Return the points for a measurement, from 0 to 100."""
         return 100.0 * min(1.0, max(0.0, (self.bad - value) / (self.bad - self.good)))
 
     def loss(self, value: float, weight: float) -> float:
-        """The points that it takes from the score, 0 to 100, if its weight is this share of all."""
-        beyond = 0.0 if math.isinf(self.gone) else min(1.0, max(0.0, (value - self.bad) / (self.gone - self.bad)))
-        return weight * (100.0 - self.points(value)) + (1.0 - weight) * 100.0 * beyond
+        """Return the points (0 to 100) that a measurement costs the score, given its share `weight` of all weights."""
+        fatal_fraction = (
+            0.0 if math.isinf(self.gone) else min(1.0, max(0.0, (value - self.bad) / (self.gone - self.bad)))
+        )
+        return weight * (100.0 - self.points(value)) + (1.0 - weight) * 100.0 * fatal_fraction
 
 
 SCALES: Final[Mapping[str, Scale]] = {
@@ -65,28 +69,34 @@ SCALES: Final[Mapping[str, Scale]] = {
         5, 0.0, 1.0, "share of the faults ended in the last hour that could not be reverted at first, or at all"
     ),
 }
-"""The components by name; weights add up to 100."""
+"""The scale of each component, by name. The weights add up to 100."""
 
 
-def score(target: str, measured: Mapping[str, float]) -> HealthScore | None:
-    """The health of `target` from its measurements, by component; NaN means unknown.
+def score(target: str, measurements: Mapping[str, float]) -> HealthScore | None:
+    """Return the health of `target`, or None if all of its measurements are unknown.
 
-    None if nothing is known at all. Raises `KeyError` for an unknown component.
+    Args:
+        target: The name to put into the result.
+        measurements: The value of each component, or NaN if it is unknown.
+
+    Raises:
+        KeyError: A component does not exist.
     """
-    values = {name: value for name, value in measured.items() if not math.isnan(value)}
-    total = sum(SCALES[name].weight for name in values)
+    values = {name: value for name, value in measurements.items() if not math.isnan(value)}
+    total_weight = sum(SCALES[name].weight for name in values)
     if not values:
         return None
     points = {name: SCALES[name].points(value) for name, value in values.items()}
-    lost = {name: SCALES[name].loss(value, SCALES[name].weight / total) for name, value in values.items()}
-    left = 100.0 / max(100.0, sum(lost.values()))  # together they take no more than 100
-    losses = {name: round(100 * left * loss) for name, loss in lost.items()}
-    # rounding each loss may take a hundredth too many from a score of 0
+    raw_losses = {name: SCALES[name].loss(value, SCALES[name].weight / total_weight) for name, value in values.items()}
+    rescaling = 100.0 / max(100.0, sum(raw_losses.values()))  # Scale the losses down if they add up to more than 100.
+    losses = {name: round(100 * rescaling * loss) for name, loss in raw_losses.items()}
+    # Rounding the losses separately could push a score of 0 slightly below 0.
     excess = max(0, sum(losses.values()) - HUNDREDTHS)
     if excess:
         losses[max(losses, key=lambda name: losses[name])] -= excess
     factors = [
-        Factor(name, values[name], points[name], SCALES[name].weight / total, -losses[name] / 100) for name in values
+        Factor(name, values[name], points[name], SCALES[name].weight / total_weight, -losses[name] / 100)
+        for name in values
     ]
     return HealthScore(
         target=target,

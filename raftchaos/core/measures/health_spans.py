@@ -1,8 +1,6 @@
-"""A node's view of its own health: spans of a few seconds, each reduced to a handful of sums.
-
-Main adds what its proxies relayed, second by second, and closes a span every `limits.HEALTH_SPAN` seconds. The node
-sends its newest span to the leader, which may abort experiments for it; people and metrics see all spans that are kept,
-a minute.
+"""`HealthTracker` computes a node's own score from its recent traffic, aggregated into *spans* of `limits.HEALTH_SPAN`
+seconds. The node reports the score of its newest span to the leader, which may abort experiments because of it. Users
+and metrics see the score of all retained spans, which cover one minute.
 """
 
 from __future__ import annotations
@@ -24,20 +22,21 @@ from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.records.record import Count, Text
 
-_HEALTH_TOLD: Final = 120  # bytes of what a reading says about its score
-_NAMED: Final = 3  # factors that a reading names
-_SLOW: Final = 5.0  # how many times the usual latency a request may be open before it waits
+_HEALTH_TOLD: Final = 120
+_NAMED: Final = 3
+_SLOW: Final = 5.0
+"""An open request counts as waiting once it is older than this multiple of the usual latency."""
 
 
 class HealthReading(NamedTuple):
-    """What a node reports about its health in one span."""
+    """A node's report of its health during one span."""
 
     number: Count = 0
-    """Of the span, from 1 in each start of a peer; 0: none is over yet."""
+    """The sequence number of the span. It restarts at 1 with the peer, and is 0 until the first span ends."""
     score: Annotated[float, Meta(ge=0, le=100)] | None = None
-    """0 to 100; None if unknown how it serves."""
+    """The score from 0 to 100, or None if it is unknown how well the node serves requests."""
     told: Text = ""
-    """What lowers the score, or why there is none, in plain words."""
+    """The factors that lower the score, or the reason why there is no score, as text for users."""
 
 
 @dataclass(slots=True)
@@ -47,12 +46,12 @@ class _Span:
     answered: int = 0
     latencies: LogHistogram = field(default_factory=LogHistogram)
     waiting: Waiting = field(default_factory=Waiting)
-    """At its end."""
+    """The requests that were pending at the end of the span."""
     faulty: bool = False
-    """Whether a fault was active at the node, which explains what went wrong."""
+    """Whether a fault was active on the node, which would explain a low score."""
 
     def add(self, other: Totals | _Span) -> None:
-        """Add what came next."""
+        """Add the traffic of the period that follows."""
         self.requests += other.requests
         self.errors += other.errors
         self.answered += other.answered
@@ -61,79 +60,91 @@ class _Span:
 
     @property
     def asked(self) -> bool:
-        """Whether there were any requests."""
+        """Whether any request ended in the span, or was overdue at its end."""
         return self.requests > 0 or self.waiting.oldest >= limits.REQUEST_LATE
 
 
 class HealthSpans:
-    """The last spans of a node. It has no clock: the caller says when a span is over."""
+    """The recent spans of one node. The tracker has no clock: its caller ends each span."""
 
     def __init__(self, node: str) -> None:
         self._node = node
         self._open = _Span()
         self._closed: deque[_Span] = deque(maxlen=limits.HEALTH_SPANS)
         self.reading = HealthReading()
-        """The newest."""
+        """The report for the newest span that has ended."""
 
-    def add(self, second: Totals) -> None:
-        """Add what the proxies relayed in a second."""
-        self._open.add(second)
+    def add(self, traffic: Totals) -> None:
+        """Add the traffic that the proxies relayed in one second."""
+        self._open.add(traffic)
 
-    def close(self, usual_ms: float, others: Mapping[str, float], *, faulty: bool = False) -> None:
-        """The span is over. `usual_ms` is the usual 95th percentile of latency, `others` the components that no proxy
-        measures; NaN or missing means unknown. `faulty`: a fault was active at the node.
+    def close(self, usual_ms: float, other_components: Mapping[str, float], *, fault_active: bool = False) -> None:
+        """End the current span, and update `reading` with its score.
+
+        Args:
+            usual_ms: The usual 95th percentile of latency, or NaN if unknown.
+            other_components: The components that the proxies do not measure. NaN or a missing key means unknown.
+            fault_active: Whether a fault was active on the node.
         """
-        span, self._open = self._open, _Span()
-        span.faulty = faulty
+        span = self._open
+        self._open = _Span()
+        span.faulty = fault_active
         self._closed.append(span)
-        found = score(self._node, {**others, **self._serving([span], usual_ms)})
-        if found is None or found.score is None:
+        health = score(self._node, {**other_components, **self._serving([span], usual_ms)})
+        if health is None or health.score is None:
             self.reading = HealthReading(self.reading.number + 1, None, "no request came through its proxies")
         else:
-            self.reading = HealthReading(self.reading.number + 1, found.score, _told(found))
+            self.reading = HealthReading(self.reading.number + 1, health.score, _told(health))
 
-    def score(self, usual_ms: float, others: Mapping[str, float]) -> HealthScore | None:
-        """The health of all spans that are kept; None if nothing is known.
+    def score(self, usual_ms: float, other_components: Mapping[str, float]) -> HealthScore | None:
+        """Return the health over all retained spans, or None if nothing is known.
 
-        If no request has succeeded in the last two spans or more, only they count: earlier success is out of date.
+        If no request has succeeded in the last two or more spans with requests, only those spans count, because earlier
+        successes are out of date.
         """
-        bad = self._last(lambda span: span.requests == span.errors)
-        spans = bad if sum(span.asked for span in bad) > 1 else self._closed
-        return score(self._node, {**others, **self._serving(spans, usual_ms)})
+        failing = self._last(lambda span: span.requests == span.errors)
+        spans = failing if sum(span.asked for span in failing) > 1 else self._closed
+        return score(self._node, {**other_components, **self._serving(spans, usual_ms)})
 
     def unexplained(self) -> HealthSpans:
-        """Those in which no fault was active at the node."""
-        rest = HealthSpans(self._node)
-        rest._closed.extend(span for span in self._closed if not span.faulty)
-        return rest
+        """Return a tracker with only those spans in which no fault was active on the node."""
+        tracker = HealthSpans(self._node)
+        tracker._closed.extend(span for span in self._closed if not span.faulty)
+        return tracker
 
-    def _last(self, still: Callable[[_Span], bool]) -> list[_Span]:
-        """The newest spans for which this is true, newest first, up to and including the first with requests."""
-        found = list(takewhile(still, reversed(self._closed)))
-        while found and not found[-1].asked:
-            found.pop()
-        return found
+    def _last(self, predicate: Callable[[_Span], bool]) -> list[_Span]:
+        """Return the latest consecutive spans that satisfy `predicate`, newest first.
+
+        Spans without requests are trimmed from the old end.
+        """
+        spans = list(takewhile(predicate, reversed(self._closed)))
+        while spans and not spans[-1].asked:
+            spans.pop()
+        return spans
 
     def _serving(self, spans: Iterable[_Span], usual_ms: float) -> dict[str, float]:
-        """How well the service does by these spans, and by those before the last of them; NaN is unknown."""
-        whole = _Span()
+        """Return the traffic-based components of the score over `spans`, with NaN for unknown values.
+
+        The waiting time always comes from the newest spans, whichever `spans` are given.
+        """
+        total = _Span()
         for span in spans:
-            whole.add(span)
+            total.add(span)
         oldest = self._closed[-1].waiting.oldest if self._closed else 0.0
         if oldest * 1000 <= _SLOW * usual_ms:
-            oldest = 0.0  # a service that is slow, but answers
-        if not whole.requests and oldest < limits.REQUEST_LATE:
+            oldest = 0.0  # The service is slow, but it still answers.
+        if not total.requests and oldest < limits.REQUEST_LATE:
             return dict.fromkeys((*SERVES, "waiting"), math.nan)
-        silent = limits.HEALTH_SPAN * len(self._last(lambda span: not span.answered))
+        unanswered_seconds = limits.HEALTH_SPAN * len(self._last(lambda span: not span.answered))
         return {
-            # if none has ended, though somebody waits, the service hangs
-            "availability": whole.answered / whole.requests if whole.requests else 0.0,
-            "errors": whole.errors / whole.requests if whole.requests else math.nan,
-            "latency": whole.latencies.quantile(0.95) / usual_ms if usual_ms > 0 else math.nan,
-            "waiting": max(oldest, silent),
+            # If a request is waiting and none has ended, the service hangs.
+            "availability": total.answered / total.requests if total.requests else 0.0,
+            "errors": total.errors / total.requests if total.requests else math.nan,
+            "latency": total.latencies.quantile(0.95) / usual_ms if usual_ms > 0 else math.nan,
+            "waiting": max(oldest, unanswered_seconds),
         }
 
 
-def _told(found: HealthScore) -> str:
-    named = [f"{factor.component} {factor.impact:+.2f}" for factor in found.factors[:_NAMED] if factor.impact]
-    return clip(", ".join(named), _HEALTH_TOLD)
+def _told(health: HealthScore) -> str:
+    descriptions = [f"{factor.component} {factor.impact:+.2f}" for factor in health.factors[:_NAMED] if factor.impact]
+    return clip(", ".join(descriptions), _HEALTH_TOLD)

@@ -1,54 +1,54 @@
-"""The counters of a peer's parts, behind one small interface."""
+"""The interface through which the components of a peer report counts and durations."""
 
 from __future__ import annotations
 
 
 class Meter:
-    """Takes the counts of a peer's parts; this one discards them. `telemetry` has the one that keeps them, and only it
-    knows a metrics library.
+    """A metrics sink that discards everything (a null object).
 
-    Cheap, callable from the loop's thread at any time, never raises. Values of labels that are unknown count as
-    `other`, so that nobody can make the number of series grow.
+    `telemetry` provides the implementation that records the values, and is the only package that uses a metrics
+    library. All methods are cheap, never raise, and may be called at any time from the event loop's thread. Unknown
+    label values are counted as `other`, which bounds the number of time series.
     """
 
     def heartbeat(self, node: str) -> None:
-        """This peer, as the leader, has answered a ping of that node."""
+        """Record that this peer, as the leader, answered a ping from `node`."""
 
     def step_failed(self) -> None:
-        """A step of a task has failed, as this peer saw it being applied."""
+        """Record that this peer applied the failure of a step."""
 
     def fault_injected(self, fault: str) -> None:
-        """A fault of that type was injected here: the first injection after a grant."""
+        """Record that a fault of this type was injected here for the first time since it was granted."""
 
     def fault_effect(self, fault: str, touched: int) -> None:
-        """An ended fault of that type touched this many requests, connections, packets or processes here."""
+        """Record how many requests, connections, packets or processes an ended fault affected here."""
 
     def revert_failed(self, fault: str) -> None:
-        """An attempt to revert a fault of that type failed here; it is tried again."""
+        """Record a failed attempt to revert a fault of this type here. The revert will be retried."""
 
     def reverted(self, seconds: float) -> None:
-        """All faults of a run were reverted, this long after its end was decided here."""
+        """Record the time from this node's decision to end a run until all of its faults were reverted."""
 
     def notified(self, notifier: str, result: str) -> None:
-        """An attempt to notify a receiver of that type (`webhook`, `slack`) was `sent` or has `failed`."""
+        """Record a notification attempt. `notifier` is `webhook` or `slack`, and `result` is `sent` or `failed`."""
 
     def committed(self, seconds: float) -> None:
-        """A proposal of this peer took this long until it was applied here."""
+        """Record the time from proposing a command until this peer applied it."""
 
     def snapshot_made(self, seconds: float) -> None:
         """Record that serializing a snapshot took this many seconds."""
 
     def tick_late(self, seconds: float) -> None:
-        """Raft's timer was this late."""
+        """Record how late Raft's timer fired."""
 
     def task_ended(self, mode: str, seconds: float) -> None:
-        """A task of this mode has ended so long after its submit, as this peer saw it being applied."""
+        """Record the time from a task's submission to its end, when this peer applies the end."""
 
     def step_ended(self, result: str, seconds: float) -> None:
-        """A step has ended so long after it was planned, as this peer saw it being applied."""
+        """Record the time from a step's planning to its end, when this peer applies the end."""
 
     def event(self, event_type: str) -> None:
-        """An event of that type (`model.events.EventType`) was applied while this peer ran, replays apart."""
+        """Record that an event (`model.events.EventType`) was applied. Replayed events are not recorded."""
 
     def loop_late(self, seconds: float) -> None:
-        """The event loop ran a timer this late."""
+        """Record how late the event loop ran a timer."""

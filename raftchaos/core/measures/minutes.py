@@ -1,4 +1,4 @@
-"""How often each of many names occurred lately, in bounded memory. Pure: callers pass the time."""
+"""Per-key counters over fixed one-minute windows, in bounded memory. Callers supply the time."""
 
 from __future__ import annotations
 
@@ -9,18 +9,25 @@ _REMEMBERED: Final = 1_024
 
 
 class MinuteCounts:
-    """Counts by name, e.g. an address. Each name has its own minute, which begins with its first event; beyond 1 024
-    names the one that was idle longest is forgotten."""
+    """Counts events per key, such as a client address.
+
+    Each key has its own one-minute window, which starts with its first event. When `_MAX_KEYS` is reached, the least
+    recently used key is evicted.
+    """
 
     def __init__(self) -> None:
         self._counts: dict[str, tuple[float, int]] = {}
 
-    def note(self, name: str, now: float) -> int:
-        """Count one event at `now`, in seconds of a monotonic clock. Returns how many came before it in this minute."""
-        began, count = self._counts.pop(name, (now, 0))
-        if now - began >= MINUTE:
-            began, count = now, 0
+    def note(self, key: str, now: float) -> int:
+        """Count one event, and return the number of earlier events in the key's current window.
+
+        `now` is in seconds of a monotonic clock.
+        """
+        window_start, count = self._counts.pop(key, (now, 0))
+        if now - window_start >= MINUTE:
+            window_start = now
+            count = 0
         if len(self._counts) >= _REMEMBERED:
             del self._counts[next(iter(self._counts))]
-        self._counts[name] = (began, count + 1)
+        self._counts[key] = (window_start, count + 1)
         return count

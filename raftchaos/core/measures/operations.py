@@ -1,8 +1,9 @@
-"""The commands and queries that clients of databases and brokers sent, by proxy and name: how many, how they ended."""
+"""Counts, failures and latencies of the commands and queries sent to databases and brokers, by proxy and name."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import chain
 from typing import Annotated, Final, NamedTuple
 
 from msgspec import Meta
@@ -12,48 +13,55 @@ from raftchaos.core.measures.histogram import COUNT_MOST, LogHistogram
 from raftchaos.model.api.faults import OperationView
 
 REST: Final = "other"
-"""Proxy and name of all operations that have no room of their own."""
+"""The proxy and name under which operations beyond the limit of distinct names are counted."""
 
 _Count = Annotated[int, Meta(ge=0, le=COUNT_MOST)]
 _Name = Annotated[str, Meta(max_length=limits.EVENT_NAME)]
 
 
 class Operation(NamedTuple):
-    """All commands or queries of one name on one proxy."""
+    """The statistics of all commands or queries with the same name on one proxy."""
 
     proxy: _Name
     name: _Name
-    """Without any value: `GET`, `update orders`."""
+    """The name without any argument values, such as `GET` or `update orders`."""
     requests: _Count
     failed: _Count
-    """Those that were answered with an error, or not at all."""
+    """The requests that got an error or no response."""
     latencies: LogHistogram
-    """Of those that were answered, ms."""
+    """The latencies of the answered requests, in milliseconds."""
 
     def view(self) -> OperationView:
-        """As the API shows it."""
-        times = (round(self.latencies.quantile(q), 3) if self.latencies.counts else None for q in (0.5, 0.95, 0.99))
-        return OperationView(self.proxy, self.name, self.requests, self.failed, *times)
+        """Return the API representation, with the p50, p95 and p99 latencies."""
+        percentiles = (
+            round(self.latencies.quantile(q), 3) if self.latencies.counts else None for q in (0.5, 0.95, 0.99)
+        )
+        return OperationView(self.proxy, self.name, self.requests, self.failed, *percentiles)
 
 
 Operations = Annotated[list[Operation], Meta(max_length=limits.OPERATIONS + 1)]
 
 
-def together(*parts: Iterable[Operation]) -> list[Operation]:
-    """Those of the same proxy and name added up, in new histograms. The first `limits.OPERATIONS` names are kept apart,
-    so a sum that is given first keeps its names; the others count as REST."""
+def together(*sources: Iterable[Operation]) -> list[Operation]:
+    """Add up the operations that have the same proxy and name, without modifying the inputs.
+
+    The first `limits.OPERATIONS` names stay distinct, and later ones are counted as OTHER_OPERATIONS. A running total
+    therefore keeps its names if it is passed first.
+    """
     sums: dict[tuple[str, str], Operation] = {}
-    rest = REST, REST
-    for one in (one for part in parts for one in part):
-        key = one.proxy, one.name
-        if key not in sums and len(sums) - (rest in sums) >= limits.OPERATIONS:
-            key = rest
-        known = sums.get(key) or Operation(*key, 0, 0, LogHistogram())
-        known.latencies.merge(one.latencies)
-        sums[key] = Operation(*key, known.requests + one.requests, known.failed + one.failed, known.latencies)
+    overflow_key = REST, REST
+    for operation in chain.from_iterable(sources):
+        key = operation.proxy, operation.name
+        if key not in sums and len(sums) - (overflow_key in sums) >= limits.OPERATIONS:
+            key = overflow_key
+        total = sums.get(key) or Operation(*key, 0, 0, LogHistogram())
+        total.latencies.merge(operation.latencies)
+        sums[key] = Operation(
+            *key, total.requests + operation.requests, total.failed + operation.failed, total.latencies
+        )
     return list(sums.values())
 
 
 def busiest(operations: Iterable[Operation]) -> list[Operation]:
-    """Those with the most requests first."""
-    return sorted(operations, key=lambda one: (-one.requests, one.proxy, one.name))
+    """Return the operations in descending order of their number of requests."""
+    return sorted(operations, key=lambda operation: (-operation.requests, operation.proxy, operation.name))

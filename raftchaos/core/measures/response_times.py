@@ -1,36 +1,49 @@
-"""How long the answers to a probe took: before the faults, under them, and afterwards."""
+"""Percentiles of a probe's response times before, during and after the faults."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Sequence
+from typing import Final
 
 from raftchaos.core.measures.spans import Window, apart
 from raftchaos.model.judged import Times
 from raftchaos.model.runs import Run
 
+_BEFORE: Final = 0
+_DURING: Final = 1
+_AFTER: Final = 2
+
 
 def response_times(took: Iterable[tuple[int, int]], runs: Iterable[Run]) -> tuple[Times | None, ...]:
-    """The three, given when each answer was asked for and how many milliseconds it took. What was asked between two
-    faults belongs to none of them."""
-    spans = apart((run.active_ms, run.ended_ms) for run in runs if run.active_ms and run.ended_ms)
-    parts: tuple[list[int], ...] = [], [], []
-    for at_ms, answer_ms in took:
-        place = _place(at_ms, spans)
-        if place is not None:
-            parts[place].append(answer_ms)
-    return tuple(_times(sorted(part)) for part in parts)
+    """Return the percentiles of the response times before, during and after the faults, in that order.
+
+    Requests that were sent between two faults belong to none of the three phases.
+
+    Args:
+        took: The start time and the latency of each request, both in milliseconds.
+        runs: The runs that injected the faults.
+    """
+    intervals = apart((run.active_ms, run.ended_ms) for run in runs if run.active_ms and run.ended_ms)
+    latencies_by_phase: tuple[list[int], ...] = [], [], []
+    for at_ms, latency_ms in took:
+        phase = _phase_at(at_ms, intervals)
+        if phase is not None:
+            latencies_by_phase[phase].append(latency_ms)
+    return tuple(_percentiles(sorted(latencies)) for latencies in latencies_by_phase)
 
 
-def _place(at_ms: int, spans: Sequence[Window]) -> int | None:
-    if not spans or at_ms < spans[0][0]:
-        return 0
-    if at_ms >= spans[-1][1]:
-        return 2
-    return 1 if any(on_ms <= at_ms < off_ms for on_ms, off_ms in spans) else None
+def _phase_at(at_ms: int, fault_intervals: Sequence[Window]) -> int | None:
+    if not fault_intervals or at_ms < fault_intervals[0][0]:
+        return _BEFORE
+    if at_ms >= fault_intervals[-1][1]:
+        return _AFTER
+    return _DURING if any(on_ms <= at_ms < off_ms for on_ms, off_ms in fault_intervals) else None
 
 
-def _times(took: Sequence[int]) -> Times | None:
-    """Of a probe that takes no time, such as one of a node's health, there are none."""
-    if not took or not took[-1]:
+def _percentiles(sorted_latencies: Sequence[int]) -> Times | None:
+    """Return the nearest-rank p50, p95 and p99, or None for a probe that takes no time, such as a health probe."""
+    if not sorted_latencies or not sorted_latencies[-1]:
         return None
-    return Times(*(took[-(-len(took) * percent // 100) - 1] for percent in (50, 95, 99)))
+    ranks = (math.ceil(len(sorted_latencies) * percent / 100) for percent in (50, 95, 99))
+    return Times(*(sorted_latencies[rank - 1] for rank in ranks))

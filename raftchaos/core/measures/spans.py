@@ -1,4 +1,4 @@
-"""The time in which faults were active, pulses considered."""
+"""The intervals in which faults were active, taking pulses into account."""
 
 from __future__ import annotations
 
@@ -8,43 +8,47 @@ from raftchaos.model.parameters import Pulse
 from raftchaos.model.resolved import ResolvedStep
 
 Window = tuple[int, int]
-"""Begin and end of a time in which a fault was active, ms."""
+"""The start and end of an interval in which a fault was active, in milliseconds."""
 
 
-def apart(spans: Iterable[Window]) -> tuple[Window, ...]:
-    """The same time without overlaps, in order."""
-    found: list[Window] = []
-    for on_ms, off_ms in sorted(spans):
-        if found and on_ms <= found[-1][1]:
-            found[-1] = found[-1][0], max(off_ms, found[-1][1])
+def apart(intervals: Iterable[Window]) -> tuple[Window, ...]:
+    """Merge intervals that overlap or touch, and return them in ascending order."""
+    merged: list[Window] = []
+    for on_ms, off_ms in sorted(intervals):
+        if merged and on_ms <= merged[-1][1]:
+            merged[-1] = merged[-1][0], max(off_ms, merged[-1][1])
         else:
-            found.append((on_ms, off_ms))
-    return tuple(found)
+            merged.append((on_ms, off_ms))
+    return tuple(merged)
 
 
-def active_ms(lasted_ms: int, pulse: Pulse | None) -> int:
-    """How much of its time a fault with this pulse is active."""
+def active_ms(elapsed_ms: int, pulse: Pulse | None) -> int:
+    """Return how long a fault with this pulse was active within the first `elapsed_ms` of its run."""
     if pulse is None:
-        return lasted_ms
+        return elapsed_ms
     delay, active, dormant = beat_of(pulse)
-    beats, rest = divmod(max(0, lasted_ms - delay), active + dormant)
-    return beats * active + min(rest, active)
+    cycles, remainder = divmod(max(0, elapsed_ms - delay), active + dormant)
+    return cycles * active + min(remainder, active)
 
 
-def dormant_ms(lasted_ms: int, pulse: Pulse | None) -> int:
-    """For how long a fault with this pulse has been dormant at the end of its time; 0 if it never was active."""
+def dormant_ms(elapsed_ms: int, pulse: Pulse | None) -> int:
+    """Return how long a pulsed fault has been dormant after `elapsed_ms`, or 0 if it was never active."""
     if pulse is None:
         return 0
     delay, active, dormant = beat_of(pulse)
-    return max(0, (lasted_ms - delay - 1) % (active + dormant) + 1 - active) if lasted_ms > delay else 0
+    if elapsed_ms <= delay:
+        return 0
+    # The position runs from 1 to the cycle's length, so that the end of a cycle still belongs to that cycle.
+    position_in_cycle = (elapsed_ms - delay - 1) % (active + dormant) + 1
+    return max(0, position_in_cycle - active)
 
 
 def pulse_of(step: ResolvedStep) -> Pulse | None:
-    """That of its faults; None if any is always active, or they have different ones."""
+    """Return the pulse that all faults of a step share, or None if they differ or have no pulse."""
     pulses = [fault.common.pulse for fault in step.faults]
     return pulses[0] if all(pulse == pulses[0] for pulse in pulses) else None
 
 
 def beat_of(pulse: Pulse) -> tuple[int, int, int]:
-    """Milliseconds until its first beat, and for which it is active and dormant in each."""
+    """Return a pulse's initial delay, active time and dormant time, in milliseconds."""
     return int(1000 * pulse.initial_delay_seconds), int(1000 * pulse.active_seconds), int(1000 * pulse.dormant_seconds)

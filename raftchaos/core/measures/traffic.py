@@ -1,4 +1,4 @@
-"""The traffic that the data plane has relayed since its process started, for the metrics."""
+"""Totals of the traffic that the data plane has relayed since it started, exported as metrics."""
 
 from __future__ import annotations
 
@@ -17,36 +17,36 @@ STATUSES: Final = ("1xx", "2xx", "3xx", "4xx", "5xx", BROKEN)
 
 
 def status_class(status: int) -> str:
-    """The class of an HTTP status; BROKEN for 0 and invalid ones."""
-    place = status // 100 - 1
-    return STATUSES[place] if 0 <= place < len(STATUSES) - 1 else BROKEN
+    """Return the class of an HTTP status, such as "2xx", or BROKEN for 0 and invalid statuses."""
+    index = status // 100 - 1
+    return STATUSES[index] if 0 <= index < len(STATUSES) - 1 else BROKEN
 
 
 class Traffic(Struct):
-    """Counts that only grow, except `oldest`. Latencies are in milliseconds."""
+    """Cumulative traffic counters. Only `oldest` can decrease. Latencies are in milliseconds."""
 
     requests: dict[str, int] = field(default_factory=lambda: dict.fromkeys(STATUSES, 0))
-    """HTTP requests by the class of their status."""
+    """The number of HTTP requests, by status class."""
     protocols: dict[str, int] = field(default_factory=lambda: dict.fromkeys(PROTOCOLS, 0))
-    """HTTP requests, and connections of each other protocol."""
+    """The number of requests for HTTP, and of connections for every other protocol."""
     affected: dict[str, int] = field(default_factory=dict)
-    """HTTP requests that a fault has touched, by endpoint; at most `limits.ENDPOINT_SERIES`, and OTHER."""
+    """The number of HTTP requests that a fault affected, for up to `limits.ENDPOINT_SERIES` endpoints plus OTHER."""
     rate_limited: int = 0
     oldest: float = 0.0
-    """Age of the oldest request without a response, seconds, at the last full second; 0 if none waits."""
+    """The age in seconds of the oldest unanswered request at the last full second, or 0 if there is none."""
     observed: LogHistogram = field(default_factory=LogHistogram)
-    """How long requests took."""
+    """The latencies of requests."""
     injected: LogHistogram = field(default_factory=LogHistogram)
-    """Delays added by faults."""
+    """The delays that faults added."""
     operations: Operations = field(default_factory=list)
-    """Commands and queries, by proxy and name."""
+    """Statistics of commands and queries, by proxy and name."""
 
     def packed(self) -> dict[str, Any]:
-        """Plain values, for another process."""
-        told: dict[str, Any] = msgspec.to_builtins(self, enc_hook=LogHistogram.packed)
-        return told
+        """Convert the totals to built-in types, to send them to another process."""
+        fields: dict[str, Any] = msgspec.to_builtins(self, enc_hook=LogHistogram.packed)
+        return fields
 
     @classmethod
     def unpacked(cls, data: Mapping[str, Any]) -> Self:
-        """The reverse of `packed`."""
+        """Rebuild the totals from the result of `to_builtins`."""
         return msgspec.convert(data, cls, dec_hook=LogHistogram.from_packed)
