@@ -1,4 +1,8 @@
-"""What every fault is: inject and revert for one target. Loops, leases, pulses and retries live elsewhere."""
+"""The interface that every fault type implements.
+
+A fault injects and reverts itself on one target. Leases, pulses and retries are handled by `raftchaos.faults.executor`,
+so a fault does not deal with them unless it opts in.
+"""
 
 from __future__ import annotations
 
@@ -22,206 +26,256 @@ from raftchaos.model.resolved import Pod
 P = TypeVar("P", bound=Parameters)
 
 Lost = Mapping[tuple[str, str], str]
-"""Uses that are off although nobody took them back, by key and target, and why."""
+"""The reason why each injection ended without being reverted, by its key and target."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeContext:
-    """What a fault may know about the node when it resolves its targets."""
+    """The facts about a node that a fault needs to resolve its targets."""
 
     name: str
     proxies: tuple[str, ...]
-    """Names of the node's proxies, sorted."""
+    """The names of the node's proxies, sorted."""
     disarmed: tuple[str, ...] = ()
-    """Names of the safety nets that the experiment does without, as `model.safety` has them."""
+    """The safety nets that the experiment disables, by their names in `raftchaos.model.safety`."""
     sealed: frozenset[str] = frozenset()
-    """Those of the proxies that relay TLS which they do not end, so that they see no requests."""
+    """The proxies that relay TLS without terminating it, and therefore cannot see requests."""
     pods: tuple[Pod, ...] = ()
-    """The pods on this node that it is done to; none: it is done to the node."""
+    """The targeted pods on this node. If there are none, the fault applies to the node itself."""
 
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """What a fault may use of the peer and the machine that it runs on."""
+    """The resources of the peer and its machine that are available to a fault."""
 
     proxy: ProxyControl
     data_dir: Path
-    """The peer's own folder; a fault may keep small files in `data_dir/faults`."""
+    """The peer's data directory. A fault may keep small files in `data_dir/faults`."""
     plugins: Path | None = None
-    """Folder of the executables that the operator of this peer allows as faults; None if there is none."""
+    """The directory of the executables that the peer allows as faults, or None if it allows none."""
     own_pids: Callable[[], frozenset[int]] = frozenset
-    """The peer's own processes as they are now: main, proxy, reaper, and whatever else it needs."""
+    """Returns the current PIDs of the peer: its main process, data plane, reaper and other children."""
     cluster_addresses: Callable[[], tuple[str, ...]] = tuple
-    """HOST:PORT of the Raft and the API address of every node as the state knows them now. A fault that would cut this
-    peer off from one of them is refused unless the experiment disarms that net."""
+    """Returns the current Raft and API addresses of all nodes, as HOST:PORT.
+
+    A fault that would cut this peer off from one of them is refused, unless the experiment disables that safety net.
+    """
     stand_ins: Callable[[], frozenset[str]] = frozenset
-    """The proxies that end TLS with certificates that this peer has made."""
+    """Returns the proxies that terminate TLS with certificates issued by this peer."""
     clusters: Callable[[], Mapping[str, tuple[str, ...]]] = dict
-    """The proxies for the servers of each cluster, by the name of its first proxy."""
+    """Returns the proxies in front of the servers of each upstream cluster, by the cluster's first proxy."""
     meter: Meter = field(default_factory=Meter)
     kubernetes_node: str = ""
-    """The node of Kubernetes that this peer is on; empty elsewhere."""
+    """The name of the Kubernetes node on which this peer runs, or "" outside of Kubernetes."""
     pod_ports: dict[str, PodPort] = field(default_factory=dict)
-    """Ports of pods that have a proxy now, by their target."""
+    """The pod ports that currently have a proxy, by target."""
     inherited: list[int] = field(default_factory=list)
-    """File descriptors that a short-lived process of an injection inherits: while it lives, the undo journal's lock is
-    held, also when main was killed during the injection, so that nothing is reverted before it is done."""
+    """The file descriptors that an injection must pass to its short-lived subprocesses.
+
+    They keep the undo journal locked until the subprocess exits, even if the main process is killed. A fault is
+    therefore never reverted before its injection has finished.
+    """
 
     @property
     def owner(self) -> str:
-        """This peer's part in the names of rules, groups and marks, which all peers of a machine can see."""
+        """An ID of this peer for the names of rules, cgroups and marks, which all peers on a machine share."""
         return identity_of(self.data_dir)
 
 
 Check = Callable[[str, Parameters], Awaitable[None]]
-"""Raises `RaftchaosError` if a target of a fault with these parameters may not be touched now."""
+"""Raises `RaftchaosError` unless a fault with the given parameters may currently affect the target."""
 
 CHECK: ContextVar[Check | None] = ContextVar("CHECK", default=None)
-"""That of the use which is being injected, also for the tasks that the injection starts."""
+"""The permission check of the injection in progress. Tasks that the injection starts inherit it."""
 
 
 async def check_found(target: str, parameters: Parameters) -> None:
-    """For what a fault finds only while it is injected, or later, and no earlier check has seen. Raises
-    `RaftchaosError`."""
+    """Check the permission for a target that a fault discovers only during or after its injection.
+
+    Raises:
+        RaftchaosError: If the fault may not affect the target.
+    """
     if check := CHECK.get():
         await check(target, parameters)
 
 
 class Fault(Protocol):
-    """One type of fault. `key` names one use of it: one fault of one run on one target."""
+    """A type of fault.
+
+    A `key` identifies one fault of one run. Together with a `target`, it identifies an injection.
+    """
 
     @property
     def type(self) -> str:
-        """Its name in documents."""
+        """The name of the fault type in documents."""
         ...
 
     @property
     def kind(self) -> str:
-        """`continuous` (has an undo, lives on a lease) or `oneShot` (neither)."""
+        """Either `continuous` (revertible, and active under a lease) or `oneShot` (neither)."""
         ...
 
     @property
     def revert_seconds(self) -> float:
-        """How long `revert` takes at most; with `limits.LATENESS` it fits into `limits.REVERT`."""
+        """The longest time that `revert` takes. Adding `limits.LATENESS` must not exceed `limits.REVERT`."""
         ...
 
     @property
     def pulses_itself(self) -> bool:
-        """Whether `inject` handles the parameter `pulse` itself; if not, the executor switches the fault on and off."""
+        """Whether `inject` implements the `pulse` parameter. If not, the executor toggles the fault."""
         ...
 
     @property
     def ends_targets(self) -> bool:
-        """Whether its work is to end its targets: what takes their place is then no target of the same run."""
+        """Whether the fault terminates its targets on purpose, so that a run does not follow their replacements."""
         ...
 
     @property
     def holds_deadline(self) -> bool:
-        """Whether something outside of main (the kernel, a child process) knows the end of the lease and learns of
-        later ones from `renew`."""
+        """Whether the kernel or a child process enforces the end of the lease, and therefore needs `renew`."""
         ...
 
     def why_not(self) -> str | None:
-        """Why this machine cannot inject it, and what to do about that; None if it can. Probed, not guessed: may block
-        for some tenths of a second. Called once, when the peer starts."""
+        """Return why this machine cannot inject the fault and how to fix that, or None if it can.
+
+        This is called once, when the peer starts. It should test the machine rather than guess, and may block for a few
+        tenths of a second.
+        """
         ...
 
     def decode(self, parameters: Mapping[str, Any]) -> Parameters:
-        """Convert the parameters of a log entry into this fault's parameter class. `resolve`, `foretell` and `inject`
-        receive the result. Raises `UsageError` if they do not fit, as those of another release may not."""
+        """Convert the parameters of a log entry into the object that `resolve`, `dry_run` and `inject` receive.
+
+        Raises:
+            UsageError: If the parameters are invalid, which can happen if another release wrote them.
+        """
         ...
 
     def resolve(self, parameters: Any, node: NodeContext) -> tuple[str, ...]:
-        """The targets on this node, sorted, as `<what>:<name>`. Called in a thread; may block for some tenths of a
-        second; changes nothing, here or elsewhere. Raises `NotFound` for a target that is not here, `UsageError` for
-        parameters that do not suit this machine, `Refused` for what must not be done."""
+        """Return the sorted targets on this node, each as `<kind>:<name>`.
+
+        This runs in a thread and may block for a few tenths of a second. It must have no side effects.
+
+        Raises:
+            NotFound: If a target does not exist on this node.
+            UsageError: If the parameters do not suit this machine.
+            Refused: If the fault must not be injected.
+        """
         ...
 
     def foretell(self, parameters: Any, target: str) -> str | None:
-        """What it would do to a resolved target, beyond its type and parameters: how much of what, verb first. None if
-        nothing."""
+        """Describe what the fault would do to a target, in a phrase that starts with a verb and gives amounts.
+
+        Returns None if the fault's type and parameters already say everything.
+        """
         ...
 
     def undo_steps(self, key: str, target: str) -> list[Step]:
-        """The idempotent steps of `faults.undo_plan` that revert it, in the order of the injection. A one-shot fault
-        has none. If a step has a field `parameters`, the parameters of its use are put there."""
+        """Return the idempotent steps that revert an injection, in the order of injection.
+
+        `raftchaos.faults.undo_plan` executes the steps. A one-shot fault has none. If a step has the field
+        `parameters`, the executor fills it with the injection's parameters.
+        """
         ...
 
     async def inject(self, key: str, target: str, parameters: Any, seed: int, lease_end: float) -> None:
-        """Inject it into one target; returns once it is active. Raises `RaftchaosError` if that fails, and it may be
-        active all the same. A pulse injects the same key again after each `revert`."""
+        """Inject the fault into one target, and return once it is active.
+
+        A pulse injects the same key again after each `revert`.
+
+        Raises:
+            RaftchaosError: If the injection fails. The fault may nevertheless be active.
+        """
         ...
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Revert it on one target; returns what it did since the last `inject` of the key, with the count `touched`.
-        Idempotent; raises `RaftchaosError` if it is still on. A target that is gone is a success. For a one-shot fault
-        it only returns what was done."""
+        """Revert the fault on one target, and return its effect counters since the last `inject`.
+
+        The counters include `touched`. This is idempotent, and succeeds if the target no longer exists. A one-shot
+        fault only returns its counters.
+
+        Raises:
+            RaftchaosError: If the fault is still active.
+        """
         ...
 
     async def forget(self, key: str, target: str) -> None:
-        """Nobody will ask for its effect any more."""
+        """Discard the state of an injection whose effect counters are no longer needed."""
         ...
 
     async def renew(self, lease_end: float) -> None:
-        """The lease ends later now: tell whatever holds the deadline, for everything of this type that is active.
-        Called every half second while something is active, also during an injection or a revert. What has ended stays
-        ended."""
+        """Extend the deadline of all active injections of this type to the new end of the lease.
+
+        This is called every half second while an injection is active, possibly during `inject` or `revert`. It must not
+        revive an injection that has ended.
+        """
         ...
 
     async def lost(self) -> Lost:
-        """What has ended before its run did, as far as that is cheap to find out: called every half second while
-        something is active. The run fails with this text. It is not injected again: somebody may have ended it on
-        purpose.
+        """Return the injections that ended before their run did, each with the reason.
+
+        This is called every half second while an injection is active, so it must be cheap. The run fails with the given
+        reason. The fault is not injected again, because an administrator may have ended it on purpose.
         """
         ...
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
-        """What it has done so far, while it is active."""
+        """Return the effect counters of an active injection."""
         ...
 
     async def away(self, key: str) -> bool:
-        """Of a one-shot fault: whether a target of this key that it has ended is still away, and nothing that serves as
-        it did has taken its place. The run lasts until none is; asked up to ten times a second. Raises
-        `RaftchaosError` if it is unknown now."""
+        """Return whether a target that this one-shot fault terminated has neither recovered nor been replaced.
+
+        The run lasts until this returns False. It is called up to ten times a second.
+
+        Raises:
+            RaftchaosError: If the state of the targets is currently unknown.
+        """
         ...
 
     async def observe(self) -> list[tuple[str, str]] | None:
-        """What of this type is active now, as read back from the kernel, the processes or the proxy, not from memory:
-        pairs of key and target, exactly as they were injected. What may belong to no run of this peer has any text that
-        names it as its key. None if nothing can be read back."""
+        """Return the key and target of each active injection, or None if they cannot be determined.
+
+        The result must be read back from the kernel, the processes or the data plane, not from memory. Keys and targets
+        are exactly those given to `inject`. A fault that may belong to no run of this peer can have any descriptive
+        key.
+        """
         ...
 
 
 class CatalogueFault(Generic[P]):
-    """What a fault gets from its entry in the catalogue. Subclasses add resolve, undo_steps, inject and revert."""
+    """A base class that implements the defaults of `Fault` from an entry of the fault catalog.
+
+    Subclasses add `resolve`, `undo_steps`, `inject` and `revert`.
+    """
 
     pulses_itself = False
     holds_deadline = False
     ends_targets = False
 
     def __init__(self, catalogue: FaultType, parameters: type[P], host: Host) -> None:
-        """`parameters` is the entry's class of parameters, given again so that `decode` has a precise type."""
+        """Create the fault. `parameters` repeats the entry's parameter class to give `decode` a precise type."""
         self._catalogue = catalogue
         self._parameters = parameters
         self._host = host
 
     @property
     def type(self) -> str:
-        """Its name in documents."""
+        """The name of the fault type in documents."""
         return self._catalogue.type
 
     @property
     def kind(self) -> str:
-        """`continuous` or `oneShot`, as its entry says."""
+        """Either `continuous` or `oneShot`."""
         return self._catalogue.kind
 
     @property
     def revert_seconds(self) -> float:
-        """How long a revert takes at most."""
+        """The longest time that `revert` takes."""
         return self._catalogue.revert_seconds
 
     def why_not(self) -> str | None:
-        """What this machine lacks of the entry's needs; None if nothing."""
+        """Describe the entry's requirements that this machine does not meet, or return None."""
         return needs.why_not(self._catalogue.needs)
 
     def decode(self, parameters: Mapping[str, Any]) -> P:
@@ -229,35 +283,35 @@ class CatalogueFault(Generic[P]):
         try:
             return read(self._parameters, parameters)
         except InvalidDocument as error:
-            first = error.details["problems"][0]
+            problem = error.details["problems"][0]
             raise UsageError(
-                f"found {first['found']} in {first['path'] or 'the parameters'} of the fault {self.type}, expected "
-                f"{first['expected']}",
+                f"found {problem['found']} in {problem['path'] or 'the parameters'} of the fault {self.type}, expected "
+                f"{problem['expected']}",
                 hint="this node may run another release than the one that took the task",
             ) from None
 
     def foretell(self, parameters: P, target: str) -> str | None:
-        """Type and parameters say it, unless a subclass says more."""
+        """Return None: by default, the type and parameters say everything."""
         return None
 
     async def forget(self, key: str, target: str) -> None:
-        """Nothing is kept, unless a subclass says so."""
+        """Do nothing: by default, a fault keeps no state."""
 
     async def renew(self, lease_end: float) -> None:
-        """Nothing outside of main holds a deadline, unless a subclass says so."""
+        """Do nothing: by default, only the main process and the reaper enforce the lease."""
 
     async def lost(self) -> Lost:
-        """Nothing is noticed, unless a subclass says so."""
+        """Report nothing: by default, a fault cannot detect that it has ended."""
         return {}
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
-        """Nothing is known before the revert, unless a subclass says so."""
+        """Return no counters: by default, they are known only after the revert."""
         return {}
 
     async def away(self, key: str) -> bool:
-        """Nothing is ended, unless a subclass says so."""
+        """Return False: by default, a fault does not terminate its targets."""
         return False
 
     async def observe(self) -> list[tuple[str, str]] | None:
-        """Nothing can be read back, unless a subclass says so."""
+        """Return None: by default, injections cannot be read back."""
         return None

@@ -1,9 +1,10 @@
-"""Reverts by hand, without a cluster, every fault that the undo journal of a data directory lists as on.
+"""Reverts every fault in the undo journal of a data directory, without a cluster or a running peer.
 
     python -m raftchaos.faults.by_hand --data-dir D --patience S
 
-A separate process does the work and reports before each step: a process that waits for a disk cannot end until the disk
-answers, and nobody should have to wait for that. It then continues on its own.
+A worker process does the work, because a process that is blocked on a disk cannot exit and would block the user's
+shell. Before each step, the worker prints a line of JSON with its progress and the time within which it will report
+again. If it misses that deadline, the caller returns and the worker continues alone.
 """
 
 from __future__ import annotations
@@ -30,33 +31,37 @@ from raftchaos.hints import decode_hint, encode_hint
 from raftchaos.subprocesses import starting
 
 PATIENCE: Final = 10.0
-"""Seconds for which what cannot be reverted is tried again."""
-_START: Final = 10.0  # Python starts slowly on a busy machine
-_STEPS: Final = 10.0  # one pass over what is active
-_DISK: Final = 3.0  # reading or writing the journal
-_LOCK: Final = 1.0  # waiting for the journal's lock; then undo without it, and once more with it
+"""How long failed reverts are retried."""
+_START: Final = 10.0
+"""Python starts slowly on a busy machine."""
+_STEPS: Final = 10.0
+_DISK: Final = 3.0
+_LOCK: Final = 1.0
+"""After this time the worker reverts without the journal's lock, and again once it has the lock."""
 _LOCK_TRIES: Final = 3
 _RETRY: Final = 0.5
 
 
 @dataclass(frozen=True, slots=True)
 class Reverted:
-    """What happened to the open records of a data directory."""
+    """The outcome of reverting the open records of a data directory."""
 
     reverted: tuple[str, ...]
-    """Runs whose faults are off now."""
+    """The runs that were reverted."""
     left: dict[str, str]
-    """Runs that could not be reverted, or of which that is not written down, and why."""
+    """The reason for each run that could not be reverted, or could not be marked done."""
 
 
 def revert_all(data_dir: Path) -> Reverted:
-    """Carry out every open undo plan; a peer that runs there notices, and its runs end as interrupted.
+    """Execute every open undo plan. A peer that uses the directory notices, and ends its runs as interrupted.
 
-    Raises `NotFound` where no peer ever kept an undo journal, `DataCorrupt` if the journal is damaged,
-    `MachineUnusable` if it cannot be read.
+    Raises:
+        NotFound: If the directory has no undo journal.
+        DataCorrupt: If the journal is damaged.
+        HostEnvironmentError: If the journal cannot be read.
     """
-    words = ("--data-dir", str(data_dir.absolute()), "--patience", str(PATIENCE))
-    command = starting.python("-m", "raftchaos.faults.by_hand", *words)
+    arguments = ("--data-dir", str(data_dir.absolute()), "--patience", str(PATIENCE))
+    command = starting.python("-m", "raftchaos.faults.by_hand", *arguments)
     worker = starting.start(
         command,
         starting.inherited(),
@@ -64,52 +69,54 @@ def revert_all(data_dir: Path) -> Reverted:
         stderr=subprocess.DEVNULL,
         start_new_session=True,
     )
-    told = _last_word(worker)
-    if "error" in told:
-        raise getattr(errors, told["error"])(told["message"], hint=decode_hint(told))
-    if told.get("ended"):
+    report = _last_word(worker)
+    if "error" in report:
+        raise getattr(errors, report["error"])(report["message"], hint=decode_hint(report))
+    if report.get("ended"):
         raise MachineUnusable(
-            f"the process that reverts has ended with exit code {told['ended']}",
+            f"the process that reverts has ended with exit code {report['ended']}",
             hint=f"see its output: {shlex.join([*command[:-1], '0'])}",
         )
-    if "found" not in told:
+    if "found" not in report:
         raise MachineUnusable(
             f"the undo journal in {data_dir} could not be read: its disk does not answer",
             hint="its faults end with the lease of its peer; check the disk",
         )
-    return Reverted(tuple(run for run in told["found"] if run not in told["left"]), told["left"])
+    return Reverted(tuple(run for run in report["found"] if run not in report["left"]), report["left"])
 
 
 def _last_word(worker: starting.Process) -> dict[str, Any]:
-    """The worker's last report, once it has ended or been silent for longer than it said."""
+    """Return the worker's last report, once it has exited or has missed the deadline for its next one."""
     assert worker.stdout is not None
-    told: dict[str, Any] = {"within": _START}
+    report: dict[str, Any] = {"within": _START}
     with worker.stdout as pipe:
-        said, heard = b"", select.poll()  # select.select() knows no descriptor above 1023
-        heard.register(pipe, select.POLLIN)
-        while heard.poll(told["within"] * 1000):
+        # `select.select` cannot handle descriptors above 1023.
+        partial_line = b""
+        poller = select.poll()
+        poller.register(pipe, select.POLLIN)
+        while poller.poll(report["within"] * 1000):
             data = os.read(pipe.fileno(), 65536)
             if not data:
-                told["ended"] = worker.wait()
+                report["ended"] = worker.wait()
                 break
-            *lines, said = (said + data).split(b"\n")
+            *lines, partial_line = (partial_line + data).split(b"\n")
             if lines:
-                told = json.loads(lines[-1])
+                report = json.loads(lines[-1])
         else:
-            worker.returncode = 0  # it continues alone, and nobody waits for it
-    return told
+            worker.returncode = 0  # The worker continues alone, and is never waited for.
+    return report
 
 
 # ---- the worker
 
 
-def _tell(within: float, **words: Any) -> None:
-    """Report progress, and within how many seconds the next report comes."""
-    with contextlib.suppress(OSError):  # nobody waits any more
-        os.write(sys.stdout.fileno(), json.dumps({"within": within, **words}).encode() + b"\n")
+def _tell(within: float, **fields: Any) -> None:
+    """Report progress, and promise the next report within `within` seconds."""
+    with contextlib.suppress(OSError):  # The caller has stopped listening.
+        os.write(sys.stdout.fileno(), json.dumps({"within": within, **fields}).encode() + b"\n")
 
 
-def _work(data_dir: Path, patience: float) -> None:
+def _work(data_dir: Path, timeout: float) -> None:
     _tell(_DISK)
     if not (data_dir / "undo").is_dir() and not UndoNotes(data_dir).left():
         hint = "say --data-dir as the peer that is to be cleaned up has it"
@@ -117,44 +124,48 @@ def _work(data_dir: Path, patience: float) -> None:
     journal = UndoJournal(data_dir)
     with contextlib.suppress(LockTimeout):
         journal.recover(_LOCK)
-    undoer = Undoer(journal, "command")
-    found: dict[str, None] = {}
-    until, tries = time.monotonic() + patience, _LOCK_TRIES
+    reverter = Undoer(journal, "command")
+    all_runs: dict[str, None] = {}
+    deadline = time.monotonic() + timeout
+    lock_attempts_left = _LOCK_TRIES
     while True:
         locked = journal.try_lock_for(_LOCK)
-        tries -= not locked
+        if not locked:
+            lock_attempts_left -= 1
         records = journal.open_records()
-        found.update((record.run, None) for record in records)
-        begun = dict.fromkeys((record.run for record in records), "an undo step has not ended: it may wait for a disk")
-        _tell(_STEPS, found=list(found), left=begun)
-        on = undoer.undo(records)
-        left = dict(on)
+        all_runs.update((record.run, None) for record in records)
+        in_progress = dict.fromkeys(
+            (record.run for record in records), "an undo step has not ended: it may wait for a disk"
+        )
+        _tell(_STEPS, found=list(all_runs), left=in_progress)
+        still_active = reverter.undo(records)
+        problems = dict(still_active)
         if locked:
-            off = dict.fromkeys(undoer.off, "it is reverted; that is recorded when the disk answers")
-            _tell(_DISK, found=list(found), left=left | off)
-            left |= _write(journal, undoer)
+            unmarked = dict.fromkeys(reverter.off, "it is reverted; that is recorded when the disk answers")
+            _tell(_DISK, found=list(all_runs), left=problems | unmarked)
+            problems |= _write(journal, reverter)
         else:
-            left |= dict.fromkeys(undoer.off, "it was reverted, but its peer holds the undo journal: try again")
-            undoer.doubt()
-        _tell(_RETRY + _LOCK + _DISK, found=list(found), left=left)
-        if (locked and not on) or not tries or time.monotonic() >= until:
+            problems |= dict.fromkeys(reverter.off, "it was reverted, but its peer holds the undo journal: try again")
+            reverter.doubt()
+        _tell(_RETRY + _LOCK + _DISK, found=list(all_runs), left=problems)
+        if (locked and not still_active) or not lock_attempts_left or time.monotonic() >= deadline:
             return
         time.sleep(_RETRY)
 
 
-def _write(journal: UndoJournal, undoer: Undoer) -> dict[str, str]:
-    """Mark what is off, and release the lock. Returns what could not be marked, and why."""
+def _write(journal: UndoJournal, reverter: Undoer) -> dict[str, str]:
+    """Mark the reverted runs as done and release the lock. Returns the reason for each run left unmarked."""
     try:
-        undoer.mark()
+        reverter.mark()
     except MachineUnusable as error:
-        return dict.fromkeys(undoer.off, f"it is reverted, and that is not recorded: {error}")
+        return dict.fromkeys(reverter.off, f"it is reverted, and that is not recorded: {error}")
     finally:
         journal.unlock()
     return {}
 
 
 def main() -> None:
-    """The worker. Its exit code says nothing: see `_tell`."""
+    """Run the worker. Errors are sent as reports, not through the exit code."""
     parser = argparse.ArgumentParser(prog="raftchaos.faults.by_hand")
     parser.add_argument("--data-dir", type=Path, required=True)
     parser.add_argument("--patience", type=float, default=PATIENCE)

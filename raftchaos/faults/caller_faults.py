@@ -1,9 +1,11 @@
-"""Faults that a caller sets on the node's proxies directly: they belong to no task, and no leader grants them.
+"""Unmanaged faults, which a caller sets directly on the node's proxies through the toxiproxy API.
 
-They end with the node's lease, as all faults do. A caller may also set some while there is no lease, since a machine
-that has lost its cluster may be under test. So their records in the undo journal name main as their holder: the reaper
-reverts them when main is dead, and leaves the end of the lease to main. In the proxy process they depend on
-`MAIN_LEASE`, which is renewed here: if main hangs for too long, they end there for good.
+They belong to no task, and no leader grants them. Like all faults, they end when the node's lease expires. Unlike
+others, they may be set while there is no lease, because a machine that has lost its cluster may be under test.
+
+Their undo records therefore name the main process as the holder. The reaper reverts them when that process dies, and
+leaves the expiry of the node's lease to this module. In the data plane they depend on a separate lease, `MAIN_LEASE`,
+which this module renews, so they also end if the main process hangs for too long.
 """
 
 from __future__ import annotations
@@ -32,24 +34,26 @@ from raftchaos.model.api.faults import TOXIPROXY_RUN
 from raftchaos.model.proxy_faults import declared
 from raftchaos.model.runs import ON_PROXY
 
-_MAIN_RENEWAL: Final = 0.5  # main renews that lease this often
+_MAIN_RENEWAL: Final = 0.5
+"""How often the main process renews `MAIN_LEASE`."""
 
 log = logging.getLogger(__name__)
 
-_LABEL = 40  # characters of a label in a key: all keys must fit into one message to the proxy process
+_LABEL = 40
+"""Labels in keys are truncated, because all keys must fit into one message to the data plane."""
 
 
 @dataclass(slots=True)
 class _Over:
-    """What must not be on any more but is not reverted yet: tried again until it is."""
+    """Injections that must end. Reverting them is retried until it succeeds."""
 
     uses: tuple[Use, ...]
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """Held by who reverts it: a second one would find the books of the first closed."""
+    """Held during a revert. A concurrent revert would find that the executor has forgotten the key."""
 
 
 class OwnFaults:
-    """The callers' faults since the peer started. `run` renews their lease and ends them when they may not continue."""
+    """The faults that callers have set. `run` renews their lease, and ends them when they are not allowed."""
 
     def __init__(
         self,
@@ -60,7 +64,7 @@ class OwnFaults:
         incarnation: int,
         check: Callable[[], None],
     ) -> None:
-        """`check` raises `Refused` with the reason while nothing may be active."""
+        """Start without faults. `check` must raise `Refused` with the reason whenever no fault may be active."""
         self._executor = executor
         self._proxy = proxy
         self._clock = clock
@@ -75,122 +79,134 @@ class OwnFaults:
         self._stopping = False
         self._look = asyncio.Event()
 
-    # ---- looking
+    # ---- queries
 
     def active(self) -> Set[str]:
-        """The keys of what is active."""
+        """Return the keys of the active faults."""
         return self._uses.keys()
 
     def uses_target(self, target: str) -> bool:
-        """Whether something is, or may be, done to this target."""
-        ending = [over.uses for over in self._ending.values()]
-        every = [*self._starting.values(), *self._uses.values(), *ending]
-        return any(use.target == target for uses in every for use in uses)
+        """Return whether a fault on the target is starting, active or not yet reverted."""
+        ending = [pending.uses for pending in self._ending.values()]
+        groups = [*self._starting.values(), *self._uses.values(), *ending]
+        return any(injection.target == target for injections in groups for injection in injections)
 
-    # ---- changing
+    # ---- changes
 
     async def inject(self, label: str, proxy: str, faults: Sequence[WantedFault]) -> str:
-        """Inject faults into a proxy, all or none; returns their key."""
+        """Inject either all of the faults into a proxy or none of them, and return their common key."""
         await self._until_ready()
         self._count += 1
         key = f"{TOXIPROXY_RUN}{quote(label[:_LABEL], safe='')}/{self._incarnation}/{self._count}"
-        uses = tuple(self._use(key, index, wanted, ON_PROXY + proxy) for index, wanted in enumerate(faults))
-        self._starting[key] = uses
+        injections = tuple(self._use(key, index, requested, ON_PROXY + proxy) for index, requested in enumerate(faults))
+        self._starting[key] = injections
         try:
-            await self._executor.record(key, uses, self._holder)
-            await self._begin(uses)
+            await self._executor.record(key, injections, self._holder)
+            await self._begin(injections)
         except BaseException:
             self._ending[key] = _Over(self._starting.pop(key))
-            self.wake()  # if it cannot be reverted now, it is tried again
+            self.wake()  # `run` retries if the revert below fails.
             await self._end(key)
             raise
         self._uses[key] = self._starting.pop(key)
         if len(self._uses) == 1:
-            self.wake()  # from now on there is a lease to renew
+            self.wake()  # There is now a lease to renew.
         return key
 
     async def replace(self, key: str, faults: Sequence[WantedFault]) -> None:
-        """Replace the faults of a key by as many others. The undo record of the old ones covers the new ones, so nobody
-        waits for the disk. If the proxy process refuses them, the old ones stay; after any other error the key is over,
-        since nobody knows which of them are active."""
+        """Replace the faults of a key with the same number of other faults.
+
+        The existing undo record covers the new faults, so this does not wait for the disk. If the data plane refuses
+        them, the old faults remain. After any other error the key is reverted, because it is unknown which faults are
+        active.
+        """
         await self._until_ready()
         if key not in self._uses:
             raise Refused("it was reverted meanwhile")
-        self._count += 1  # another seed, so that changes do not all start the same sample again
-        present = self._uses[key]
-        wanted = [self._use(key, use.index, fault, use.target) for use, fault in zip(present, faults, strict=True)]
+        self._count += 1  # This changes the seed, so that each change draws a different sample.
+        current = self._uses[key]
+        replacements = [
+            self._use(key, injection.index, fault, injection.target)
+            for injection, fault in zip(current, faults, strict=True)
+        ]
         try:
-            await self._begin(wanted)
+            await self._begin(replacements)
         except FaultRefused:
             raise
         except BaseException:
             await self.revert(key)
             raise
         finally:
-            if key not in self._uses:  # it ended meanwhile: what was injected after that goes too
-                await self._off(wanted)
-        for use, new in zip(present, wanted, strict=True):
-            use.fault, use.parameters, use.seed = new.fault, new.parameters, new.seed
+            if key not in self._uses:  # The key was reverted meanwhile, so remove what was injected since.
+                await self._off(replacements)
+        for injection, replacement in zip(current, replacements, strict=True):
+            injection.fault = replacement.fault
+            injection.parameters = replacement.parameters
+            injection.seed = replacement.seed
 
     async def again(self, proxy: str) -> None:
-        """Inject a proxy's faults again, because it was replaced by a new one of the same name. The first that fails
-        and all after it are over, so that nothing is shown as on that is not."""
+        """Inject a proxy's faults again after it was replaced by a new proxy of the same name.
+
+        The first fault that fails and all later ones are reverted, so that no inactive fault is reported as active.
+        """
         problem: RaftchaosError | None = None
         for key in self._on(proxy):
-            uses = self._uses.get(key, ())
+            injections = self._uses.get(key, ())
             try:
                 if problem is None:
                     await self._until_ready()
-                    await self._begin(uses)
+                    await self._begin(injections)
             except RaftchaosError as error:
                 problem = error
             if problem is not None:
                 await self.revert(key)
-            if key not in self._uses:  # it ended meanwhile: what was injected after that goes too
-                await self._off(uses)
+            if key not in self._uses:  # The key was reverted meanwhile, so remove what was injected since.
+                await self._off(injections)
         if problem is not None:
             raise problem
 
     async def clear(self, proxy: str) -> None:
-        """End all callers' faults of a proxy."""
+        """Revert all unmanaged faults of a proxy."""
         for key in self._on(proxy):
             await self.revert(key)
 
     async def revert(self, key: str) -> None:
-        """End the faults of a key. Idempotent. What cannot be reverted now is tried again."""
+        """Revert the faults of a key. This is idempotent, and `run` retries it if it fails."""
         if key in self._uses:
             self._over([key])
             await self._end(key)
 
     async def stop(self) -> None:
-        """Before the peer ends: nothing new begins, and everything is reverted."""
+        """Refuse new faults and revert all existing ones, because the peer is shutting down."""
         self._stopping = True
         self._over_all("the peer ends")
         await asyncio.gather(*(self._end(key) for key in list(self._ending)))
 
-    # ---- its life
+    # ---- leases
 
     def on_renewed(self, end: float, epoch: int) -> None:
-        """The lease keeper's listener."""
+        """Do nothing when the node's lease is renewed."""
 
     def on_lapsed(self, epoch: int) -> None:
-        """The lease keeper's listener: what was set before is over."""
+        """End all faults, because the node's lease has expired."""
         self._over_all("this node has lost the majority of its cluster")
         self.wake()
 
     def wake(self) -> None:
-        """What may be on has perhaps changed: look now."""
+        """Make `run` check immediately whether the faults may stay active."""
         self._look.set()
 
     async def run(self) -> None:
-        """Renew the lease, and revert what must not be active, until cancelled. A slow revert delays neither the
-        renewal nor other reverts."""
+        """Renew the lease and revert faults that must end, until canceled.
+
+        Each revert has its own task, so a slow one delays neither the renewal nor other reverts.
+        """
         async with asyncio.TaskGroup() as group:
             while True:
                 self._look.clear()
                 self._look_once()
-                for key, over in self._ending.items():
-                    if not over.turn.locked():
+                for key, pending in self._ending.items():
+                    if not pending.turn.locked():
                         group.create_task(self._end(key))
                 try:
                     async with asyncio.timeout(_MAIN_RENEWAL if self._uses or self._ending else None):
@@ -211,19 +227,19 @@ class OwnFaults:
             return
         self._renew()
         unfinished = self._executor.unfinished()
-        by_hand = [key for key in self._uses if key not in unfinished]
-        if by_hand:
-            log.warning("reverted by hand: %s", ", ".join(by_hand))
-            self._over(by_hand)
+        reverted_externally = [key for key in self._uses if key not in unfinished]
+        if reverted_externally:
+            log.warning("reverted by hand: %s", ", ".join(reverted_externally))
+            self._over(reverted_externally)
 
-    # ---- inside
+    # ---- helpers
 
     async def _until_ready(self) -> None:
-        """Wait for the reaper and the proxy process, which may be starting, at first or again."""
+        """Wait for the reaper and the data plane, which may be starting or restarting."""
         try:
             async with asyncio.timeout(limits.CONTROL_CALL):
                 while not self._ready():
-                    self._may_begin(or_wait=True)
+                    self._may_begin(allow_unready=True)
                     await asyncio.sleep(limits.CLEAN_POLL)
         except TimeoutError:
             self._may_begin()
@@ -231,44 +247,51 @@ class OwnFaults:
     def _ready(self) -> bool:
         return self._executor.clean and self._proxy.ready
 
-    def _may_begin(self, *, or_wait: bool = False) -> None:
+    def _may_begin(self, *, allow_unready: bool = False) -> None:
         if self._stopping:
             raise Refused("the peer is about to end")
         self._check()
-        if not (or_wait or self._ready()):
+        if not (allow_unready or self._ready()):
             raise Refused("the reaper or the proxy process of this node is not ready", hint="try again in a second")
 
     def _renew(self) -> None:
-        """Extend the lease, unless that was done a moment ago: each change calls this several times. A lease that has
-        ended is not extended: its faults are over, and `run` reports that."""
+        """Extend the lease, unless that happened very recently, since each change calls this several times.
+
+        An expired lease is not extended. Its faults have ended, which `run` reports.
+        """
         now = self._clock.boot()
         end = now + limits.MAIN_LEASE
         if end - self._lease_end >= _MAIN_RENEWAL / 2 and (now < self._lease_end or not self._uses):
             self._lease_end = end
             self._proxy.set_lease(self._lease_end, MAIN_LEASE)
 
-    def _use(self, key: str, index: int, wanted: WantedFault, target: str) -> Use:
-        fault = self._executor.fault(wanted.type)
-        try:  # not `Fault.decode`, which rejects the internal parameters that toxics need
-            parameters = convert(wanted.parameters, declared(wanted.type).parameters)
+    def _use(self, key: str, index: int, requested: WantedFault, target: str) -> Use:
+        fault = self._executor.fault(requested.type)
+        try:  # `Fault.decode` would reject the internal parameters that toxics need.
+            parameters = convert(requested.parameters, declared(requested.type).parameters)
         except ValidationError as error:
-            raise FaultRefused(f"{wanted.type}: {error}") from None
+            raise FaultRefused(f"{requested.type}: {error}") from None
         return Use(index, fault, target, parameters, f"{key}#{index}", fault_seed(self._count, key, index))
 
     def _on(self, proxy: str) -> list[str]:
-        return [key for key, uses in self._uses.items() if any(use.target == ON_PROXY + proxy for use in uses)]
+        return [
+            key
+            for key, injections in self._uses.items()
+            if any(injection.target == ON_PROXY + proxy for injection in injections)
+        ]
 
-    async def _begin(self, uses: Sequence[Use]) -> None:
-        self._may_begin()  # writing may have taken long
+    async def _begin(self, injections: Sequence[Use]) -> None:
+        self._may_begin()  # Check again, because writing the undo record may have been slow.
         self._renew()
         try:
             async with asyncio.timeout(limits.INJECT_TIMEOUT):
-                for use in uses:
-                    use.on = True
-                    key, proxy = key_on(use.key, use.target), use.target.removeprefix(ON_PROXY)
-                    parameters = encode_for_proxy(use.parameters)
+                for injection in injections:
+                    injection.on = True
+                    key = key_on(injection.key, injection.target)
+                    proxy = injection.target.removeprefix(ON_PROXY)
+                    parameters = encode_for_proxy(injection.parameters)
                     spec = FaultSpec(
-                        key, use.fault.type, proxy, parameters, use.seed, self._lease_end, lease=MAIN_LEASE
+                        key, injection.fault.type, proxy, parameters, injection.seed, self._lease_end, lease=MAIN_LEASE
                     )
                     await self._proxy.inject(spec)
         except TimeoutError:
@@ -285,11 +308,11 @@ class OwnFaults:
             self._ending[key] = _Over(self._uses.pop(key))
 
     async def _end(self, key: str) -> None:
-        """Revert what is over, again if that has failed before."""
-        over = self._ending.get(key)
-        if over is None:
+        """Make one attempt to revert a key that is scheduled for it."""
+        pending = self._ending.get(key)
+        if pending is None:
             return
-        async with over.turn:
+        async with pending.turn:
             if key not in self._ending:
                 return
             revert = await self._executor.revert(key)
@@ -299,9 +322,9 @@ class OwnFaults:
             else:
                 log.warning("%s could not be reverted yet: %s", key, revert.error)
 
-    async def _off(self, uses: Sequence[Use]) -> None:
-        for use in uses:
+    async def _off(self, injections: Sequence[Use]) -> None:
+        for injection in injections:
             try:
-                await self._proxy.revert(key_on(use.key, use.target))
-            except RaftchaosError as error:  # reverting the record reports it, and tries again
-                log.debug("%s was not reverted at once: %s", use.key, error)
+                await self._proxy.revert(key_on(injection.key, injection.target))
+            except RaftchaosError as error:  # Reverting the undo record reports the error, and retries.
+                log.debug("%s was not reverted at once: %s", injection.key, error)

@@ -1,4 +1,7 @@
-"""The fault custom: runs an executable pair of the operator. Its parameters are in `model.faults.custom`."""
+"""The `custom` fault, which runs the `inject` and `revert` executables of a plug-in.
+
+Its parameters are defined in `raftchaos.model.faults.custom`.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ _OUTPUT = 4096
 
 
 class CustomFault(CatalogueFault[CustomParameters]):
-    """A target is `plugin:<name>`: one use of a plug-in at a time on a node."""
+    """Runs executable plug-ins. The target is `plugin:<name>`, so a node runs each one once at a time."""
 
     def __init__(self, host: Host) -> None:
         super().__init__(FAULT, CustomParameters, host)
@@ -30,43 +33,45 @@ class CustomFault(CatalogueFault[CustomParameters]):
         self._counted: dict[tuple[str, str], dict[str, int]] = {}
 
     def why_not(self) -> str | None:
-        """Without a folder of plug-ins nothing is allowed."""
+        """Require a plug-in directory."""
         if self._host.plugins is None:
             return "this peer allows no plug-ins (start it with --plugins DIR)"
         return None if self._host.plugins.is_dir() else f"there is no folder {self._host.plugins} (see --plugins)"
 
     def resolve(self, parameters: CustomParameters, node: NodeContext) -> tuple[str, ...]:
-        """The plug-in, if this peer has it and nobody else can change it."""
+        """Return the plug-in as the target, provided that it exists and other users cannot modify it."""
         name = parameters.plugin
-        folder = self._folder(name)
-        known = executables.names(folder.parent)
-        if name not in known:
+        directory = self._folder(name)
+        available = executables.names(directory.parent)
+        if name not in available:
             raise NotFound(
-                f"the node {node.name} has no plug-in {name}; it has: {', '.join(known) or 'none'}",
+                f"the node {node.name} has no plug-in {name}; it has: {', '.join(available) or 'none'}",
                 hint="the operator of the peer puts its executables inject and revert there",
             )
-        for part in executables.PAIR:
-            problem = problem_of(folder / part)
+        for executable in executables.PAIR:
+            problem = problem_of(directory / executable)
             if problem:
                 raise Refused(f"the plug-in {name} is not run: {problem}", hint="correct its owner and permissions")
         return (PREFIX + name,)
 
     def undo_steps(self, key: str, target: str) -> list[Step]:
-        """One step that runs `revert`, which the reaper can do too, with the parameters of the use."""
-        folder, token = str(self._folder(target.removeprefix(PREFIX))), marks.token_of(self._host.owner, key, target)
+        """Return the step that runs the `revert` executable. The executor fills in the parameters."""
+        folder = str(self._folder(target.removeprefix(PREFIX)))
+        token = marks.token_of(self._host.owner, key, target)
         step = {"do": "plugins.revert", "folder": folder, "key": key, "target": target, "token": token}
         return [{**step, "parameters": {}}]
 
     async def inject(self, key: str, target: str, parameters: CustomParameters, seed: int, lease_end: float) -> None:
-        """Run `inject` and wait for its end. What it leaves running carries a mark and ends with the fault."""
+        """Run the `inject` executable to completion. Processes that it leaves are marked, and end with the fault."""
         step = {**self.undo_steps(key, target)[0], "parameters": undo_parameters(parameters)}
-        self._steps[key, target], self._counted[key, target] = step, {"touched": 0}
+        self._steps[key, target] = step
+        self._counted[key, target] = {"touched": 0}
         path = Path(step["folder"]) / "inject"
-        told = executables.environment(step, seed=seed, lease_end=repr(lease_end))
+        environment = executables.environment(step, seed=seed, lease_end=repr(lease_end))
         try:
             process = await starting.start_async(
                 [str(path)],
-                {**told, marks.MARK: step["token"]},
+                {**environment, marks.MARK: step["token"]},
                 stdout=asyncio.subprocess.PIPE,
                 stderr=asyncio.subprocess.STDOUT,
                 cwd=path.parent,
@@ -74,26 +79,25 @@ class CustomFault(CatalogueFault[CustomParameters]):
             )
         except OSError as error:
             raise InjectionFailed(f"{path} cannot be started: {error.strerror}") from None
-        said = (await starting.until_ended(process, _OUTPUT)).strip().splitlines()
+        output_lines = (await starting.until_ended(process, _OUTPUT)).strip().splitlines()
         if process.returncode != 0:
-            raise InjectionFailed(
-                f"{path} ended with exit code {process.returncode}: {said[-1] if said else 'it said nothing'}"
-            )
+            last_line = output_lines[-1] if output_lines else "it said nothing"
+            raise InjectionFailed(f"{path} ended with exit code {process.returncode}: {last_line}")
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Run `revert`, as the reaper would."""
+        """Run the `revert` executable in the same way as the reaper."""
         step = self._steps.get((key, target))
         if step is None:
             return {"touched": 0}
         await blocking(self._run_revert, (key, target), step)
         return dict(self._counted[key, target])
 
-    def _run_revert(self, use: tuple[str, str], step: Step) -> None:
-        """Its counts are kept even if the caller is cancelled and it runs again."""
-        effects.add(self._counted[use], executables.revert(step))
+    def _run_revert(self, injection_id: tuple[str, str], step: Step) -> None:
+        """Revert and store the counters in the same thread, so that canceling the caller does not lose them."""
+        effects.add(self._counted[injection_id], executables.revert(step))
 
     async def forget(self, key: str, target: str) -> None:
-        """Drop what is kept of one use."""
+        """Discard the state of an injection."""
         self._steps.pop((key, target), None)
         self._counted.pop((key, target), None)
 
@@ -103,5 +107,5 @@ class CustomFault(CatalogueFault[CustomParameters]):
 
 
 def make(host: Host) -> CustomFault:
-    """The fault, with the plug-ins that this peer allows."""
+    """Create the fault."""
     return CustomFault(host)

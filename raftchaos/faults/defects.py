@@ -1,4 +1,4 @@
-"""A fault that raises an unexpected exception has a defect, which must not end the peer."""
+"""Contains bugs in fault implementations, so that an unexpected exception does not crash the peer."""
 
 from __future__ import annotations
 
@@ -16,33 +16,37 @@ log = logging.getLogger(__name__)
 
 
 @contextlib.contextmanager
-def told_as(wanted: type[RaftchaosError], fault: str) -> Iterator[None]:
-    """Turns any exception of the body that is no `RaftchaosError` into `wanted`, and logs where it came from."""
+def told_as(error_type: type[RaftchaosError], fault: str) -> Iterator[None]:
+    """Log any exception other than a `RaftchaosError`, and raise it again as `error_type`."""
     try:
         yield
     except RaftchaosError:
         raise
     except Exception as error:
         log.exception("defect in the fault %s", fault)
-        said = f"{type(error).__name__}: {error}"
-        raise wanted(f"defect in the fault {fault}: {said}", hint="the log of the node has the traceback") from error
+        description = f"{type(error).__name__}: {error}"
+        raise error_type(
+            f"defect in the fault {fault}: {description}", hint="the log of the node has the traceback"
+        ) from error
 
 
 def usable(names: Iterable[str], make: Callable[[str], Fault]) -> tuple[dict[str, Fault], dict[str, str]]:
-    """The faults that this machine can inject, and for the others why not. A fault that cannot be built, or whose
-    `why_not` fails, counts as one of the others."""
+    """Return the faults that this machine can inject, and the reason for each type that it cannot.
+
+    A fault is also unsupported if creating it or calling its `unsupported_reason` raises an exception.
+    """
     faults: dict[str, Fault] = {}
-    unable: dict[str, str] = {}
+    unsupported: dict[str, str] = {}
     for name in sorted(names):
         try:
             with told_as(MachineUnusable, name):
                 fault = make(name)
-                lacking = fault.why_not()
-                problem = f"{lacking}; the peer looks again when it is restarted" if lacking else None
+                reason = fault.why_not()
+                problem = f"{reason}; the peer looks again when it is restarted" if reason else None
         except RaftchaosError as error:
             problem = str(error)
         if problem:
-            unable[name] = problem
+            unsupported[name] = problem
         else:
             faults[name] = fault
-    return faults, unable
+    return faults, unsupported

@@ -1,7 +1,8 @@
-"""Injects and reverts runs on this node, under the undo journal.
+"""Injects and reverts the runs of this node, using the undo journal as a write-ahead log.
 
-The order is the guarantee: lock, checks, undo record on disk, injection, unlock. Any process that finds an open record
-may undo it; one that is done is left alone.
+The order of an injection guarantees that the fault can always be reverted: take the journal's lock, check the lease,
+sync the undo record, inject, unlock. Any process that finds an open record may revert it. A record that is marked done
+is never reverted again.
 """
 
 from __future__ import annotations
@@ -49,27 +50,31 @@ from raftchaos.model.faults import FAULTS
 from raftchaos.model.proxy_faults import INTERNAL_FAULTS
 from raftchaos.model.resolved import ResolvedStep
 
-_SWITCH_LOOK: Final = 0.5  # the clock is compared this often while the next beat of a pulse is awaited
+_SWITCH_LOOK: Final = 0.5
+"""How often the clock is read while waiting for the next beat of a pulse."""
 
 log = logging.getLogger(__name__)
 
 
 class ReaperState(Protocol):
-    """What the executor needs to know of the reaper."""
+    """The executor's view of the reaper."""
 
     @property
     def running(self) -> bool:
-        """A reaper of this main is running."""
+        """Whether a reaper is watching this main process."""
         ...
 
     @property
     def lease_end(self) -> float:
-        """The end of the lease that the reaper knows."""
+        """The end of the lease as the reaper has confirmed it."""
         ...
 
 
 class FaultExecutor:
-    """One node's executor: `core.interfaces.RunExecutor`. Raises `DataCorrupt` if the undo journal is damaged."""
+    """The implementation of `raftchaos.core.interfaces.RunExecutor`.
+
+    Raises `DataCorrupt` if the undo journal is damaged.
+    """
 
     def __init__(
         self,
@@ -81,17 +86,25 @@ class FaultExecutor:
         proxies: Callable[[], Iterable[str]],
         faults: Mapping[str, Fault] | None = None,
     ) -> None:
-        """`proxies` returns the present names of the node's proxies. Probes for every fault whether this machine can
-        inject it, which may take some tenths of a second."""
+        """Create the executor and test which faults this machine supports, which may take a few tenths of a second.
+
+        Args:
+            proxies: Returns the current names of the node's proxies.
+            faults: Replaces the faults of the catalog, by type.
+        """
         self._node = node
         self._clock = clock
         self._reaper = reaper
         self._proxy = host.proxy
         self._meter = host.meter
         types = (*FAULTS, *INTERNAL_FAULTS)
-        made = (types, partial(build_fault, host)) if faults is None else (faults, faults.__getitem__)
-        self._faults, self.unable = usable(*made)
-        """The fault types that this machine can do; those that it cannot do, and why not."""
+        if faults is None:
+            supported, unsupported = usable(types, partial(build_fault, host))
+        else:
+            supported, unsupported = usable(faults, faults.__getitem__)
+        self._faults = supported
+        self.unable = unsupported
+        """The reason for each fault type that this machine cannot inject."""
         self._journal = MainJournal(host.data_dir, clock)
         host.inherited[:] = [self._journal.lock_fd]
         self._left_behind = self._journal.left_behind
@@ -105,12 +118,12 @@ class FaultExecutor:
         self._troubles: dict[str, str] = {}
         self._group: asyncio.TaskGroup | None = None
         self._renewed = asyncio.Event()
-        self._in_use = asyncio.Event()  # while there are `_uses`: only then is there anything to watch
+        self._in_use = asyncio.Event()  # The monitors sleep while this is clear.
         self.on_trouble: Callable[[], None] = lambda: None
-        """Called when `troubles` has changed, or somebody else has written into the undo journal."""
+        """Called when a run has ended early, or another process has written to the undo journal."""
         self._journal.on_change = lambda: self.on_trouble()
 
-    # ---- what the agent asks
+    # ---- queries
 
     @property
     def types(self) -> tuple[str, ...]:
@@ -119,63 +132,63 @@ class FaultExecutor:
 
     @property
     def clean(self) -> bool:
-        """A reaper of this main is running, and has reverted what earlier incarnations left."""
+        """Whether the reaper is running and has reverted all faults of the peer's earlier incarnations."""
         if self._left_behind and self._reaper.running:
             self._left_behind &= self.unfinished()
         return self._reaper.running and not self._left_behind
 
     @property
     def ready(self) -> bool:
-        """A fault may be injected now."""
+        """Whether a fault may be injected now."""
         return self.clean and self._reaper.lease_end > self._clock.boot() and self._proxy.ready
 
     async def resolve(self, step: ResolvedStep) -> tuple[str, ...]:
-        """All targets of a step on this node, sorted."""
+        """Return the sorted targets of a step on this node."""
         targets_by_fault = await self._targets.look(step, self._decode(step), resolved)
         return tuple(sorted({target for targets in targets_by_fault for target in targets}))
 
     async def foretell(self, step: ResolvedStep) -> tuple[str, ...]:
-        """See `RunExecutor.foretell`."""
-        deeds_by_fault = await self._targets.look(step, self._decode(step), foretold)
-        return tuple(deed for deeds in deeds_by_fault for deed in deeds)
+        """Describe what the faults of a step would do on this node, without injecting them."""
+        phrases_by_fault = await self._targets.look(step, self._decode(step), foretold)
+        return tuple(phrase for phrases in phrases_by_fault for phrase in phrases)
 
     def _decode(self, step: ResolvedStep) -> list[DecodedFault]:
         """Look up the faults of a step and decode their parameters. From here on, only typed values are passed."""
         decoded = []
-        for logged in step.faults:
-            fault = self.fault(logged.type)
+        for fault_spec in step.faults:
+            fault = self.fault(fault_spec.type)
             with told_as(Refused, fault.type):
-                decoded.append(DecodedFault(fault, fault.decode(logged.parameters)))
+                decoded.append(DecodedFault(fault, fault.decode(fault_spec.parameters)))
         return decoded
 
     def uses(self, run: str) -> tuple[tuple[str, str], ...]:
-        """The fault types and targets of a run that was started and is not forgotten."""
-        return tuple((use.fault.type, use.target) for use in self._uses.get(run, ()))
+        """Return the fault type and target of each injection of a run that was started and not forgotten."""
+        return tuple((injection.fault.type, injection.target) for injection in self._uses.get(run, ()))
 
     def untouched(self, run: str) -> str | None:
-        """Which faults of a reverted run had no effect, as a sentence; None if all had one."""
+        """Describe a fault of a reverted run that had no effect, or return None if all had one."""
         return idle(self._uses.get(run, ()), self._told.get(run, ()))
 
     def reverted(self) -> dict[str, Effects]:
-        """Runs that are marked done, with their effects."""
+        """Return the effects of each run that is marked done."""
         return self._journal.seen.reverted
 
     def happened(self) -> dict[str, bool]:
-        """One-shot runs: True if done, False if they may have been, as their peer ended before it wrote that down."""
+        """Map one-shot runs to True if they ran, or to False if the peer died before it recorded the outcome."""
         return self._journal.seen.happened
 
     def troubles(self) -> Mapping[str, str]:
-        """Runs that were over before their time, and why: see `RunExecutor.troubles`."""
+        """Return the runs that ended early, each with the reason."""
         return self._troubles
 
     def unfinished(self) -> frozenset[str]:
-        """Runs whose undo record is open."""
+        """Return the runs whose undo record is open."""
         return frozenset(self._journal.seen.unfinished)
 
-    # ---- its life
+    # ---- background tasks
 
     async def run(self) -> None:
-        """Renew what holds a deadline outside of main, and switch what pulses, until it is cancelled."""
+        """Renew deadlines, drive pulses and monitor active faults, until canceled."""
         async with asyncio.TaskGroup() as group:
             self._group = group
             group.create_task(self._watch_faults())
@@ -187,28 +200,36 @@ class FaultExecutor:
                 await self._renew()
 
     def on_renewed(self, end: float, epoch: int) -> None:
-        """The lease keeper's listener."""
+        """Pass a renewal of the lease on to the active faults."""
         self._renewed.set()
 
     def on_lapsed(self, epoch: int) -> None:
-        """The lease keeper's listener: nothing to do, as the agent reverts everything."""
+        """Do nothing when the lease expires, because the agent then reverts all runs."""
 
     async def _renew(self) -> None:
-        """Tell the new end of the lease to whatever acts on it without main. Not under the undo journal's lock: others
-        may hold it for longer than a lease lasts, and this extends nothing that has ended or was reverted."""
-        on = {use.fault.type: use.fault for uses in self._uses.values() for use in uses if use.on}
-        end = self._reaper.lease_end
-        for fault in [fault for fault in on.values() if fault.holds_deadline]:
+        """Send the new end of the lease to the faults whose deadline is enforced outside the main process.
+
+        This does not take the undo journal's lock, which may be held for longer than a lease lasts. That is safe
+        because a renewal never revives a fault that has expired or was reverted.
+        """
+        active_faults = {
+            injection.fault.type: injection.fault
+            for injections in self._uses.values()
+            for injection in injections
+            if injection.on
+        }
+        lease_end = self._reaper.lease_end
+        for fault in [fault for fault in active_faults.values() if fault.holds_deadline]:
             try:
                 async with asyncio.timeout(limits.INJECT_TIMEOUT):
                     with told_as(InjectionFailed, fault.type):
-                        if self._clock.boot() < end:
-                            await fault.renew(end)
-            except (RaftchaosError, TimeoutError) as error:  # the next renewal of the lease comes soon
+                        if self._clock.boot() < lease_end:
+                            await fault.renew(lease_end)
+            except (RaftchaosError, TimeoutError) as error:  # The next renewal will retry.
                 log.warning("could not renew the fault %s: %s", fault.type, str(error) or "it took too long")
 
     async def _watch_faults(self) -> None:
-        """Notice faults that ended before their run did: the agent ends such a run."""
+        """Report faults that ended before their run did, so that the agent ends the run."""
         while await self._in_use.wait():
             await asyncio.sleep(limits.LOST_LOOK)
             if not self._uses:
@@ -223,7 +244,7 @@ class FaultExecutor:
             self.on_trouble()
 
     async def inventory(self, *, effects: bool = True, types: frozenset[str] | None = None) -> tuple[SeenFault, ...]:
-        """The faults that are on (of these types, or all), as read back, compared with the undo journal."""
+        """Read back the active faults of the given types (default: all), and compare them with the undo journal."""
         return await take_inventory(self._faults, self._uses, self._journal.seen.unfinished.values(), effects, types)
 
     # ---- injecting
@@ -231,122 +252,135 @@ class FaultExecutor:
     async def start(
         self, run: str, step: ResolvedStep, targets: tuple[str, ...], seed: int, permit: Callable[[], float]
     ) -> None:
-        """Inject a run; see `RunExecutor.start`."""
+        """Write the undo record of a run and inject its faults. See `RunExecutor.start`."""
         epoch = self._journal.epoch
-        uses = await self._plan(run, step, targets, seed)
-        targets_of = await blocking(followed, run, step, uses, step.pods_on(self._node)) if step.retarget else None
+        injections = await self._plan(run, step, targets, seed)
+        tracked_targets = (
+            await blocking(followed, run, step, injections, step.pods_on(self._node)) if step.retarget else None
+        )
         try:
             async with self._journal.locked():
                 self._check(epoch)
                 permit()
                 if run in self._journal.seen.records:
                     raise Conflict(f"the run {run} was started before; a run is started once")
-                self._uses[run] = uses
+                self._uses[run] = injections
                 self._in_use.set()
-                await self._journal.record_open(run, kind_of(uses), undo_plan_of(uses))
-                lease_end = permit()  # writing may have taken long
+                await self._journal.record_open(run, kind_of(injections), undo_plan_of(injections))
+                lease_end = permit()  # Check again, because the write may have been slow.
                 self._check(epoch)
-                problem = await self._inject([use for use in uses if use.first.wait == 0], lease_end, permit)
+                problem = await self._inject(
+                    [injection for injection in injections if injection.first.wait == 0], lease_end, permit
+                )
         except Refused:
             if self._uses.pop(run, None) is not None:
-                with contextlib.suppress(RaftchaosError):  # it is written later
+                with contextlib.suppress(RaftchaosError):  # The journal writes the mark later.
                     await self._journal.mark_done(run, ())
             raise
         if problem:
             await self.revert(run)
             raise InjectionFailed(problem)
-        if targets_of is not None:
-            self._replacements.runs[run] = targets_of
-        self._pods.begin(run, uses, step.pods_on(self._node))
-        self._follow(run, uses, permit)
+        if tracked_targets is not None:
+            self._replacements.runs[run] = tracked_targets
+        self._pods.begin(run, injections, step.pods_on(self._node))
+        self._follow(run, injections, permit)
 
-    async def record(self, run: str, uses: tuple[Use, ...], holder: str) -> None:
-        """Write the undo record of these uses. They last as long as the process `holder`, not the node's lease.
-        The caller ends them by `revert`."""
+    async def record(self, run: str, injections: tuple[Use, ...], holder: str) -> None:
+        """Write an undo record that is valid while the process `holder` lives, regardless of the node's lease.
+
+        The caller injects the faults itself, and ends them with `revert`.
+        """
         async with self._journal.turn():
-            self._uses[run] = uses  # first: a disk that fails may have kept the record all the same
+            # This comes first, because a write that fails may still have stored the record.
+            self._uses[run] = injections
             self._in_use.set()
-            await self._journal.record_open(run, kind_of(uses), undo_plan_of(uses), holder)
+            await self._journal.record_open(run, kind_of(injections), undo_plan_of(injections), holder)
 
     async def _plan(self, run: str, step: ResolvedStep, targets: tuple[str, ...], seed: int) -> tuple[Use, ...]:
         try:
             faults = self._decode(step)
-            targets_now = await self._targets.look(step, faults, resolved)
-        except Refused as error:  # `Refused` would mean that the run may be tried later
+            current_targets = await self._targets.look(step, faults, resolved)
+        except Refused as error:  # To the caller, `Refused` would mean "retry later".
             raise InjectionFailed(str(error)) from error
-        except ApiServerFailed as error:  # and so it may
+        except ApiServerFailed as error:  # This failure is temporary, so the run may be retried.
             raise Refused(str(error)) from error
-        uses = [
+        injections = [
             self._use(run, step, index, faults[index], target, seed)
-            for index, found in enumerate(targets_now)
-            for target in found
+            for index, fault_targets in enumerate(current_targets)
+            for target in fault_targets
             if target in targets
         ]
-        gone = set(targets) - {use.target for use in uses}
-        missing = sorted(target for target in gone if not uses or not target.startswith("process:"))  # those may end
-        if missing or not uses:
+        gone = set(targets) - {injection.target for injection in injections}
+        # A process may have exited since the grant. That is tolerated as long as some target remains.
+        missing = sorted(target for target in gone if not injections or not target.startswith("process:"))
+        if missing or not injections:
             raise NotFound(f"the run {run} was granted {', '.join(missing) or 'no target'}, which is no longer here")
-        return tuple(uses)
+        return tuple(injections)
 
     def _use(self, run: str, step: ResolvedStep, index: int, decoded: DecodedFault, target: str, seed: int) -> Use:
-        use = Use(
+        injection = Use(
             index, decoded.fault, target, decoded.parameters, f"{run}#{index}", fault_seed(seed, step.name, index)
         )
-        use.check = partial(self._targets.check, step)
-        if not use.fault.pulses_itself:
+        injection.check = partial(self._targets.check, step)
+        if not injection.fault.pulses_itself:
             common = step.faults[index].common
-            use.beats = beats(common.pulse or common.every, use.seed)
-        if use.beats is not None:
-            use.first = next(use.beats)
-        return use
+            injection.beats = beats(common.pulse or common.every, injection.seed)
+        if injection.beats is not None:
+            injection.first = next(injection.beats)
+        return injection
 
     def _check(self, epoch: int) -> None:
+        """Raise `Refused` unless the node is ready and no other process has reverted records since `epoch`."""
         if not self.ready:
             raise Refused("the reaper or the proxy process of this node is not ready")
         if self._journal.epoch != epoch:
             raise Refused("the lease has ended meanwhile: the reaper has reverted what was open")
 
-    async def _inject(self, uses: Sequence[Use], lease_end: float, permit: Callable[[], float]) -> str | None:
+    async def _inject(self, injections: Sequence[Use], lease_end: float, permit: Callable[[], float]) -> str | None:
         timeout = min(limits.INJECT_TIMEOUT, max(lease_end - self._clock.boot(), 0.0))
-        return await inject_all(uses, lease_end, timeout, permit)
+        return await inject_all(injections, lease_end, timeout, permit)
 
-    # ---- following
+    # ---- pulses and one-shot faults
 
-    def _follow(self, run: str, uses: Sequence[Use], permit: Callable[[], float]) -> None:
-        work = [self._switch(run, use, permit) for use in uses if use.beats is not None]
-        if not work and kind_of(uses) == "oneShot":
-            work = [self._see_back(run, uses)]
-        if work:
+    def _follow(self, run: str, injections: Sequence[Use], permit: Callable[[], float]) -> None:
+        coroutines = [self._switch(run, injection, permit) for injection in injections if injection.beats is not None]
+        if not coroutines and kind_of(injections) == "oneShot":
+            coroutines = [self._see_back(run, injections)]
+        if coroutines:
             assert self._group is not None, "`run` follows what was started"
-            self._followers[run] = [self._group.create_task(one) for one in work]
+            self._followers[run] = [self._group.create_task(coroutine) for coroutine in coroutines]
 
-    async def _see_back(self, run: str, uses: Sequence[Use]) -> None:
-        """A run that ends its targets is over once they serve again."""
-        await until_back(uses, self._clock)
+    async def _see_back(self, run: str, injections: Sequence[Use]) -> None:
+        """End a one-shot run once the targets that it terminated are serving again."""
+        await until_back(injections, self._clock)
         self._tell(run, reasons.BACK)
 
-    async def _switch(self, run: str, use: Use, permit: Callable[[], float]) -> None:
-        """Switch one use on and off by its beats, until it is reverted or something goes wrong."""
-        assert use.beats is not None
-        beat, due = use.first, self._clock.boot() + use.first.wait
+    async def _switch(self, run: str, injection: Use, permit: Callable[[], float]) -> None:
+        """Inject and revert a fault according to its beats, until canceled or until either fails."""
+        assert injection.beats is not None
+        beat = injection.first
+        due = self._clock.boot() + injection.first.wait
         while True:
             await self._until(due)
-            problem = None if use.on else await self._on_again(run, use, permit)
+            problem = None if injection.on else await self._on_again(run, injection, permit)
             due = max(due, self._clock.boot()) + beat.lasts
             await self._until(due)
-            problem = problem or await revert_all([use])
+            problem = problem or await revert_all([injection])
             if problem:
                 self._tell(run, problem)
                 return
             await self._journal.keep_past(run, total_of(self._uses[run]))
-            beat = next(use.beats)
+            beat = next(injection.beats)
             due += beat.wait
 
-    async def _on_again(self, run: str, use: Use, permit: Callable[[], float]) -> str | None:
-        """Under the lock and the lease, like the first time. A beat that is not permitted now is left out."""
+    async def _on_again(self, run: str, injection: Use, permit: Callable[[], float]) -> str | None:
+        """Inject the next beat under the lock and the lease, or skip it if that is not currently permitted.
+
+        Returns a description of the failure, or None.
+        """
         try:
-            if use.check is not None:
-                await use.check(use.target, use.parameters)
+            if injection.check is not None:
+                await injection.check(injection.target, injection.parameters)
         except RaftchaosError as error:
             log.info("left out a beat of run=%s: %s", run, error)
             return None
@@ -354,35 +388,35 @@ class FaultExecutor:
             async with self._journal.locked():
                 if run not in self.unfinished() or not self.ready:
                     return None
-                return await self._inject([use], permit(), permit)
+                return await self._inject([injection], permit(), permit)
         except Refused:
             return None
 
     async def _until(self, due: float) -> None:
-        """Wait until `due`. Compared with the clock often, since timers do not count the time of a suspend."""
-        while (left := due - self._clock.boot()) > 0:  # noqa: ASYNC110 - time is all that is awaited
-            await asyncio.sleep(min(left, _SWITCH_LOOK))
+        """Sleep until `due` on the boot clock, in short steps because timers stop during a system suspend."""
+        while (remaining := due - self._clock.boot()) > 0:  # noqa: ASYNC110 - there is no event to wait for
+            await asyncio.sleep(min(remaining, _SWITCH_LOOK))
 
     async def _stop_switching(self, run: str) -> None:
-        followers = self._followers.pop(run, [])
-        for follower in followers:
-            follower.cancel()
-        await asyncio.gather(*followers, return_exceptions=True)
+        tasks = self._followers.pop(run, [])
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
 
     # ---- reverting
 
     async def revert(self, run: str) -> Revert:
-        """Revert a run; see `RunExecutor.revert`."""
-        uses = self._uses.get(run)
-        if uses is None:
+        """Revert the faults of a run and mark its undo record done. See `RunExecutor.revert`."""
+        injections = self._uses.get(run)
+        if injections is None:
             return self._told_by_journal(run)
         self._replacements.runs.pop(run, None)
         await self._stop_switching(run)
-        problem = await revert_all(uses)
-        for fault in {use.fault.type for use in uses if use.on}:
-            self._meter.revert_failed(fault)
-        pods = self._pods.end(run)
-        self._told[run] = effects.larger(self._told.get(run, (pods,)), total_of(uses))
+        problem = await revert_all(injections)
+        for fault_type in {injection.fault.type for injection in injections if injection.on}:
+            self._meter.revert_failed(fault_type)
+        pod_counters = self._pods.end(run)
+        self._told[run] = effects.larger(self._told.get(run, (pod_counters,)), total_of(injections))
         problem = problem or await self._mark_done(run)
         return Revert(problem is None, self._told[run], problem or "")
 
@@ -394,36 +428,36 @@ class FaultExecutor:
 
     async def _mark_done(self, run: str) -> str | None:
         try:
-            told = await self._journal.mark_done(run, self._told[run])
+            recorded = await self._journal.mark_done(run, self._told[run])
         except RaftchaosError as error:
             return f"its revert could not be written down: {error}"
-        self._told[run] = effects.larger(self._told[run], told)  # the reaper may have reverted it first
+        self._told[run] = effects.larger(self._told[run], recorded)  # The reaper may have reverted the run first.
         return None
 
     async def forget(self, run: str) -> None:
-        """Drop what is kept about a run whose end the cluster knows."""
+        """Discard the state of a run whose end the cluster has recorded."""
         self._told.pop(run, None)
         self._troubles.pop(run, None)
-        for use in self._uses.pop(run, ()):
-            # If the process is gone, so is what it kept.
-            with contextlib.suppress(RaftchaosError), told_as(Refused, use.fault.type):
-                await use.fault.forget(use.key, use.target)
+        for injection in self._uses.pop(run, ()):
+            # If the process that held the state is gone, there is nothing left to discard.
+            with contextlib.suppress(RaftchaosError), told_as(Refused, injection.fault.type):
+                await injection.fault.forget(injection.key, injection.target)
         self._forgotten.add(run)
-        with contextlib.suppress(RaftchaosError):  # the next one compacts
+        with contextlib.suppress(RaftchaosError):  # The next call retries the compaction.
             if await self._journal.compact(self._forgotten):
                 self._forgotten.clear()
 
     def close(self) -> None:
-        """Close the undo journal, and leave threads that still look for targets."""
+        """Close the undo journal, without waiting for target lookups in progress."""
         self._targets.close()
         self._journal.close()
 
     # ---- helpers
 
     def fault(self, name: str) -> Fault:
-        """The fault of this type. Raises `NotFound` with the reason if this node cannot inject it."""
+        """Return the fault of a type. Raises `NotFound` with the reason if this node cannot inject it."""
         fault = self._faults.get(name)
         if fault is None:
-            why = self.unable.get(name) or f"it can do: {', '.join(self.types)}"
-            raise NotFound(f"this node cannot inject the fault {name}: {why}")
+            reason = self.unable.get(name) or f"it can do: {', '.join(self.types)}"
+            raise NotFound(f"this node cannot inject the fault {name}: {reason}")
         return fault

@@ -1,4 +1,7 @@
-"""The active faults, as read back from the kernel, the processes and the proxy, compared with the undo journal."""
+"""Drift detection: compares the undo journal with the faults that are really active.
+
+The active faults are read back from the kernel, the processes and the data plane.
+"""
 
 from __future__ import annotations
 
@@ -18,61 +21,78 @@ from raftchaos.model.api.faults import SeenFault
 log = logging.getLogger(__name__)
 
 Observed = list[tuple[str, str]] | None
-"""Pairs of key and target; None if unknown."""
+"""The key and target of each active injection of a fault type, or None if they are unknown."""
 
 UNKNOWN_TYPE: Final = "?"
 
 
 async def take_inventory(
     faults: Mapping[str, Fault],
-    uses: Mapping[str, Sequence[Use]],
+    injections_by_run: Mapping[str, Sequence[Use]],
     records: Iterable[UndoRecord],
     effects: bool = True,
     types: frozenset[str] | None = None,
 ) -> tuple[SeenFault, ...]:
-    """Everything that is active or should be, sorted. `records` are the open ones of the undo journal, `uses` what this
-    main has started. Without `effects`, what faults did so far is left out; with `types`, so are other types."""
+    """Return every fault that is active or should be, sorted by run, type and target.
+
+    Args:
+        injections_by_run: The injections that this main process has started.
+        records: The open records of the undo journal.
+        effects: Whether to include the effect counters.
+        types: The fault types to read back, or None for all.
+    """
     names = sorted(faults if types is None else types & faults.keys())
-    answers = await asyncio.gather(*(_observe(faults[name]) for name in names))
-    observed = dict(zip(names, answers, strict=True))
-    left = {(name, key, target) for name, found in observed.items() for key, target in found or ()}
+    observations = await asyncio.gather(*(_observe(faults[name]) for name in names))
+    observed = dict(zip(names, observations, strict=True))
+    unclaimed = {(name, key, target) for name, active in observed.items() for key, target in active or ()}
     records = list(records)
-    asked = [use for record in records for use in uses.get(record.run, ())] if effects else []
-    did = dict(zip(map(id, asked), await asyncio.gather(*map(_effect, asked)), strict=True))
-    seen: list[SeenFault] = []
+    counted = (
+        [injection for record in records for injection in injections_by_run.get(record.run, ())] if effects else []
+    )
+    effect_by_id = dict(zip(map(id, counted), await asyncio.gather(*map(_effect, counted)), strict=True))
+    inventory: list[SeenFault] = []
     for record in records:
-        mine = uses.get(record.run, ())
-        for use in mine:
-            place = (use.fault.type, use.key, use.target)
-            mark = _mark(use, place in left, readable=observed.get(use.fault.type) is not None)
-            left.discard(place)
-            seen.append(SeenFault(record.run, use.fault.type, use.target, True, mark, did.get(id(use), {})))
-        if not mine:
-            seen += _of_earlier(record, left)
-    seen += [SeenFault(run_of(key), name, target, False, SeenFault.LEFT_OVER) for name, key, target in left]
-    return tuple(sorted(seen, key=lambda one: (one.run, one.fault, one.target)))
+        injections = injections_by_run.get(record.run, ())
+        for injection in injections:
+            identity = (injection.fault.type, injection.key, injection.target)
+            status = _mark(injection, identity in unclaimed, readable=observed.get(injection.fault.type) is not None)
+            unclaimed.discard(identity)
+            inventory.append(
+                SeenFault(
+                    record.run,
+                    injection.fault.type,
+                    injection.target,
+                    True,
+                    status,
+                    effect_by_id.get(id(injection), {}),
+                )
+            )
+        if not injections:
+            inventory += _of_earlier(record, unclaimed)
+    inventory += [SeenFault(run_of(key), name, target, False, SeenFault.LEFT_OVER) for name, key, target in unclaimed]
+    return tuple(sorted(inventory, key=lambda entry: (entry.run, entry.fault, entry.target)))
 
 
 def run_of(key: str) -> str:
-    """The run that a key belongs to; the key itself if it has no such form."""
+    """Return the run to which a key belongs, or the key itself if it does not have the form `<run>#<index>`."""
     return key.partition("#")[0]
 
 
-def _of_earlier(record: UndoRecord, left: set[tuple[str, str, str]]) -> list[SeenFault]:
-    """For a record of an earlier start of the peer, or of another holder: what was read back for its run."""
-    found = sorted(place for place in left if run_of(place[1]) == record.run)
-    left.difference_update(found)
-    if not found:
+def _of_earlier(record: UndoRecord, unclaimed: set[tuple[str, str, str]]) -> list[SeenFault]:
+    """Claim the observed faults of a record that an earlier incarnation or another holder wrote."""
+    claimed = sorted(identity for identity in unclaimed if run_of(identity[1]) == record.run)
+    unclaimed.difference_update(claimed)
+    if not claimed:
         return [SeenFault(record.run, UNKNOWN_TYPE, "", True, SeenFault.MISSING)]
-    return [SeenFault(record.run, name, target, True, "") for name, _, target in found]
+    return [SeenFault(record.run, name, target, True, "") for name, _, target in claimed]
 
 
-def _mark(use: Use, there: bool, *, readable: bool) -> str:
+def _mark(injection: Use, is_observed: bool, *, readable: bool) -> str:
     if not readable:
         return SeenFault.UNREADABLE
-    if use.on == there:
-        return "" if use.on else SeenFault.DORMANT
-    return SeenFault.LEFT_OVER if there else SeenFault.MISSING
+    if injection.on == is_observed:
+        return "" if injection.on else SeenFault.DORMANT
+    return SeenFault.LEFT_OVER if is_observed else SeenFault.MISSING
 
 
 async def _observe(fault: Fault) -> Observed:
@@ -87,9 +107,9 @@ async def _observe(fault: Fault) -> Observed:
         return None
 
 
-async def _effect(use: Use) -> dict[str, int]:
+async def _effect(injection: Use) -> dict[str, int]:
     try:
         async with asyncio.timeout(limits.OBSERVE_TIMEOUT):
-            return await use.effect()
+            return await injection.effect()
     except (RaftchaosError, TimeoutError):
-        return dict(use.past)
+        return dict(injection.past)

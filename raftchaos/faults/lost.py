@@ -1,4 +1,8 @@
-"""Finds faults that ended before their run although nobody reverted them: a killed load, deleted rules."""
+"""Monitors active runs for events that end them before their duration is over.
+
+A fault can end without being reverted, for example if its stressor is killed or its rules are deleted. The run then
+fails.
+"""
 
 from __future__ import annotations
 
@@ -15,20 +19,22 @@ from raftchaos.faults.uses import Use
 log = logging.getLogger(__name__)
 
 
-async def find_lost(uses: Mapping[str, Sequence[Use]]) -> dict[str, str]:
-    """Runs with a fault that has ended by itself, and why. A fault that does not answer now is asked again later."""
-    whole = [(run, use) for run, mine in uses.items() for use in mine if use.whole]
-    found: dict[str, str] = {}
+async def find_lost(injections_by_run: Mapping[str, Sequence[Use]]) -> dict[str, str]:
+    """Return the reason for each run with a fault that ended by itself. Unresponsive faults are skipped."""
+    active = [
+        (run, injection) for run, injections in injections_by_run.items() for injection in injections if injection.whole
+    ]
+    reason_by_run: dict[str, str] = {}
 
-    async def look(fault: Fault) -> None:
-        lost = await _ask(fault)
-        for run, use in whole:
-            why = lost.get((use.key, use.target)) if use.fault is fault else None
-            if why and use.whole:  # nobody has begun to revert it meanwhile
-                found[run] = f"{fault.type} ended by itself during its run: {why} ({use.target})"
+    async def check_fault(fault: Fault) -> None:
+        ended = await _ask(fault)
+        for run, injection in active:
+            reason = ended.get((injection.key, injection.target)) if injection.fault is fault else None
+            if reason and injection.whole:  # A revert may have begun during the query.
+                reason_by_run[run] = f"{fault.type} ended by itself during its run: {reason} ({injection.target})"
 
-    await asyncio.gather(*map(look, {use.fault.type: use.fault for _, use in whole}.values()))
-    return found
+    await asyncio.gather(*map(check_fault, {injection.fault.type: injection.fault for _, injection in active}.values()))
+    return reason_by_run
 
 
 async def _ask(fault: Fault) -> Lost:

@@ -1,5 +1,8 @@
-"""Main's access to the undo journal. One thread touches the files, and may hang as long as the disk does: the event
-loop never waits for it, and what is reverted is written down once the disk answers."""
+"""The main process's asynchronous access to the undo journal.
+
+A single thread performs all file I/O, and may hang for as long as the disk does. The event loop never blocks on it, and
+reverted runs are marked done once the disk responds.
+"""
 
 from __future__ import annotations
 
@@ -17,14 +20,16 @@ from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.faults.undo_records import Effects, Scan, Step
 from raftchaos.subprocesses.shielded import shielded
 
-_UNDO_LOCK_WAIT: Final = 5.0  # main waits this long for a reaper that reverts
-_UNDO_LOOK: Final = 0.1  # main looks no more often than this at what others have written into the undo journal
+_UNDO_LOCK_WAIT: Final = 5.0
+"""How long the main process waits for the lock, which the reaper holds while it reverts."""
+_UNDO_LOOK: Final = 0.1
+"""The shortest interval between two reads of the changes made by other processes."""
 
 _LOCK_POLL: Final = 0.01
 
 
 class MainJournal:
-    """The undo journal as main sees and writes it. Raises `DataCorrupt` if it is damaged."""
+    """An asyncio wrapper of `UndoJournal` with a cached snapshot. Raises `DataCorrupt` if the file is damaged."""
 
     def __init__(self, data_dir: Path, clock: Clock) -> None:
         self._file = UndoJournal(data_dir)
@@ -32,30 +37,31 @@ class MainJournal:
         self._thread = ThreadPoolExecutor(1, "undo-journal")
         self._gate = asyncio.Lock()
         self._work: asyncio.Future[Any] | None = None
-        """What the holder of the gate has the thread do."""
-        self._seen, self._epoch = self._file.scan(), self._file.epoch
+        """The write that the holder of `_writer_lock` has submitted to the thread."""
+        self._seen = self._file.scan()
+        self._epoch = self._file.epoch
         self.left_behind = frozenset(self._seen.unfinished)
-        """Runs of earlier starts that were open when this one began."""
+        """The runs of earlier incarnations that were still open when this process started."""
         self._stuck: asyncio.Future[Any] | None = None
-        """What has taken longer than anybody waits for it."""
+        """The write that was in progress when `mark_done` timed out."""
         self._looking: asyncio.Future[bool] | None = None
         self._look_at = 0.0
         self._damage: DataCorrupt | None = None
         self._marks: dict[str, Effects] = {}
-        """What is reverted and not written down yet."""
+        """The effects of the runs that are reverted but not yet marked done."""
         self.on_change: Callable[[], None] = lambda: None
-        """Called when somebody else has written something."""
+        """Called when another process has written to the journal."""
 
     @property
     def lock_fd(self) -> int:
         """See `UndoJournal.lock_fd`."""
         return self._file.lock_fd
 
-    # ---- looking
+    # ---- reading
 
     @property
     def seen(self) -> Scan:
-        """The content at the last look, and all that main has written since. If that look is old, another starts."""
+        """The cached contents, including this process's writes. Reading a stale cache starts a background refresh."""
         if self._damage is not None:
             raise self._damage
         loop = asyncio.get_running_loop()
@@ -66,37 +72,43 @@ class MainJournal:
 
     @property
     def epoch(self) -> int:
-        """How often somebody undid records that main may still have believed to be open; exact only under the lock."""
+        """The cached `UndoJournal.epoch`. It is guaranteed to be current only while the lock is held."""
         return self._epoch
 
     def _look(self) -> bool:
-        seen, epoch = self._seen, self._epoch
+        """Read the journal and its epoch, and return whether either has changed."""
+        old_contents = self._seen
+        old_epoch = self._epoch
         self._seen, self._epoch = self._file.scan(), self._file.epoch
-        return self._seen is not seen or self._epoch != epoch
+        return self._seen is not old_contents or self._epoch != old_epoch
 
-    def _has_looked(self, look: asyncio.Future[bool]) -> None:
-        self._looking, self._look_at = None, look.get_loop().time() + _UNDO_LOOK
-        if look.cancelled():
+    def _has_looked(self, refresh: asyncio.Future[bool]) -> None:
+        self._looking = None
+        self._look_at = refresh.get_loop().time() + _UNDO_LOOK
+        if refresh.cancelled():
             return
-        error = look.exception()
+        error = refresh.exception()
         if isinstance(error, DataCorrupt):
             self._damage = error
-        if error is not None or look.result():  # if the disk cannot be read, what is known stays
+        if error is not None or refresh.result():  # After a read error, the cached contents remain.
             self.on_change()
 
     # ---- writing
 
     @contextlib.asynccontextmanager
     async def locked(self) -> AsyncIterator[None]:
-        """Hold the journal's lock, one task of this process at a time, and know what others have written."""
+        """Hold the journal's lock exclusively for the current task, with the cache up to date."""
         async with self.turn():
             await self._under_lock(lambda: None)
             yield
 
     @contextlib.asynccontextmanager
     async def turn(self) -> AsyncIterator[None]:
-        """Write as the only task of this process; the first write takes the lock. If a task gives up while the thread
-        still writes for it, its turn and the lock end only with that write: two writes at once would damage it."""
+        """Make the current task this process's only writer. Its first write takes the journal's lock.
+
+        If the task is canceled during a write, both locks are held until that write finishes, because concurrent writes
+        would corrupt the file.
+        """
         await self._gate.acquire()
         try:
             yield
@@ -107,7 +119,7 @@ class MainJournal:
                 self._work.add_done_callback(lambda _: self._give_back())
 
     async def record_open(self, run: str, kind: str, plan: Iterable[Step], holder: str = "") -> None:
-        """Within `locked` or `turn`: see `UndoJournal.record_open`. Writes first what was reverted before."""
+        """Write the pending done marks, and then a new record. Call this within `locked` or `exclusive_writer`."""
         marks = dict(self._marks)
 
         def write() -> None:
@@ -118,11 +130,13 @@ class MainJournal:
         self._have_marked(marks)
 
     async def mark_done(self, run: str, effects: Effects) -> Effects:
-        """Mark a run as done, and all others that still wait for that. Returns its effects as the journal has them:
-        another process may have marked it first.
+        """Mark a run as done, together with all pending marks.
 
-        Raises `RaftchaosError` if that takes longer than `limits.UNDO_WRITE`. It is then written later, at the latest
-        before another run is opened.
+        Returns the effects as the journal has them, since another process may have marked the run first.
+
+        Raises:
+            RaftchaosError: If the write takes longer than `limits.UNDO_WRITE`. The mark is then written later, at the
+                latest before the next run is opened.
         """
         self._marks[run] = effects
         if self._stuck is not None and not self._stuck.done():
@@ -139,22 +153,22 @@ class MainJournal:
         return self._seen.reverted.get(run, effects)
 
     async def keep_past(self, run: str, effects: Effects) -> None:
-        """See `UndoJournal.keep_past`. Keeps nothing for a run that is marked done."""
+        """Call `UndoJournal.save_past_effects`, unless the run is already marked done."""
 
-        def keep() -> None:
+        def save() -> None:
             with contextlib.suppress(RaftchaosError):
                 if run in self._file.scan().unfinished:
                     self._file.keep_past(run, effects)
 
-        await asyncio.get_running_loop().run_in_executor(self._thread, keep)
+        await asyncio.get_running_loop().run_in_executor(self._thread, save)
 
     async def compact(self, forget: Iterable[str]) -> bool:
-        """Rewrite the file without the done records of these runs, if that is worth it. Returns whether it was."""
+        """Compact the file if it is large enough, dropping the done records of `forget`. Returns whether it was."""
         if not self._file.oversized:
             return False
-        gone = tuple(forget)
+        forgotten = tuple(forget)
         async with self.turn():
-            await self._under_lock(lambda: self._file.compact(gone))
+            await self._under_lock(lambda: self._file.compact(forgotten))
         return True
 
     def close(self) -> None:
@@ -162,7 +176,7 @@ class MainJournal:
         self._thread.shutdown(wait=False, cancel_futures=True)
         self._file.close()
 
-    # ---- inside
+    # ---- helpers
 
     def _no_answer(self) -> MachineUnusable:
         return MachineUnusable(f"the disk of the undo journal has not answered for {limits.UNDO_WRITE:g} s")
@@ -173,7 +187,7 @@ class MainJournal:
         self._gate.release()
 
     async def _under_lock(self, write: Callable[[], object]) -> None:
-        """Have the thread take the lock, unless main has it, and write, in one step: thread switches cost time."""
+        """Take the lock if necessary and call `write`, in a single job because thread switches are slow."""
         deadline = self._clock.boot() + _UNDO_LOCK_WAIT
         while True:
             self._work = asyncio.get_running_loop().run_in_executor(self._thread, self._try, write)
@@ -189,7 +203,7 @@ class MainJournal:
         try:
             write()
         finally:
-            with contextlib.suppress(RaftchaosError):  # the next write reports what is wrong
+            with contextlib.suppress(RaftchaosError):  # The next write reports the error.
                 self._look()
         return True
 

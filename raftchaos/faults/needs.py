@@ -1,7 +1,8 @@
-"""What faults need from a machine: a name for each need, its meaning, how to get it, and a probe for it.
+"""The requirements that faults have of a machine, with a check and a remedy for each.
 
-A probe returns None or what is missing, in words. Where that changes nothing it tries the thing itself, since an
-installed package proves nothing about the kernel or the permissions. Answers are kept for the life of the process.
+A check returns a description of what is missing, or None. Where that has no side effects, it attempts the real
+operation, because an installed package proves nothing about the kernel or the permissions. Results are cached for the
+life of the process.
 """
 
 from __future__ import annotations
@@ -19,38 +20,41 @@ from raftchaos.subprocesses import starting
 
 PROBE_TIMEOUT: Final = 5.0
 _CAPABILITIES: Final = {"CAP_KILL": 5, "CAP_NET_ADMIN": 12, "CAP_SYS_ADMIN": 21}
-"""Numbers of linux/capability.h."""
+"""The capability numbers from linux/capability.h."""
 
 
 @dataclass(frozen=True, slots=True)
 class Need:
-    """Something that a machine has or lacks."""
+    """A feature or permission that a fault requires of a machine."""
 
     name: str
     meaning: str
     how: str
-    """What an operator does to get it."""
+    """The action by which an administrator meets the requirement."""
     probe: Callable[[], str | None]
-    """Returns what is missing, or None if this machine has it."""
+    """Returns a description of what is missing, or None if this machine meets the requirement."""
     serves: str = ""
-    """What is impossible without it, beside the faults that name it."""
+    """The features that depend on the requirement, apart from the faults that declare it."""
 
 
 def why_not(names: Sequence[str]) -> str | None:
-    """Which of the named needs this machine lacks, and what to do about each; None if none. Raises KeyError for a name
-    that is not in `NEEDS`."""
-    lacking = [(NEEDS[name], problem) for name in names if (problem := lacks(name))]
-    return "; ".join(f"{problem} ({need.how})" for need, problem in lacking) or None
+    """Describe the named requirements that are not met, with their remedies, or return None.
+
+    Raises:
+        KeyError: If a name is not in `REQUIREMENTS`.
+    """
+    unmet = [(NEEDS[name], problem) for name in names if (problem := lacks(name))]
+    return "; ".join(f"{problem} ({requirement.how})" for requirement, problem in unmet) or None
 
 
 @functools.cache
 def lacks(name: str) -> str | None:
-    """What is missing for one need, in words; None if nothing is."""
+    """Describe what is missing for a requirement, or return None if it is met."""
     return NEEDS[name].probe()
 
 
 def has_capability(name: str) -> bool:
-    """Whether this process has a capability of `capabilities(7)` now."""
+    """Return whether this process currently has an effective capability. See capabilities(7)."""
     for line in Path("/proc/self/status").read_text().splitlines():
         if line.startswith("CapEff:"):
             return bool(int(line.split()[1], 16) >> _CAPABILITIES[name] & 1)
@@ -58,15 +62,17 @@ def has_capability(name: str) -> bool:
 
 
 def tried(*command: str) -> str | None:
-    """Run a command; return None if it exits with code 0, else its last line of output."""
+    """Run a command, and return None if it succeeds, or else a message with its last line of output."""
     try:
-        done = starting.run(command, timeout=PROBE_TIMEOUT)
+        completed = starting.run(command, timeout=PROBE_TIMEOUT)
     except FileNotFoundError:
         return f"{command[0]} is not installed"
     except (OSError, subprocess.TimeoutExpired) as error:
         return f"{command[0]} does not run: {error}"
-    said = (done.stderr.strip() or done.stdout.strip() or f"it ended with exit code {done.returncode}").splitlines()
-    return None if done.returncode == 0 else f"{' '.join(command)}: {said[-1]}"
+    output_lines = (
+        completed.stderr.strip() or completed.stdout.strip() or f"it ended with exit code {completed.returncode}"
+    ).splitlines()
+    return None if completed.returncode == 0 else f"{' '.join(command)}: {output_lines[-1]}"
 
 
 def _nothing() -> None:
@@ -78,19 +84,22 @@ def _capability(name: str) -> Callable[[], str | None]:
 
 
 def _program(*names: str) -> Callable[[], str | None]:
-    """One of these programs is installed."""
+    """Return a check that at least one of the programs is installed."""
     return lambda: None if any(starting.find(name) for name in names) else f"{' or '.join(names)} is not installed"
 
 
 def _nftables() -> str | None:
-    if not has_capability("CAP_NET_ADMIN"):  # another need reports this already
+    if not has_capability("CAP_NET_ADMIN"):  # The requirement `netAdmin` reports this.
         return _program("nft")()
     return tried("nft", "--check", "add", "table", "inet", "raftchaos")
 
 
 def _in_own_network(*command: str) -> str | None:
-    """Try a command in a network namespace of its own, so that nothing of the host's is touched. Without permission for
-    that the answer is unknown, and the injection will show it."""
+    """Try a command in a new network namespace, so that it does not affect the host.
+
+    Without the permission to create one, this only checks that the program is installed. Other problems then appear at
+    injection.
+    """
     if not (has_capability("CAP_SYS_ADMIN") and has_capability("CAP_NET_ADMIN")):
         return _program(command[0])()
     return tried("unshare", "--net", *command)
@@ -100,8 +109,8 @@ def _netem() -> str | None:
     missing = _traffic_control()
     if missing:
         return missing
-    failed = _in_own_network("tc", "qdisc", "add", "dev", "lo", "root", "netem", "delay", "1ms")
-    return "this kernel cannot delay packets; use the proxy" if failed else None
+    failure = _in_own_network("tc", "qdisc", "add", "dev", "lo", "root", "netem", "delay", "1ms")
+    return "this kernel cannot delay packets; use the proxy" if failure else None
 
 
 def _traffic_control() -> str | None:
@@ -132,12 +141,12 @@ def _kubernetes() -> str | None:
     return None if (SERVICE_ACCOUNT / "token").exists() else "this is no pod with a service account"
 
 
-def faketime_library(places: Sequence[str] = ("/usr/lib", "/usr/lib64", "/usr/local/lib")) -> str | None:
-    """The path of libfaketime; None if it is not installed. Main waits, so only the usual places are searched."""
-    for place in places:
-        for where in ("faketime", "*/faketime"):  # the second with the name of the architecture, as Debian has it
-            for found in Path(place).glob(f"{where}/libfaketime.so.1"):
-                return str(found)
+def faketime_library(directories: Sequence[str] = ("/usr/lib", "/usr/lib64", "/usr/local/lib")) -> str | None:
+    """Return the path of libfaketime, or None. Only the usual directories are searched, since the caller blocks."""
+    for directory in directories:
+        for subdirectory in ("faketime", "*/faketime"):  # Debian inserts the name of the architecture.
+            for library in Path(directory).glob(f"{subdirectory}/libfaketime.so.1"):
+                return str(library)
     return None
 
 
@@ -197,4 +206,4 @@ NEEDS: Final[dict[str, Need]] = {
         Need("faketime", "libfaketime", "install the package libfaketime", _faketime),
     )
 }
-"""Every need by its name. The faults of `model.faults` name them."""
+"""All requirements, by the names that the faults in `raftchaos.model.faults` use."""

@@ -1,4 +1,7 @@
-"""The fault node_cordon: a node gets no new pods. Its parameters are in `model.faults.node_cordon`."""
+"""The `node_cordon` fault, which marks a Kubernetes node as unschedulable.
+
+Its parameters are defined in `raftchaos.model.faults.node_cordon`.
+"""
 
 from __future__ import annotations
 
@@ -16,19 +19,19 @@ P = TypeVar("P", bound=Parameters)
 
 
 class Cordon(ChangeFault[P]):
-    """The target is `node:<name>`: the one that this peer is on."""
+    """Cordons the node on which this peer runs. The target is `node:<name>`."""
 
-    def find(self, server: Kubernetes, wanted: P, node: NodeContext) -> Iterator[tuple[str, Change]]:
-        """The node, if it has none of this kind."""
+    def find(self, server: Kubernetes, parameters: P, node: NodeContext) -> Iterator[tuple[str, Change]]:
+        """Yield the change that cordons the node. Raises `Refused` if it is already cordoned."""
         name = self._host.kubernetes_node
-        found = server.get(f"/api/v1/nodes/{name}")
-        if found["spec"].get("unschedulable"):
+        resource = server.get(f"/api/v1/nodes/{name}")
+        if resource["spec"].get("unschedulable"):
             raise Refused(f"the node {name} is cordoned already", hint=f"kubectl uncordon {name}")
-        marked = "/spec/unschedulable"
-        change = Change(f"/api/v1/nodes/{name}", name, found["metadata"]["uid"], {marked: None}, {marked: True})
+        pointer = "/spec/unschedulable"
+        change = Change(f"/api/v1/nodes/{name}", name, resource["metadata"]["uid"], {pointer: None}, {pointer: True})
         yield f"node:{name}", change
 
 
 def make(host: Host) -> Cordon[NodeCordonParameters]:
-    """The fault."""
+    """Create the fault."""
     return Cordon(FAULT, NodeCordonParameters, host)

@@ -1,4 +1,7 @@
-"""The fault node_drain: a node loses its pods. Its parameters are in `model.faults.node_drain`."""
+"""The `node_drain` fault, which cordons a Kubernetes node and evicts its pods.
+
+Its parameters are defined in `raftchaos.model.faults.node_drain`.
+"""
 
 from __future__ import annotations
 
@@ -15,48 +18,51 @@ from raftchaos.model.faults.node_drain import FAULT, NodeDrainParameters
 from raftchaos.model.names import NEVER
 
 _AGAIN: Final = 5.0
-"""Seconds until a pod is asked again whose disruption budget has allowed no eviction."""
+"""The delay before retrying an eviction that a disruption budget has blocked."""
 _VERSIONS: Final = ("policy/v1", "policy/v1beta1")
-"""Of an eviction; the second is for Kubernetes before 1.22."""
+"""The second version is for Kubernetes before 1.22."""
 _UNKNOWN: Final = 400
-"""The HTTP status for a version that the server does not know."""
+"""The HTTP status for an API version that the server does not know."""
 
 
 class NodeDrain(Cordon[NodeDrainParameters]):
-    """The target is `node:<name>`: the one that this peer is on."""
+    """Drains the node on which this peer runs. The target is `node:<name>`."""
 
     def __init__(self, host: Host) -> None:
         super().__init__(FAULT, NodeDrainParameters, host)
         self._evicted: dict[tuple[str, str], set[str]] = {}
-        """The UIDs of the pods that had to go, by use."""
+        """The UIDs of the evicted pods, by the injection's key and target."""
         self._due = 0.0
 
     async def inject(self, key: str, target: str, parameters: NodeDrainParameters, seed: int, lease_end: float) -> None:
-        """Cordon it; then the pods are evicted, one after another."""
+        """Cordon the node. The evictions follow in `ended_early`, which the executor calls periodically."""
         await super().inject(key, target, parameters, seed, lease_end)
-        self._evicted[key, target], self._due = set(), 0.0
+        self._evicted[key, target] = set()
+        self._due = 0.0
 
     async def lost(self) -> Lost:
-        """Loses nothing: evicts the pods that are still there."""
+        """Evict the remaining pods if an attempt is due. A drain never ends early."""
         if self._evicted and time.monotonic() >= self._due:
             self._due = time.monotonic() + _AGAIN
-            for use in list(self._evicted):
-                await blocking(self._evict_all, use)
+            for injection_id in list(self._evicted):
+                await blocking(self._evict_all, injection_id)
         return await super().lost()
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Uncordon it. The pods do not come back; others may."""
-        gone = len(self._evicted.pop((key, target), ()))
-        return {**await super().revert(key, target), "evicted": gone, "touched": gone}
+        """Uncordon the node. The evicted pods do not return, but new ones may be scheduled."""
+        evicted_count = len(self._evicted.pop((key, target), ()))
+        return {**await super().revert(key, target), "evicted": evicted_count, "touched": evicted_count}
 
-    def _evict_all(self, use: tuple[str, str]) -> None:
-        """Ask for the eviction of every pod of the node that may go, until the use is reverted. Notes the UIDs of those
-        that do: here, in the thread, as the caller may be cancelled meanwhile."""
+    def _evict_all(self, injection_id: tuple[str, str]) -> None:
+        """Request the eviction of every evictable pod on the node, stopping if the injection is reverted.
+
+        The evictions are recorded in this thread, because the calling task may be canceled.
+        """
         server = Kubernetes(server_of_pod())
         with contextlib.suppress(ApiServerFailed):
-            there = server.get(f"/api/v1/pods?fieldSelector=spec.nodeName%3D{self._host.kubernetes_node}")["items"]
-            for pod in filter(_may_go, there):
-                evicted = self._evicted.get(use)
+            pods = server.get(f"/api/v1/pods?fieldSelector=spec.nodeName%3D{self._host.kubernetes_node}")["items"]
+            for pod in filter(_may_go, pods):
+                evicted = self._evicted.get(injection_id)
                 if evicted is None:
                     return
                 if _evict(server, pod):
@@ -64,15 +70,15 @@ class NodeDrain(Cordon[NodeDrainParameters]):
 
 
 def _may_go(pod: Json) -> bool:
-    """Not if it says no itself: it may have come after the node was asked."""
+    """Return whether a pod may be evicted. Its consent is checked again, since it may be new on the node."""
     metadata = pod["metadata"]
-    by_daemon = any(owner["kind"] in ("DaemonSet", "Node") for owner in metadata.get("ownerReferences", []))
-    stays = by_daemon or metadata["namespace"] == NEVER or consent(pod, "enabled") != "enabled"
-    return not (stays or "deletionTimestamp" in metadata)
+    is_bound_to_node = any(owner["kind"] in ("DaemonSet", "Node") for owner in metadata.get("ownerReferences", []))
+    is_exempt = is_bound_to_node or metadata["namespace"] == NEVER or consent(pod, "enabled") != "enabled"
+    return not (is_exempt or "deletionTimestamp" in metadata)
 
 
 def _evict(server: Kubernetes, pod: Json) -> bool:
-    """Whether a pod goes: its disruption budget may not allow it now."""
+    """Request a pod's eviction, and return whether it was accepted. A disruption budget may block it."""
     metadata = {name: pod["metadata"][name] for name in ("name", "namespace")}
     path = f"/api/v1/namespaces/{metadata['namespace']}/pods/{metadata['name']}/eviction"
     for version in _VERSIONS:
@@ -87,5 +93,5 @@ def _evict(server: Kubernetes, pod: Json) -> bool:
 
 
 def make(host: Host) -> NodeDrain:
-    """The fault."""
+    """Create the fault."""
     return NodeDrain(host)

@@ -1,7 +1,8 @@
-"""What differs if a proxy in a pod is for the calls that the pod makes to a host, not for those that it gets.
+"""Redirects the connections that a pod opens to a remote host to a proxy inside the pod.
 
-The kernel turns them by NAT, so a connection lasts only as long as the rules, and those that are older never reach the
-proxy. Both kinds are closed, each when it is idle if possible: then a client's pool just opens another.
+The redirect uses NAT, which has two consequences. Connections that predate the rules never reach the proxy, and
+redirected connections break when the rules are deleted. Both kinds are therefore closed, if possible while they are
+idle, so that the client's connection pool simply opens a new one.
 """
 
 from __future__ import annotations
@@ -26,15 +27,21 @@ from raftchaos.faults.threads import blocking
 from raftchaos.model.resolved import Pod
 
 PODS = Path("/var/lib/kubelet/pods")
-"""Where the peer of a node sees the volumes of its pods."""
+"""The directory in which a node's peer finds the volumes of the pods."""
 _VOLUME: Final = "volumes/kubernetes.io~empty-dir/raftchaos"
-_BEFORE_MESH, _AFTER_MESH = -150, -50
-"""Priorities around the NAT of a service mesh. Its sidecar gets a call first, so its policies hold; what the proxy
-passes on must not go there again."""
+_BEFORE_MESH = -150
+_AFTER_MESH = -50
+"""The chain priorities on either side of a service mesh's NAT rules.
+
+The sidecar receives a call first, so that its policies apply. The proxy's own connections must bypass the sidecar.
+"""
 _PATIENCE: Final = 1.0
-"""Seconds for which connections may be busy."""
+"""How long to wait for busy connections to become idle."""
 _EAGER: Final = 0.25
-"""In the last seconds of these, any moment after an answer will do. Before, a stream is told by its short pauses."""
+"""The final part of that wait, in which a connection is closed at any moment after a response.
+
+Before it, a longer silence is required, so that a short pause in a stream does not count as idleness.
+"""
 _LOOK: Final = 0.02
 
 log = logging.getLogger(__name__)
@@ -42,78 +49,90 @@ log = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class Calls:
-    """The calls of one pod to one host."""
+    """The state of the redirect for one pod's calls to one host."""
 
     host: str
     addresses: Collection[Network]
-    """Those of the host, as far as the peer knows."""
+    """The addresses of the host, as the peer resolves them."""
     files: dict[str, bytes] = field(repr=False)
-    """Keys and certificates that the pod trusts for the host; none: TLS is relayed unread."""
+    """The keys and certificates that the pod trusts for the host. Without any, TLS is passed through."""
     closing: asyncio.Task[None] | None = None
-    """Closes the connections that were open before."""
+    """The task that closes the connections which predate the redirect."""
     counts: dict[str, int] = field(default_factory=dict)
-    """What became of them."""
+    """The numbers of those connections that were closed, and that escaped the fault."""
 
 
 def volume_of(pod: Pod) -> Path:
-    """Where the init container of a pod has put its certificates, if it has one."""
+    """Return the directory in which the pod's init container, if it has one, stores its certificates."""
     return PODS / pod.uid / _VOLUME
 
 
-def add_rules(parts: Parts, port: int, to: int) -> None:
-    """Turn new connections to `port` of other machines to the port `to` of this one."""
-    unchanged = [f"meta mark {OF_PROXY} dnat {family} to {family} daddr" for family in ("ip", "ip6")]
-    parts.chain("pass", unchanged, base("nat", "output", _BEFORE_MESH))
-    # Only a first packet: the kernel takes an older connection for a new one if it has not tracked any so far.
-    new = f'oifname != "lo" tcp dport {port} tcp flags & (syn | ack) == syn'
-    turn = f"meta nfproto @{parts.name('live')} {new} redirect to :{to}"
-    parts.chain("turn", [turn], base("nat", "output", _AFTER_MESH))
+def add_rules(parts: Parts, port: int, proxy_port: int) -> None:
+    """Add rules that redirect new connections for `port` of any remote host to the local `proxy_port`."""
+    bypass_mesh = [f"meta mark {OF_PROXY} dnat {family} to {family} daddr" for family in ("ip", "ip6")]
+    parts.chain("pass", bypass_mesh, base("nat", "output", _BEFORE_MESH))
+    # Match only SYN packets. If connection tracking was off until now, the kernel considers existing connections new.
+    new_connection = f'oifname != "lo" tcp dport {port} tcp flags & (syn | ack) == syn'
+    redirect = f"meta nfproto @{parts.name('live')} {new_connection} redirect to :{proxy_port}"
+    parts.chain("turn", [redirect], base("nat", "output", _AFTER_MESH))
 
 
-async def older(place: Place, port: int) -> list[Connection]:
-    """The connections that a pod has to a port of other machines. Raises `InjectionFailed`."""
+async def older(netns: Place, port: int) -> list[Connection]:
+    """Return a pod's established connections to a port of remote hosts. Raises `InjectionFailed`."""
     try:
-        return await blocking(places.inside, place, partial(_open_to, port))
+        return await blocking(places.inside, netns, partial(_open_to, port))
     except (CommandFailed, PlaceGone) as error:
-        raise InjectionFailed(f"it is unknown which connections of {place.pod} would escape: {error}") from None
+        raise InjectionFailed(f"it is unknown which connections of {netns.pod} would escape: {error}") from None
 
 
 def _open_to(port: int) -> list[Connection]:
-    outside = (one for one in connections.established() if one.remote[0] != one.local[0])
-    return [one for one in outside if one.remote[1] == port and not one.of_proxy]
+    remote = (connection for connection in connections.established() if connection.remote[0] != connection.local[0])
+    return [connection for connection in remote if connection.remote[1] == port and not connection.of_proxy]
 
 
-async def close_older(place: Place, port: int, calls: Calls, older: Collection[Connection]) -> None:
-    """Close those of these connections that lead to the host, and count the others as `escaped`: nobody knows for which
-    name they were opened."""
-    theirs = [one for one in older if any(one.remote[0] in network for network in calls.addresses)]
-    calls.counts["escaped"] = len(older) - len(theirs)
-    left = await _close_idle(place, theirs, port)
-    calls.counts = {"escaped": calls.counts["escaped"] + len(left), "closed_before": len(theirs) - len(left)}
+async def close_older(netns: Place, port: int, calls: Calls, existing: Collection[Connection]) -> None:
+    """Close the existing connections to the host's known addresses.
+
+    The others are counted as `escaped`, because the host name for which they were opened is unknown.
+    """
+    to_host = [
+        connection for connection in existing if any(connection.remote[0] in network for network in calls.addresses)
+    ]
+    calls.counts["escaped"] = len(existing) - len(to_host)
+    still_open = await _close_idle(netns, to_host, port)
+    calls.counts = {
+        "escaped": calls.counts["escaped"] + len(still_open),
+        "closed_before": len(to_host) - len(still_open),
+    }
 
 
-async def close_turned(place: Place, port: int) -> dict[str, int]:
-    """Close all connections to a port that go through a proxy; counts those that stay busy as `cut_at_end`."""
-    with contextlib.suppress(CommandFailed, PlaceGone):  # deleting the rules matters more
-        turned = await blocking(places.inside, place, partial(connections.through_proxy, port))
-        left = await _close_idle(place, turned, port)
-        if cut := await blocking(places.inside, place, partial(connections.close, left)):
-            return {"cut_at_end": cut}
+async def close_turned(netns: Place, port: int) -> dict[str, int]:
+    """Close all redirected connections to a port. Those that never become idle are counted as `cut_at_end`."""
+    with contextlib.suppress(CommandFailed, PlaceGone):  # Deleting the rules afterward matters more.
+        redirected = await blocking(places.inside, netns, partial(connections.through_proxy, port))
+        busy = await _close_idle(netns, redirected, port)
+        if cut_count := await blocking(places.inside, netns, partial(connections.close, busy)):
+            return {"cut_at_end": cut_count}
     return {}
 
 
-async def _close_idle(place: Place, some: Collection[Connection], port: int) -> Collection[Connection]:
-    """Close each of some connections when it is idle. Returns those that are still open after `_PATIENCE`."""
-    end, handles = time.monotonic() + _PATIENCE, {one.handle for one in some}
+async def _close_idle(netns: Place, pending: Collection[Connection], port: int) -> Collection[Connection]:
+    """Close each connection once it is idle, and return those that are still open at the timeout."""
+    deadline = time.monotonic() + _PATIENCE
+    handles = {connection.handle for connection in pending}
 
-    def once(quiet: float) -> list[Connection]:
-        connections.close(one for one in _open_to(port) if one.handle in handles and one.idle >= quiet)
-        return [one for one in _open_to(port) if one.handle in handles]
+    def close_idle(min_idle_seconds: float) -> list[Connection]:
+        connections.close(
+            connection
+            for connection in _open_to(port)
+            if connection.handle in handles and connection.idle >= min_idle_seconds
+        )
+        return [connection for connection in _open_to(port) if connection.handle in handles]
 
     try:
-        while some and (left := end - time.monotonic()) > 0:
-            if some := await blocking(places.inside, place, partial(once, max(0.0, left - _EAGER))):
+        while pending and (remaining := deadline - time.monotonic()) > 0:
+            if pending := await blocking(places.inside, netns, partial(close_idle, max(0.0, remaining - _EAGER))):
                 await asyncio.sleep(_LOOK)
     except (CommandFailed, PlaceGone) as error:
-        log.debug("the connections of %s cannot be closed: %s", place.pod, error)
-    return some
+        log.debug("the connections of %s cannot be closed: %s", netns.pod, error)
+    return pending

@@ -1,4 +1,7 @@
-"""The fault pod_failure: pods do not run. Its parameters are in `model.faults.pod_failure`."""
+"""The `pod_failure` fault, which stops pods by giving their containers an invalid image.
+
+Its parameters are defined in `raftchaos.model.faults.pod_failure`.
+"""
 
 from __future__ import annotations
 
@@ -13,18 +16,23 @@ from raftchaos.model.faults.pod_failure import FAULT, PodFailureParameters
 
 
 class PodFailure(ChangeFault[PodFailureParameters]):
-    """Targets are `pod:<namespace>/<name>`."""
+    """Keeps pods from running. A target is `pod:<namespace>/<name>`."""
 
-    def find(self, server: Kubernetes, wanted: PodFailureParameters, node: NodeContext) -> Iterator[tuple[str, Change]]:
-        """The images of each pod's containers."""
+    def find(
+        self, server: Kubernetes, parameters: PodFailureParameters, node: NodeContext
+    ) -> Iterator[tuple[str, Change]]:
+        """Yield a change for each pod that replaces the images of all its containers."""
         for pod in node.pods:
             spec = found_pod(server, pod)["spec"]
             if spec.get("restartPolicy", "Always") != "Always":
                 raise Refused(f"the pod {pod} would not start again: its restartPolicy is {spec['restartPolicy']}")
-            images = {f"/spec/containers/{place}/image": one["image"] for place, one in enumerate(spec["containers"])}
+            images = {
+                f"/spec/containers/{index}/image": container["image"]
+                for index, container in enumerate(spec["containers"])
+            }
             yield f"pod:{pod}", Change(path_of(pod), pod.name, pod.uid, images, dict.fromkeys(images, NO_IMAGE))
 
 
 def make(host: Host) -> PodFailure:
-    """The fault."""
+    """Create the fault."""
     return PodFailure(FAULT, PodFailureParameters, host)

@@ -1,4 +1,8 @@
-"""The fault pod_kill: pods are deleted. Its parameters are in `model.faults.pod_kill`."""
+"""The `pod_kill` fault, which deletes pods.
+
+Its parameters are defined in `raftchaos.model.faults.pod_kill`. Pods that have the same controller, such as a
+ReplicaSet, are called siblings here.
+"""
 
 from __future__ import annotations
 
@@ -19,84 +23,93 @@ from raftchaos.model.resolved import Pod
 
 
 class _Found(NamedTuple):
-    """A target when it was resolved."""
+    """A target pod as it was when it was resolved."""
 
     pod: Pod
     metadata: Json
     ready: int
-    """How many pods of the same maker were."""
+    """The number of ready pods among the pod and its siblings."""
 
 
 class PodKill(CatalogueFault[PodKillParameters]):
-    """One-shot. Targets are `pod:<namespace>/<name>`. If it is repeated, the next one is any pod of the same maker."""
+    """A one-shot fault on targets `pod:<namespace>/<name>`. Each repetition deletes a random sibling."""
 
     def __init__(self, host: Host) -> None:
         super().__init__(FAULT, PodKillParameters, host)
         self._found: Recent[_Found] = Recent()
         self._killed: dict[tuple[str, str], tuple[int, int]] = {}
-        """By use: how often it was done, and how many pods were deleted the last time."""
+        """The number of repetitions, and of pods that the last one deleted, by key and target."""
 
     def why_not(self) -> str | None:
-        """Only peers on nodes of Kubernetes have an account that may do it."""
+        """Require a peer on a Kubernetes node, since only its service account may delete pods."""
         return super().why_not() or (None if self._host.kubernetes_node else NOWHERE)
 
     def resolve(self, parameters: PodKillParameters, node: NodeContext) -> tuple[str, ...]:
-        """The pods, if they are still there."""
+        """Return the pods as targets. Raises `NotFound` if one no longer exists."""
         server = Kubernetes(server_of_pod())
-        there = _ready_in(server, node.pods)
+        ready_pods = _ready_in(server, node.pods)
         for pod in node.pods:
             metadata = found_pod(server, pod)["metadata"]
-            self._found[f"pod:{pod}"] = _Found(pod, metadata, sum(_same(one, metadata) for one in there))
+            self._found[f"pod:{pod}"] = _Found(
+                pod, metadata, sum(_same(ready_pod, metadata) for ready_pod in ready_pods)
+            )
         return tuple(sorted(f"pod:{pod}" for pod in node.pods))
 
     def undo_steps(self, key: str, target: str) -> list[Step]:
-        """None: it is gone."""
+        """Return no steps, because a deletion cannot be reverted."""
         return []
 
     async def inject(self, key: str, target: str, parameters: PodKillParameters, seed: int, lease_end: float) -> None:
-        """Delete the pod; later another one that was made in its place."""
-        times, _ = self._killed.get((key, target), (0, 0))
-        self._killed[key, target] = times + 1, 0
+        """Delete the pod, or a sibling if the pod is already gone."""
+        repetitions, _ = self._killed.get((key, target), (0, 0))
+        self._killed[key, target] = repetitions + 1, 0
         pod, metadata, _ = self._found[target]
-        grace = parameters.grace_seconds
+        grace_seconds = parameters.grace_seconds
         try:
-            deleted = await blocking(_kill, pod, metadata, grace, f"{seed}/{times}")
+            deleted = await blocking(_kill, pod, metadata, grace_seconds, f"{seed}/{repetitions}")
         except ApiServerFailed as error:
             raise InjectionFailed(f"{target} cannot be deleted: {error}") from None
-        self._killed[key, target] = times + 1, deleted
+        self._killed[key, target] = repetitions + 1, deleted
 
     async def away(self, key: str) -> bool:
-        """Whether fewer pods of a maker are ready than before. A pod that nothing has made stays away."""
-        return await asyncio.to_thread(_are_away, [self._found[target] for one, target in self._killed if one == key])
+        """Return whether fewer siblings are ready than before. A pod without a controller never recovers."""
+        return await asyncio.to_thread(
+            _are_away, [self._found[target] for kill_key, target in self._killed if kill_key == key]
+        )
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Reverts nothing: returns how many pods were deleted the last time."""
+        """Return the number of pods that the last repetition deleted. There is nothing to revert."""
         _, count = self._killed.get((key, target), (0, 0))
         return {"deleted": count, "touched": count}
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
-        """The same as at the end."""
+        """Return the same counters as `revert`."""
         return await self.revert(key, target)
 
     async def forget(self, key: str, target: str) -> None:
-        """Drop what is kept of one use."""
+        """Discard the state of an injection."""
         self._killed.pop((key, target), None)
 
 
-def _kill(pod: Pod, metadata: Json, grace: int | None, draw: str) -> int:
-    """Delete the pod, or if it is gone another one of its maker; how many were deleted. Raises ApiServerFailed."""
-    server, place = Kubernetes(server_of_pod()), f"/api/v1/namespaces/{pod.namespace}/pods"
-    allowed = consent(server.get(f"/api/v1/namespaces/{pod.namespace}"))
-    there = [one["metadata"] for one in server.get(place)["items"] if _is_alike(one, metadata, allowed)]
-    same = [one for one in there if one["uid"] == pod.uid]
-    if not there:
-        return 0  # it is being replaced: the next time finds it
-    victim = same[0] if same else random.Random(draw).choice(there)
+def _kill(pod: Pod, metadata: Json, grace_seconds: int | None, seed: str) -> int:
+    """Delete the pod, or a random sibling if it is gone, and return 1 or 0. Raises `ApiServerFailed`."""
+    server = Kubernetes(server_of_pod())
+    pods_path = f"/api/v1/namespaces/{pod.namespace}/pods"
+    namespace_consent = consent(server.get(f"/api/v1/namespaces/{pod.namespace}"))
+    candidates = [
+        listed["metadata"]
+        for listed in server.get(pods_path)["items"]
+        if _is_alike(listed, metadata, namespace_consent)
+    ]
+    original = [candidate for candidate in candidates if candidate["uid"] == pod.uid]
+    if not candidates:
+        return 0  # The pod is being replaced, and the next repetition will find its successor.
+    victim = original[0] if original else random.Random(seed).choice(candidates)
     options: Json = {"preconditions": {"uid": victim["uid"]}}
-    if grace is not None:
-        options["gracePeriodSeconds"] = grace
+    if grace_seconds is not None:
+        options["gracePeriodSeconds"] = grace_seconds
     try:
-        server.ask("DELETE", f"{place}/{victim['name']}", options)
+        server.ask("DELETE", f"{pods_path}/{victim['name']}", options)
     except ApiServerFailed as error:
         if error.status != GONE:
             raise
@@ -104,31 +117,42 @@ def _kill(pod: Pod, metadata: Json, grace: int | None, draw: str) -> int:
     return 1
 
 
-def _is_alike(pod: Json, metadata: Json, allowed: str) -> bool:
-    """Whether it is the pod with this metadata, or made by the same, runs, and allows faults, as its namespace may."""
-    return "deletionTimestamp" not in pod["metadata"] and consent(pod, allowed) == "enabled" and _same(pod, metadata)
+def _is_alike(pod: Json, metadata: Json, namespace_consent: str) -> bool:
+    """Return whether a pod is the target or a sibling, is not terminating, and consents to faults."""
+    return (
+        "deletionTimestamp" not in pod["metadata"]
+        and consent(pod, namespace_consent) == "enabled"
+        and _same(pod, metadata)
+    )
 
 
 def _same(pod: Json, metadata: Json) -> bool:
-    own, made = pod["metadata"], maker_of(metadata)
-    beside = made[0] != "" and (own["namespace"], maker_of(own)) == (metadata["namespace"], made)
-    return own["uid"] == metadata["uid"] or beside
+    pod_metadata = pod["metadata"]
+    controller = maker_of(metadata)
+    is_sibling = controller[0] != "" and (pod_metadata["namespace"], maker_of(pod_metadata)) == (
+        metadata["namespace"],
+        controller,
+    )
+    return pod_metadata["uid"] == metadata["uid"] or is_sibling
 
 
 def _ready_in(server: Kubernetes, pods: Iterable[Pod]) -> list[Json]:
-    """All pods that are ready in the namespaces of these. Raises ApiServerFailed."""
-    places = sorted({f"/api/v1/namespaces/{pod.namespace}/pods" for pod in pods})
-    there = [one for place in places for one in server.get(place)["items"]]
-    ready = {"type": "Ready", "status": "True"}.items()
-    return [one for one in there if any(ready <= said.items() for said in one.get("status", {}).get("conditions", ()))]
+    """Return all ready pods in the namespaces of the given pods. Raises `ApiServerFailed`."""
+    paths = sorted({f"/api/v1/namespaces/{pod.namespace}/pods" for pod in pods})
+    return [pod for path in paths for pod in server.get(path)["items"] if _is_ready(pod)]
+
+
+def _is_ready(pod: Json) -> bool:
+    conditions = pod.get("status", {}).get("conditions", ())
+    return any(condition.get("type") == "Ready" and condition.get("status") == "True" for condition in conditions)
 
 
 def _are_away(killed: Sequence[_Found]) -> bool:
-    there = _ready_in(Kubernetes(server_of_pod()), [each.pod for each in killed])
-    stay = [one for one in there if "deletionTimestamp" not in one["metadata"]]
-    return any(sum(_same(one, each.metadata) for one in stay) < each.ready for each in killed)
+    ready_pods = _ready_in(Kubernetes(server_of_pod()), [target.pod for target in killed])
+    serving = [pod for pod in ready_pods if "deletionTimestamp" not in pod["metadata"]]
+    return any(sum(_same(pod, target.metadata) for pod in serving) < target.ready for target in killed)
 
 
 def make(host: Host) -> PodKill:
-    """The fault."""
+    """Create the fault."""
     return PodKill(host)

@@ -1,9 +1,10 @@
-"""Proxies inside pods, so that faults of proxies need no change of the application.
+"""Redirects a pod's connections to a proxy inside the pod, so that proxy faults need no change to the application.
 
-While such a fault is on, the kernel gives new connections to a port of the pod (TPROXY) to a proxy that listens in the
-pod's network and passes them on. The rule holds no longer than the lease, and only while that proxy listens: without it
-the connections go to the application as before. Open ones stay where they are, before, during and after the fault.
-`pod_calls` has what differs for the connections that a pod opens.
+While a fault is active, an nftables TPROXY rule delivers new connections for a port of the pod to a proxy that listens
+in the pod's network namespace. The rule applies only until the lease expires, and only while the proxy listens.
+Otherwise connections reach the application directly. Established connections are never moved.
+
+`raftchaos.faults.pod_calls` contains what differs for outbound connections.
 """
 
 from __future__ import annotations
@@ -42,80 +43,103 @@ from raftchaos.model.resolved import Pod
 from raftchaos.model.runs import ON_PROXY
 
 _MANGLE: Final = -150
-"""Priority of the rules: before connections are tracked for NAT of the pod's own."""
+"""The priority of the TPROXY rule, which must run before the pod's own NAT."""
 _LAPSED: Final = "its rules in nftables have lapsed, or were deleted"
 _TRANSPARENT: Final = 19
-"""IP_TRANSPARENT of linux/in.h: TPROXY gives connections to no other sockets."""
+"""From linux/in.h. TPROXY delivers connections only to sockets with this option."""
 _TRANSPARENT6: Final = 75
-"""IPV6_TRANSPARENT of linux/in6.h."""
+"""From linux/in6.h."""
 
 
 @dataclass(slots=True)
 class _Rule:
-    """What turns the connections of one use."""
+    """The nftables rule that redirects connections for one injection."""
 
     place: Place
     step: Step
     until: float = 0.0
-    """The end that the kernel knows; 0 while it is not there for certain."""
+    """The expiry time that the kernel has, or 0 unless the rule is known to be installed."""
     lapsed: bool = False
-    """It ended before its fault did."""
+    """Whether the rule disappeared while its fault was active."""
 
 
 class PodPorts:
-    """The ports of pods that one type of fault is done to. `host.pod_ports` are those that are open, of all types."""
+    """Manages the pod proxies and redirect rules of one fault type.
+
+    A proxy is shared by the faults of all types through `Host.pod_ports`. An injection calls `acquire_proxy` and
+    `start_redirect`. A revert calls `stop_redirect`, `finish_redirect` and `release_proxy`.
+    """
 
     def __init__(self, host: Host, fault: str) -> None:
-        self._host, self._fault = host, fault
+        self._host = host
+        self._fault = fault
         self._table = rules.table_of(host.owner)
         self._found: Recent[PodPort] = Recent()
         self._rules: dict[tuple[str, str], _Rule] = {}
 
-    def resolve(self, pods: Sequence[Pod], *, spares: bool = True) -> tuple[str, ...]:
-        """The targets, `proxy:<pod>.<namespace>:<port>`. `spares`: the faults are to leave the kubelet's probes alone.
-        Raises `Refused` and `NotFound`."""
-        found = []
+    def resolve(self, pods: Sequence[Pod], *, exempt_kubelet: bool = True) -> tuple[str, ...]:
+        """Return a target `proxy:<pod>.<namespace>:<port>` for each port of the pods.
+
+        Args:
+            exempt_kubelet: Whether the faults must not affect the kubelet's probes.
+
+        Raises:
+            Refused: If a pod declares no port.
+            NotFound: If a pod is not on this node.
+        """
+        targets = []
         for pod in pods:
             if not pod.ports:
                 raise Refused(f"the pod {pod} declares no port for the fault {self._fault}", hint="say it: `port`")
-            (place,) = where.places_of(None, [pod])
+            (netns,) = where.places_of(None, [pod])
             for port in pod.ports:
-                found.append(_target(pod, str(port)))
-                probes = [one for one in pod.probes if spares and one.port == port]
-                spared = tuple(one for one in probes if not one.tls)
-                self._found[found[-1]] = PodPort(place, port, spares=spared, blind=len(spared) < len(probes))
-        return tuple(sorted(found))
+                targets.append(_target(pod, str(port)))
+                probes = [probe for probe in pod.probes if exempt_kubelet and probe.port == port]
+                recognizable = tuple(probe for probe in probes if not probe.tls)
+                self._found[targets[-1]] = PodPort(
+                    netns, port, spares=recognizable, blind=len(recognizable) < len(probes)
+                )
+        return tuple(sorted(targets))
 
-    def resolve_calls(self, pods: Sequence[Pod], called: str, *, read: bool) -> tuple[str, ...]:
-        """The targets for the calls of pods to `HOST[:PORT]`, `proxy:<pod>.<namespace>:<called>`. `read`: the fault has
-        to end their TLS. Raises `Refused` and `NotFound`."""
-        host, port, _ = parse_service(HTTPS + called)
-        found, addresses = [], []
-        with contextlib.suppress(NotFound):  # the pod may know it all the same
+    def resolve_calls(self, pods: Sequence[Pod], destination: str, *, terminate_tls: bool) -> tuple[str, ...]:
+        """Return a target `proxy:<pod>.<namespace>:<host>[:<port>]` for each pod's calls to a remote host.
+
+        Args:
+            destination: The remote host, as `HOST[:PORT]`.
+            terminate_tls: Whether the fault needs to read the decrypted traffic.
+
+        Raises:
+            Refused: If TLS must be terminated, but a pod trusts no certificate of raftchaos.
+            NotFound: If a pod is not on this node.
+        """
+        host, port, _ = parse_service(HTTPS + destination)
+        targets = []
+        addresses = []
+        with contextlib.suppress(NotFound):  # The pod may be able to resolve a name that the node cannot.
             addresses = names.look_up_now([host])
         for pod in pods:
-            (place,) = where.places_of(None, [pod])
-            files = pod_certificates.read(pod_calls.volume_of(pod), host)
-            if read and not files:
+            (netns,) = where.places_of(None, [pod])
+            certificates = pod_certificates.read(pod_calls.volume_of(pod), host)
+            if terminate_tls and not certificates:
                 raise Refused(
                     f"the pod {pod} trusts no certificate of raftchaos for {host}, which {self._fault} needs here",
                     hint=f"give it the init container `raftchaos proxy trust {host}` "
                     "(docs/how-to/payment-provider.md), or use a fault of connections, such as latency",
                 )
-            found.append(_target(pod, f"{host}:{port}".removesuffix(":443")))
-            self._found[found[-1]] = PodPort(place, port, calls=Calls(host, addresses, files))
-        return tuple(sorted(found))
+            targets.append(_target(pod, f"{host}:{port}".removesuffix(":443")))
+            self._found[targets[-1]] = PodPort(netns, port, calls=Calls(host, addresses, certificates))
+        return tuple(sorted(targets))
 
     def has(self, target: str) -> bool:
-        """Whether a target is a port of a pod."""
+        """Return whether a target was resolved to a port or the calls of a pod."""
         return target in self._found
 
     def spared(self, target: str) -> tuple[PodProbe, ...]:
-        """The probes at a target that its faults leave alone."""
+        """Return the kubelet's probes that faults on a target must not affect."""
         return self._found[target].spares if self.has(target) else ()
 
     def foretell(self, target: str) -> str | None:
-        """What else its faults hit; None if nothing."""
+        """Describe the side effects of a fault on a target, or return None if there are none."""
         if self.has(target) and (calls := self._found[target].calls):
             return f"closes idle connections to {calls.host} first, and all new ones to its port at the end"
         if not (self.has(target) and self._found[target].blind):
@@ -123,11 +147,11 @@ class PodPorts:
         return f"also hits the kubelet's probes at {target.removeprefix(ON_PROXY)}, as they are over TLS"
 
     def undo_steps(self, key: str, target: str) -> list[Step]:
-        """Turn no more connections."""
-        place = self._found[target].place
+        """Return the step that removes the redirect rule, and remember the rule for `start_redirect`."""
+        netns = self._found[target].place
         name = rules.name_of(self._fault, key, target)
-        step = {"do": "network.rules", "table": self._table, "name": name, "inode": place.inode, "path": place.path}
-        self._rules[key, target] = _Rule(place, step)
+        step = {"do": "network.rules", "table": self._table, "name": name, "inode": netns.inode, "path": netns.path}
+        self._rules[key, target] = _Rule(netns, step)
         if self._found[target].calls:
             step |= {"do": "network.calls", "port": self._found[target].port, "folder": str(self._folder(target))}
         return [step]
@@ -136,7 +160,7 @@ class PodPorts:
         return self._host.data_dir / "faults" / target
 
     async def open(self, target: str) -> None:
-        """Let a proxy listen in the pod. Raises `RaftchaosError`."""
+        """Start the target's proxy in the pod, or share the one that is running. Raises `RaftchaosError`."""
         port = self._host.pod_ports.setdefault(target, self._found[target])
         port.users += 1
         try:
@@ -148,18 +172,20 @@ class PodPorts:
             raise
 
     async def _listen(self, target: str, port: PodPort) -> socket.socket:
-        made: list[socket.socket] = []
+        listeners: list[socket.socket] = []
         try:
-            await blocking(lambda: made.append(_listener(port.place)))  # the caller may be cancelled meanwhile
-            await self._host.proxy.add_proxy(await blocking(self._spec, target, port, made[0]), made[0])
+            # The list lets us close the socket if this task is canceled.
+            await blocking(lambda: listeners.append(_listener(port.place)))
+            await self._host.proxy.add_proxy(await blocking(self._spec, target, port, listeners[0]), listeners[0])
         except BaseException:
-            for listener in made:
+            for listener in listeners:
                 listener.close()
             raise
-        return made[0]
+        return listeners[0]
 
     def _spec(self, target: str, port: PodPort, listener: socket.socket) -> ProxySpec:
-        name, address = target.removeprefix(ON_PROXY), format_address(*listener.getsockname()[:2])
+        name = target.removeprefix(ON_PROXY)
+        address = format_address(*listener.getsockname()[:2])
         if (calls := port.calls) is None:
             return ProxySpec(name, address, f"localhost:{port.port}", through=True)
         try:
@@ -167,58 +193,67 @@ class PodPorts:
             files = pod_certificates.keep(calls.files, calls.host, self._folder(target)) if calls.files else ("",) * 3
         except OSError as error:
             raise InjectionFailed(f"no proxy can take the calls of {name}: {error}") from None
-        upstream = f"{HTTPS * bool(calls.files)}{calls.host}:{port.port}"
+        scheme = HTTPS if calls.files else ""
+        upstream = f"{scheme}{calls.host}:{port.port}"
         return ProxySpec(name, address, upstream, *files, through=True, calls_of=f"{port.place.inode}:{port.port}")
 
     async def turn(self, key: str, target: str, lease_end: float) -> None:
-        """Give the proxy the connections that come from now on. Raises `InjectionFailed`."""
-        port, rule = self._host.pod_ports[target], self._rules[key, target]
+        """Redirect new connections to the proxy until the lease expires. Raises `InjectionFailed`."""
+        port = self._host.pod_ports[target]
+        rule = self._rules[key, target]
         assert port.listener is not None
         parts = Parts(self._table, str(rule.step["name"]))
         parts.live(rules.comment_of(key, self._fault), lease_end - time.clock_gettime(time.CLOCK_BOOTTIME))
-        to = port.listener.getsockname()[1]
+        proxy_port = port.listener.getsockname()[1]
         if port.calls:
-            pod_calls.add_rules(parts, port.port, to)
+            pod_calls.add_rules(parts, port.port, proxy_port)
         else:
-            words = f'meta nfproto @{parts.name("live")} iifname != "lo" tcp dport {port.port} tproxy to :{to}'
-            parts.chain("turn", [words], base("filter", "prerouting", _MANGLE))
-        older = await pod_calls.older(port.place, port.port) if port.calls else []
+            statement = (
+                f'meta nfproto @{parts.name("live")} iifname != "lo" tcp dport {port.port} tproxy to :{proxy_port}'
+            )
+            parts.chain("turn", [statement], base("filter", "prerouting", _MANGLE))
+        existing = await pod_calls.older(port.place, port.port) if port.calls else []
         (problem,) = await blocking(put_rules, [(port.place, parts.text())], self._host.inherited)
         if problem is not None:
             raise InjectionFailed(f"the connections of {target} cannot be turned to a proxy: {problem}")
         rule.until = lease_end
         port.turning.add(key)
-        if port.calls and port.calls.closing is None:  # it may take longer than an injection
-            port.calls.closing = asyncio.create_task(pod_calls.close_older(port.place, port.port, port.calls, older))
+        # Closing them may take longer than an injection is allowed to.
+        if port.calls and port.calls.closing is None:
+            port.calls.closing = asyncio.create_task(pod_calls.close_older(port.place, port.port, port.calls, existing))
 
     async def turn_back(self, key: str, target: str) -> None:
-        """Turn no more connections. Raises `RevertFailed`."""
-        port, rule = self._host.pod_ports[target], self._rules[key, target]
+        """Stop redirecting new connections. Raises `RevertFailed`."""
+        port = self._host.pod_ports[target]
+        rule = self._rules[key, target]
         rule.until = 0.0
         port.turning.discard(key)
         await blocking(undo.stop_turning if port.calls else undo.delete_use, rule.step)
 
     async def finish(self, key: str, target: str) -> dict[str, int]:
-        """After `turn_back`, once the fault holds nothing back: end what depends on the rules. Returns `effects`, with
-        what that did. Raises `RevertFailed`."""
-        port, found = self._host.pod_ports[target], self.effects(target)
+        """Close the connections that depend on the NAT rules, delete those rules, and return the counters.
+
+        Call this after `stop_redirect`, once the fault no longer holds back any data. Raises `RevertFailed`.
+        """
+        port = self._host.pod_ports[target]
+        counters = self.effects(target)
         if port.calls:
             if not port.turning and port.calls.closing is not None:
                 port.calls.closing.cancel()
                 port.calls.closing = None
-            beside = (one for one in self._host.pod_ports.values() if one.calls and one.turning)
-            if (port.place.inode, port.port) not in {(one.place.inode, one.port) for one in beside}:
-                found |= await pod_calls.close_turned(port.place, port.port)
+            still_redirected = (other for other in self._host.pod_ports.values() if other.calls and other.turning)
+            if (port.place.inode, port.port) not in {(other.place.inode, other.port) for other in still_redirected}:
+                counters |= await pod_calls.close_turned(port.place, port.port)
             await blocking(undo.delete_use, self._rules[key, target].step)
-        return found
+        return counters
 
     def effects(self, target: str) -> dict[str, int]:
-        """What became of the connections that a pod had opened before."""
+        """Return the counters for the outbound connections that a pod had opened before the fault."""
         port = self._host.pod_ports.get(target)
         return {name: count for name, count in port.calls.counts.items() if count} if port and port.calls else {}
 
     async def close(self, target: str) -> None:
-        """End the proxy if no fault is left on it. Its connections continue. Raises `RaftchaosError`."""
+        """Stop the target's proxy unless another fault uses it. Its connections continue. Raises `RaftchaosError`."""
         port = self._host.pod_ports.get(target)
         if port is None:
             return
@@ -230,18 +265,22 @@ class PodPorts:
                 port.listener = None
             if port.users == 0 and port.calls:
                 await blocking(partial(shutil.rmtree, self._folder(target), ignore_errors=True))
-            if port.users == 0:  # none has come meanwhile
+            if port.users == 0:  # Another fault may have acquired the proxy in the meantime.
                 self._host.pod_ports.pop(target, None)
 
     async def renew(self, lease_end: float) -> None:
-        """Extend the rules. Those that are gone stay so. Raises `InjectionFailed` once the others are extended."""
+        """Extend the rules that still exist to the new end of the lease.
+
+        Raises:
+            InjectionFailed: If a rule cannot be extended. The other rules are extended first.
+        """
         problem = None
         for rule in list(self._rules.values()):
-            left = lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
-            if rule.until and left > 0 and rules.to_renew(rule.until, lease_end):
-                renewal = partial(nftables.renew, self._table, [str(rule.step["name"])], left)
+            remaining = lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
+            if rule.until and remaining > 0 and rules.to_renew(rule.until, lease_end):
+                renewal = partial(nftables.renew, self._table, [str(rule.step["name"])], remaining)
                 try:
-                    with contextlib.suppress(PlaceGone):  # a pod that has ended needs none
+                    with contextlib.suppress(PlaceGone):  # A pod that has exited needs no rule.
                         rule.lapsed = bool(await blocking(places.inside, rule.place, renewal)) and rule.until > 0
                 except CommandFailed as error:
                     problem = str(error)
@@ -252,17 +291,19 @@ class PodPorts:
             raise InjectionFailed(f"the lease of the rules cannot be extended: {problem}")
 
     def lost(self) -> dict[tuple[str, str], str]:
-        """The uses whose rules are gone, and why."""
-        return {use: _LAPSED for use, rule in self._rules.items() if rule.lapsed}
+        """Return the injections whose rules have disappeared, each with the reason."""
+        return {injection_id: _LAPSED for injection_id, rule in self._rules.items() if rule.lapsed}
 
     def forget(self, key: str, target: str) -> None:
-        """Drop what is kept of one use."""
+        """Discard the state of an injection."""
         self._rules.pop((key, target), None)
 
 
 def _target(pod: Pod, port: str) -> str:
-    """A name for a proxy. What does not fit is left out, and a digest tells it from others: who could name his pod
-    so that it gets the name of another would have his faults put on that one's proxy."""
+    """Return the target for a pod's port, shortened with a digest if it is too long for a proxy's name.
+
+    The digest prevents a user from naming a pod so that its faults land on the proxy of another pod.
+    """
     name = f"{pod.name}.{pod.namespace}:{port}"
     if len(name) > limits.PROXY_NAME:
         digest = hashlib.sha256(name.encode()).hexdigest()[:16]
@@ -270,10 +311,15 @@ def _target(pod: Pod, port: str) -> str:
     return ON_PROXY + name
 
 
-def _listener(place: Place) -> socket.socket:
-    """A socket that listens in the network of a pod and may take what was sent to others. Raises `NotFound`."""
+def _listener(netns: Place) -> socket.socket:
+    """Return a transparent listening socket in a pod's network namespace.
+
+    Raises:
+        NotFound: If the namespace no longer exists.
+        InjectionFailed: If the socket cannot be created.
+    """
     try:
-        return places.inside(place, _listening)
+        return places.inside(netns, _listening)
     except PlaceGone as error:
         raise NotFound(str(error)) from None
     except (CommandFailed, OSError) as error:

@@ -1,6 +1,7 @@
-"""What becomes of pods while they have faults: whether they stay ready, and whether their containers start again.
+"""Measures how long pods are not ready, and how often their containers restart, while they have faults.
 
-Only Kubernetes knows, and nothing waits for it: what it has not answered is not counted.
+The data comes from polling the Kubernetes API. This is best effort: no fault waits for it, and a failed request is
+skipped.
 """
 
 from __future__ import annotations
@@ -24,74 +25,81 @@ _LOOK: Final = 1.0
 log = logging.getLogger(__name__)
 
 State = tuple[bool, int]
-"""Whether a pod is ready, and how often its containers have started again."""
+"""Whether a pod is ready, and the total restart count of its containers."""
 
 
 @dataclass(slots=True)
 class _Seen:
-    """A pod during one run."""
+    """The observations of one pod during one run."""
 
     pod: Pod
     at: float
-    """When it was last looked at."""
+    """The time of the last poll."""
     known: int | None = None
-    """How often its containers had started again then."""
+    """The restart count at the last poll, or None before the first."""
     away: float = 0.0
-    """For how many seconds it was not ready until then."""
+    """The total time for which the pod was not ready, up to the last poll."""
     restarts: int = 0
 
-    def look(self, state: State, now: float) -> None:
-        """It is like this now."""
-        ready, restarts = state
-        self.away += 0.0 if ready else now - self.at
-        self.restarts += 0 if self.known is None else max(0, restarts - self.known)
-        self.at, self.known = now, restarts
+    def look(self, health: State, now: float) -> None:
+        """Record the result of a poll."""
+        ready, restarts = health
+        if not ready:
+            self.away += now - self.at
+        if self.known is not None:
+            self.restarts += max(0, restarts - self.known)
+        self.at = now
+        self.known = restarts
 
 
 @dataclass(slots=True)
 class PodStates:
-    """Of all runs on this node."""
+    """Watches the pods of all runs on this node."""
 
     clock: Clock
     _runs: dict[str, list[_Seen]] = field(default_factory=dict)
 
-    def begin(self, run: str, uses: Sequence[Use], pods: Sequence[Pod]) -> None:
-        """Look at the pods of a run from now on. Where it is the fault's work to end them there is nothing to tell."""
-        if pods and not any(use.fault.kind == "oneShot" or use.fault.ends_targets for use in uses):
+    def begin(self, run: str, injections: Sequence[Use], pods: Sequence[Pod]) -> None:
+        """Start watching the pods of a run, unless its faults terminate them on purpose."""
+        if pods and not any(
+            injection.fault.kind == "oneShot" or injection.fault.ends_targets for injection in injections
+        ):
             self._runs[run] = [_Seen(pod, self.clock.boot()) for pod in pods]
 
     def end(self, run: str) -> dict[str, int]:
-        """What became of them, as counts of an effect; empty if nothing did, or nobody knows."""
-        seen = self._runs.pop(run, ())
+        """Stop watching the pods of a run, and return the effect counters that are not zero."""
+        histories = self._runs.pop(run, ())
         counts = {
-            NOT_READY: round(1000 * sum(one.away for one in seen)),
-            RESTARTS: sum(one.restarts for one in seen),
+            NOT_READY: round(1000 * sum(history.away for history in histories)),
+            RESTARTS: sum(history.restarts for history in histories),
         }
         return {name: count for name, count in counts.items() if count}
 
-    async def watch(self, in_use: asyncio.Event) -> None:
-        """Look while `in_use` is set, until cancelled."""
-        apart = Apart("the look at pods")
-        while await in_use.wait():
+    async def watch(self, has_injections: asyncio.Event) -> None:
+        """Poll the pods while `has_injections` is set, until canceled."""
+        thread = Apart("the look at pods")
+        while await has_injections.wait():
             await asyncio.sleep(_LOOK)
-            for seen in [one for some in self._runs.values() for one in some]:
+            for history in [watched for histories in self._runs.values() for watched in histories]:
                 try:
-                    state = await apart.run(state_of, seen.pod)
+                    health = await thread.run(state_of, history.pod)
                 except (RaftchaosError, OSError) as error:
-                    log.debug("cannot see how the pod %s is: %s", seen.pod, error)
+                    log.debug("cannot see how the pod %s is: %s", history.pod, error)
                 else:
-                    seen.look(state, self.clock.boot())
+                    history.look(health, self.clock.boot())
 
 
 def state_of(pod: Pod) -> State:
-    """How a pod is now; one that is gone is not ready. Raises ApiServerFailed."""
+    """Fetch the health of a pod. A deleted pod is not ready. Raises `ApiServerFailed`."""
     try:
-        found = Kubernetes(server_of_pod()).get(f"/api/v1/namespaces/{pod.namespace}/pods/{pod.name}")
+        resource = Kubernetes(server_of_pod()).get(f"/api/v1/namespaces/{pod.namespace}/pods/{pod.name}")
     except ApiServerFailed as error:
         if error.status != GONE:
             raise
         return False, 0
-    status: Mapping[str, list[dict[str, object]]] = found["status"]
-    ready = any((one["type"], one["status"]) == ("Ready", "True") for one in status.get("conditions", []))
-    restarts = sum(int(str(one["restartCount"])) for one in status.get("containerStatuses", []))
-    return ready and found["metadata"]["uid"] == pod.uid, restarts
+    status: Mapping[str, list[dict[str, object]]] = resource["status"]
+    ready = any(
+        (condition["type"], condition["status"]) == ("Ready", "True") for condition in status.get("conditions", [])
+    )
+    restarts = sum(int(str(container["restartCount"])) for container in status.get("containerStatuses", []))
+    return ready and resource["metadata"]["uid"] == pod.uid, restarts

@@ -1,10 +1,10 @@
-"""The reaper: watches main and the lease; when main dies or the lease ends, it carries out the undo plans.
+"""The reaper: a watchdog that reverts all faults when the main process dies or the lease expires.
 
     python -m raftchaos.faults.reaper --data-dir D [--main-pid P --main-start T] [--lease-end E]
 
-Only one runs at a time (it holds a lock in the data directory; a second one ends at once with exit code 75). It ends
-when main is dead and everything is reverted, or when main is about to end and asks it to. It imports nothing heavy and
-does nothing else, so that it works when everything else fails.
+A lock in the data directory admits one reaper at a time, and a second one exits at once with code 75. The reaper exits
+when the main process is dead and everything is reverted, or when the main process asks it to during shutdown. It has
+few dependencies and no other duties, so that it keeps working when everything else fails.
 """
 
 from __future__ import annotations
@@ -37,15 +37,20 @@ from raftchaos.files import open_lock
 log = logging.getLogger("raftchaos.reaper")
 
 ANOTHER_RUNS: Final = 75
-_LOCK_PATIENCE: Final = 1.0  # longer than any check whether a reaper runs
-_TICK: Final = 0.2  # timers of select ignore a suspend, the lease does not: so compare it this often
-RETRIES: Final = (0.1, 1.0)  # the first and the longest pause before a revert is tried again
-_REFUSED: Final = 30.0  # after main's death, how long a disk that refuses marks is tried again
-_APART: Final = 32  # how many undo steps that may hang run at once
+_LOCK_PATIENCE: Final = 1.0
+"""This is longer than another process holds the reaper's lock to test whether a reaper is running."""
+_TICK: Final = 0.2
+"""How often the lease is checked. The timeout of `select` stops during a system suspend, but the lease does not."""
+RETRIES: Final = (0.1, 1.0)
+"""The first and the longest delay before a failed revert is retried."""
+_REFUSED: Final = 30.0
+"""How long after the main process's death the reaper retries done marks that the disk rejects."""
+_APART: Final = 32
+"""The number of undo plans with steps that may hang that can run concurrently."""
 
 
 class Reaper:
-    """The reaper of a data directory. `lease_end` is in seconds of CLOCK_BOOTTIME; 0.0 means that there is no lease."""
+    """The reaper's event loop. `lease_end` is in seconds of CLOCK_BOOTTIME, or 0.0 if there is no lease."""
 
     def __init__(self, data_dir: Path, main: Watched, lease_end: float) -> None:
         self._data_dir = data_dir
@@ -59,11 +64,11 @@ class Reaper:
         self._control: ControlSocket | None = None
         self._settling: Future[ControlSocket] | None = None
         self._deaf = ""
-        """Why there is no control socket, as the disk said last."""
+        """The last error in creating the control socket, so that it is logged only once."""
         self._lapsed = False
-        """The end of the present lease has been acted on."""
+        """Whether the reaper has acted on the expiry of the current lease."""
         self._overdue: set[str] = set()
-        """Runs of leases that have ended which could not be reverted, or not be marked, yet."""
+        """The runs of expired leases that are not yet reverted, or not yet marked done."""
         self._problems: dict[str, str] = {}
         self._retry_at = 0.0
         self._backoff = Backoff(*RETRIES)
@@ -74,12 +79,16 @@ class Reaper:
         if self._main_fd >= 0:
             self._selector.register(self._main_fd, selectors.EVENT_READ, lambda: None)
 
-    def run(self, introduce: Callable[[], None]) -> None:
-        """Watch until there is nothing left to watch. `introduce` writes down this process and main."""
-        self._files.open_records()  # first of all: a disk whose writes hang can often still be read
+    def run(self, write_pid_files: Callable[[], None]) -> None:
+        """Watch the main process and the lease until the reaper may exit.
+
+        Args:
+            write_pid_files: Records the identities of the reaper and the main process on disk.
+        """
+        self._files.open_records()  # Read first, because a disk whose writes hang can often still be read.
         try:
             while True:
-                self._hear(introduce)
+                self._hear(write_pid_files)
                 self._look()
                 if self._leaving:
                     return
@@ -91,55 +100,59 @@ class Reaper:
             self._selector.close()
             self._journal.close()
 
-    def _hear(self, introduce: Callable[[], None]) -> None:
-        """Listen for messages as soon as the disk allows the socket: this never delays reverting."""
+    def _hear(self, write_pid_files: Callable[[], None]) -> None:
+        """Open the control socket once the disk allows it, without letting a hung disk block reverts."""
         if self._control is not None:
             return
 
-        def settle() -> ControlSocket:
-            introduce()
+        def create_socket() -> ControlSocket:
+            write_pid_files()
             return ControlSocket(self._data_dir)
 
-        patience = 0.0 if self._settling is not None else PATIENCE
+        timeout = 0.0 if self._settling is not None else PATIENCE
         if self._settling is None:
-            self._settling = self._disk.submit(settle)
+            self._settling = self._disk.submit(create_socket)
         try:
-            self._control = self._settling.result(patience)
+            self._control = self._settling.result(timeout)
         except TimeoutError:
             return
         except OSError as error:
             if str(error) != self._deaf:
                 log.error("main cannot reach its reaper: %s", error)
-            self._settling, self._deaf = None, str(error)
+            self._settling = None
+            self._deaf = str(error)
         else:
             self._control.open(self._selector, self._take)
 
     def _look(self) -> None:
-        """Check main, the lease and what is overdue, once."""
+        """Check the main process, the lease and the overdue runs, and revert whatever is due."""
         now = boot_clock()
-        dead = not self._main.alive()
-        if dead and self._main_fd >= 0:
-            self._selector.unregister(self._main_fd)  # otherwise it would wake us again and again
+        main_is_dead = not self._main.alive()
+        if main_is_dead and self._main_fd >= 0:
+            # The pidfd stays readable, and would wake the loop forever.
+            self._selector.unregister(self._main_fd)
             self._main_fd = -1
-        left = self._files.open_records()
-        if dead or (now > self._lease_end and not self._lapsed):
+        open_records = self._files.open_records()
+        if main_is_dead or (now > self._lease_end and not self._lapsed):
             if now >= self._retry_at:
                 self._reap(everything=True)
-                left = self._files.open_records()
+                open_records = self._files.open_records()
         elif self._overdue and now >= self._retry_at:
             self._reap(everything=self._lapsed)
-        elif self._lapsed and self._due(left):
-            self._reap(everything=True)  # opened by a main that has not noticed the end of its lease
-        self._died_at = min(self._died_at, now) if dead else math.inf
-        if dead and not left and (not self._overdue or self._gives_up(now)):
-            # An unreadable journal may have open records, so stay; with a damaged one only a person can help.
+        elif self._lapsed and self._due(open_records):
+            self._reap(everything=True)  # The main process opened a record before it noticed the expiry.
+        self._died_at = min(self._died_at, now) if main_is_dead else math.inf
+        if main_is_dead and not open_records and (not self._overdue or self._gives_up(now)):
+            # An unreadable journal may hold open records, so the reaper stays. A damaged one needs manual repair.
             self._leaving = self._files.damaged or not self._files.problem
 
     def _gives_up(self, now: float) -> bool:
-        """Whether all is off, but the disk has refused the marks for long: the next start then reverts it once more. A
-        disk that hangs is waited for."""
-        off = self._overdue <= self._undoer.off.keys()
-        return off and now > self._died_at + _REFUSED and not self._files.writing
+        """Return whether everything is reverted, but the disk has rejected the done marks for too long.
+
+        The next start then reverts those runs again. If the disk hangs instead of failing, the reaper keeps waiting.
+        """
+        all_reverted = self._overdue <= self._undoer.off.keys()
+        return all_reverted and now > self._died_at + _REFUSED and not self._files.writing
 
     def _patience(self) -> float:
         now = boot_clock()
@@ -150,56 +163,58 @@ class Reaper:
         return min(self._lease_end - now + 0.001, _TICK)
 
     def _due(self, records: Iterable[UndoRecord]) -> set[str]:
-        """The runs to undo once the lease has ended: all, except those that last as long as main, while main lives."""
+        """Return the runs to revert when the lease expires: all except those held by a live main process."""
         holder = f"{self._main.pid} {self._main.start}" if self._main.alive() else None
         return {record.run for record in records if record.holder != holder}
 
     # ---- reverting
 
     def _reap(self, *, everything: bool) -> None:
-        """Undo everything that is due, or only what is overdue; then mark it in the journal."""
+        """Revert all runs that are due, or only the overdue ones, and then mark them done."""
         if not self._take_lock():
             self._later({"": "the undo journal's lock is held"})
             return
-        safe = self._journal.held
+        has_lock = self._journal.held
         records = self._files.open_records()
-        due = self._due(records) if everything else self._overdue
-        left = self._undoer.undo([record for record in records if record.run in due])
-        off = list(self._undoer.off)
-        if safe:
+        due_runs = self._due(records) if everything else self._overdue
+        problems = self._undoer.undo([record for record in records if record.run in due_runs])
+        reverted = list(self._undoer.off)
+        if has_lock:
             problem = self._files.write_down()
         else:
             problem = "main is killed, and holds the undo journal until its disk answers"
             self._undoer.doubt()
         if problem:
-            left |= dict.fromkeys(off, problem)
+            problems |= dict.fromkeys(reverted, problem)
         if everything:
             self._lapsed = True
-        self._later(left)
+        self._later(problems)
 
-    def _later(self, left: dict[str, str]) -> None:
-        if left != self._problems:
-            for run, problem in left.items():
+    def _later(self, problems: dict[str, str]) -> None:
+        """Log the problems if they have changed, and schedule another attempt for their runs."""
+        if problems != self._problems:
+            for run, problem in problems.items():
                 log.error("not done with %s: %s; trying again", run or "what is open", problem)
-            self._problems = dict(left)
-        self._overdue = set(left)
+            self._problems = dict(problems)
+        self._overdue = set(problems)
         self._retry_at = boot_clock() + self._backoff.next()
-        if not left:
+        if not problems:
             self._backoff.reset()
 
     def _take_lock(self) -> bool:
-        """Take the journal's lock. If main keeps it for longer than the limit, it hangs in an injection, and is killed.
+        """Take the journal's lock, and return whether reverting may begin.
 
-        Returns whether reverting may begin. It may even without the lock, if the killed main still holds it: that waits
-        for a disk and does nothing more. All is then reverted once more when the lock is free.
+        If the main process holds the lock for too long, it is stuck in an injection and is killed. A killed process
+        that is blocked on a disk keeps the lock but can do nothing more. Reverting then begins without the lock, and is
+        repeated once the lock is free.
         """
         if self._files.writing or self._journal.try_lock_for(limits.REAPER_LOCK_WAIT):
             return True
         if self._main.alive() and not self._lease_end:
-            return False  # main never had a lease, so another process holds the lock
+            return False  # The main process never had a lease, so another process holds the lock.
         if not self._killed:
-            held = limits.REAPER_LOCK_WAIT
-            log.error("the undo journal's lock was held for %s s at the end of the lease: killing main", held)
+            waited_seconds = limits.REAPER_LOCK_WAIT
+            log.error("the undo journal's lock was held for %s s at the end of the lease: killing main", waited_seconds)
             self._main.kill()
             self._killed = True
             self._journal.try_lock_for(limits.REAPER_LOCK_WAIT)
@@ -208,8 +223,8 @@ class Reaper:
     # ---- messages
 
     def _take(self, message: dict[str, Any]) -> Answer:
-        what = message.get("do")
-        if what == "hello":
+        operation = message.get("do")
+        if operation == "hello":
             return {
                 "ok": True,
                 "pid": os.getpid(),
@@ -217,25 +232,25 @@ class Reaper:
                 "main_start": self._main.start,
                 "lease_end": self._lease_end,
             }
-        if what == "lease":
+        if operation == "lease":
             return self._take_lease(message.get("end"))
-        if what == "stop":
+        if operation == "stop":
             if self._overdue or self._files.open_records():
                 return {"ok": False, "error": "something is not reverted yet"}
             self._leaving = True
             return {"ok": True}
-        if what == "retire":
+        if operation == "retire":
             if self._main.alive():
                 return {"ok": False, "error": f"its main, process {self._main.pid}, is alive"}
             self._leaving = True
             return {"ok": True}
-        return {"ok": False, "error": f"found the request {what!r}, expected hello, lease, stop or retire"}
+        return {"ok": False, "error": f"found the request {operation!r}, expected hello, lease, stop or retire"}
 
     def _take_lease(self, end: Any) -> Answer:
         if not isinstance(end, float | int):
             return {"ok": False, "error": f"found the end {end!r}, expected seconds"}
         if boot_clock() > self._lease_end and not self._lapsed:
-            self._reap(everything=True)  # end all that was under the old lease before a new one begins
+            self._reap(everything=True)  # Revert the faults of the expired lease before a new one begins.
             if not self._lapsed:
                 return {"ok": False, "error": "the old lease could not be wound up yet"}
         if end > self._lease_end:
@@ -245,12 +260,12 @@ class Reaper:
 
 
 def boot_clock() -> float:
-    """Seconds of CLOCK_BOOTTIME, the clock of leases."""
+    """Return the seconds of CLOCK_BOOTTIME, the clock in which leases are measured."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def take_reaper_lock(data_dir: Path) -> int | None:
-    """The lock of the running reaper, held as long as this descriptor is open; None if another reaper runs."""
+    """Take the lock that admits one reaper, and return the descriptor that holds it, or None if it is taken."""
     fd = open_lock(data_dir / "undo" / "reaper.lock")
     deadline = time.monotonic() + _LOCK_PATIENCE
     while True:
@@ -265,7 +280,7 @@ def take_reaper_lock(data_dir: Path) -> int | None:
 
 
 def read_process(path: Path) -> tuple[int, int]:
-    """Number and start time of the process that a file names; (0, 0) if it names none."""
+    """Return the PID and start time in a file, or (0, 0) if the file is missing or invalid."""
     try:
         pid, start = path.read_text().split()
         return int(pid), int(start)
@@ -273,31 +288,34 @@ def read_process(path: Path) -> tuple[int, int]:
         return 0, 0
 
 
-def _introduce(folder: Path, lock: int, pid: int, start: int) -> None:
-    """Write down this process, for main, and main, for a reaper that the proxy process starts. If the disk is full,
-    that reaper finds an earlier main, and reverts what is open."""
+def _introduce(directory: Path, lock_fd: int, pid: int, start: int) -> None:
+    """Record the reaper's identity for the main process, and the main process's for a later reaper.
+
+    The data plane may start that later reaper. If the disk is full, it finds an earlier main process in the file, and
+    therefore reverts all open records.
+    """
     with contextlib.suppress(OSError):
-        os.ftruncate(lock, 0)
-        os.pwrite(lock, b"%d %d\n" % (os.getpid(), start_of(os.getpid())), 0)
-        fd = os.open(folder / "main.new", os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+        os.ftruncate(lock_fd, 0)
+        os.pwrite(lock_fd, b"%d %d\n" % (os.getpid(), start_of(os.getpid())), 0)
+        fd = os.open(directory / "main.new", os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
         with open(fd, "w") as file:
             file.write(f"{pid} {start}\n")
-        (folder / "main.new").replace(folder / "main")
+        (directory / "main.new").replace(directory / "main")
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """The process. Returns its exit code."""
+    """Run the reaper, and return its exit code."""
     parser = argparse.ArgumentParser(prog="raftchaos.faults.reaper", description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--data-dir", type=Path, required=True)
     parser.add_argument("--main-pid", type=int, help="default: the main that the data directory names")
     parser.add_argument("--main-start", type=int, help="start of main in clock ticks; default: as it is now")
     parser.add_argument("--lease-end", type=float, default=0.0, help="seconds of CLOCK_BOOTTIME")
     options = parser.parse_args(arguments)
-    for ignored in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        signal.signal(ignored, signal.SIG_IGN)  # it ends with main, not at a service manager's first signals
+    for signal_number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        signal.signal(signal_number, signal.SIG_IGN)  # The reaper must outlive the main process at shutdown.
     logs.set_up_child("reaper")
-    lock = take_reaper_lock(options.data_dir)
-    if lock is None:
+    lock_fd = take_reaper_lock(options.data_dir)
+    if lock_fd is None:
         return ANOTHER_RUNS
     pid, start = read_process(options.data_dir / "undo" / "main")
     if options.main_pid is not None:
@@ -305,18 +323,18 @@ def main(arguments: list[str] | None = None) -> int:
         start = start_of(pid) if options.main_start is None else options.main_start
     try:
         reaper = Reaper(options.data_dir, Watched(pid, start), options.lease_end)
-        reaper.run(lambda: _introduce(options.data_dir / "undo", lock, pid, start))
+        reaper.run(lambda: _introduce(options.data_dir / "undo", lock_fd, pid, start))
     except RaftchaosError as error:
         log.error("%s", error)
         return error.spec.exit_code
     finally:
-        os.close(lock)
+        os.close(lock_fd)
     return 0
 
 
 if __name__ == "__main__":
-    # Not sys.exit: when a peer dies, Python's clean-up would take a processor, for tens of milliseconds, from peers on
-    # the same machine that elect a leader.
+    # `sys.exit` would spend tens of milliseconds of CPU time on interpreter cleanup, just when other peers on the same
+    # machine may be electing a leader.
     code = main()
     logging.shutdown()
     os._exit(code)

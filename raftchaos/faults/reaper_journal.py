@@ -1,7 +1,4 @@
-"""The reaper's access to the undo journal: one thread touches the files, and may hang as long as the disk does.
-
-The open records are read several times a second, so that they are known when the disk stops answering.
-"""
+"""`ReaperJournal` does all file I/O in one thread and caches the open records, so a hung disk blocks no revert."""
 
 from __future__ import annotations
 
@@ -18,11 +15,11 @@ log = logging.getLogger("raftchaos.reaper")
 
 LOCK_POLL: Final = 0.01
 PATIENCE: Final = 0.25
-"""Seconds that the disk has to answer. After that it hangs: nobody waits for it any more until it has answered."""
+"""After this time the disk counts as hung, and the reaper stops waiting for it until it has responded."""
 
 
 class ReaperJournal:
-    """Reads open records, and marks them. `thread` runs one call at a time."""
+    """The reaper's access to the undo journal, with timeouts. `thread` must run one call at a time."""
 
     def __init__(self, journal: UndoJournal, undoer: Undoer, thread: Executor) -> None:
         self._journal = journal
@@ -32,26 +29,28 @@ class ReaperJournal:
         self._reading: Future[list[UndoRecord]] | None = None
         self._writing: Future[None] | None = None
         self.problem: str | None = None
-        """Why what is open is known only as it was last read, or not at all."""
+        """The reason why the last read failed, in which case the cached records are stale or missing."""
         self.damaged = False
-        """The journal cannot be read: a person must look."""
+        """Whether the journal is corrupt or has an unsupported format, which needs manual repair."""
 
     def open_records(self) -> list[UndoRecord]:
-        """What is to be reverted, oldest first: from the file as it is now, or as it was last read."""
+        """Return the records that are not yet reverted, oldest first. Falls back to the last successful read."""
         problem = None
-        late = self._reading is not None
+        was_pending = self._reading is not None
         if self._reading is None:
             self._reading = self._thread.submit(self._journal.open_records)
         try:
-            self._known = self._reading.result(0.0 if late else PATIENCE)
+            self._known = self._reading.result(0.0 if was_pending else PATIENCE)
         except TimeoutError:
             problem = "the disk of the undo journal does not answer"
         except RaftchaosError as error:
-            problem, self._reading = str(error), None
+            problem = str(error)
+            self._reading = None
             self.damaged = isinstance(error, DataCorrupt | UnsupportedFormat)
         else:
-            self._reading, self.damaged = None, False
-            if late:  # that answer is as old as the question
+            self._reading = None
+            self.damaged = False
+            if was_pending:  # The result of an earlier request may be stale.
                 return self.open_records()
         if problem and problem != self.problem:
             log.error("%s; known are %d open records", problem, len(self._known))
@@ -60,16 +59,16 @@ class ReaperJournal:
 
     @property
     def writing(self) -> bool:
-        """The thread still writes, and holds the journal's lock until it has finished."""
+        """Whether the thread is still writing. It holds the journal's lock until it has finished."""
         return self._writing is not None and not self._writing.done()
 
     def write_down(self) -> str | None:
-        """Have the thread raise the epoch, mark what is off, and release the lock. Returns why not yet, or None."""
-        patience = 0.0 if self.writing else PATIENCE
+        """Increment the epoch, mark the reverted runs done and release the lock. Returns the problem, or None."""
+        timeout = 0.0 if self.writing else PATIENCE
         if self._writing is None or self._writing.done():
             self._writing = self._thread.submit(self._write)
         try:
-            self._writing.result(patience)
+            self._writing.result(timeout)
         except TimeoutError:
             return "it is reverted, and that is not recorded: the disk does not answer"
         except RaftchaosError as error:

@@ -1,4 +1,8 @@
-"""Main's side of the reaper: keeps one running, tells it the lease, and knows whether anything may be injected."""
+"""Supervises the reaper from the main process.
+
+The supervisor keeps a reaper running and sends it each renewal of the lease. Faults may be injected only until the end
+of the lease that the reaper has confirmed.
+"""
 
 from __future__ import annotations
 
@@ -26,37 +30,45 @@ log = logging.getLogger(__name__)
 _ANSWER_TIMEOUT: Final = 2.0
 _CONNECT_TIMEOUT: Final = 5.0
 _OLD_REAPER_PATIENCE: Final = 5.0
-"""How long a reaper of an earlier main may take to leave after it was asked, before it is killed."""
+"""How long the reaper of an earlier main process may take to exit on request, before it is killed."""
 _POLL: Final = 0.02
 _RESTART_FIRST: Final = 0.05
 _RESTART_LAST: Final = 1.0
 
 
 def reaper_command(data_dir: Path) -> list[str]:
-    """The command that starts a reaper for a data directory. A file there tells it which process is main."""
+    """Return the command that starts a reaper, which finds the main process in the file `undo/main`."""
     return starting.python("-m", "raftchaos.faults.reaper", "--data-dir", str(data_dir.absolute()))
 
 
 def start_reaper(data_dir: Path, lease_end: float = 0.0) -> starting.Process:
-    """Start a reaper for this process, which owns the data directory. `lease_end` is in seconds of CLOCK_BOOTTIME.
+    """Start a reaper that watches this process, which must own the data directory.
 
-    It first reverts what an earlier main has left on, and ends at once if another reaper runs.
+    The reaper first reverts the faults that an earlier main process left active. It exits at once if another reaper is
+    running.
+
+    Args:
+        lease_end: The end of the lease, in seconds of CLOCK_BOOTTIME.
     """
-    main = ["--main-pid", str(os.getpid()), "--main-start", str(start_of(os.getpid()))]
-    command = [*reaper_command(data_dir), *main, "--lease-end", repr(lease_end)]
+    main_options = ["--main-pid", str(os.getpid()), "--main-start", str(start_of(os.getpid()))]
+    command = [*reaper_command(data_dir), *main_options, "--lease-end", repr(lease_end)]
     return starting.start(command, starting.inherited(), stdout=subprocess.DEVNULL, start_new_session=True)
 
 
 def recover(data_dir: Path) -> None:
-    """Have the next reaper also revert what an earlier main has left on, if somebody has emptied its data directory
-    since. Raises OSError and RaftchaosError."""
+    """Restore the open records of a data directory that was emptied, so that the next reaper reverts them.
+
+    Raises `OSError` or `RaftchaosError` on failure.
+    """
     with contextlib.closing(UndoJournal(data_dir)) as journal:
         journal.recover(_CONNECT_TIMEOUT)
 
 
 def relieve(data_dir: Path) -> None:
-    """Start a reaper for a main that was killed but waits for a disk. That main still holds its data directory, so no
-    other main can start there, but its faults must be reverted all the same."""
+    """Start a reaper if the main process was killed but is still blocked on a disk.
+
+    Such a process keeps the data directory locked, so no other peer can start there and revert its faults.
+    """
     pid, start = read_process(data_dir / "undo" / "main")
     if pid and not Watched(pid, start).alive():
         command = reaper_command(data_dir)
@@ -64,21 +76,21 @@ def relieve(data_dir: Path) -> None:
 
 
 def reaper_lock_path(data_dir: Path) -> Path:
-    """The file that the running reaper holds locked."""
+    """Return the path of the file that the running reaper keeps locked."""
     return data_dir / "undo" / "reaper.lock"
 
 
 def reaper_runs(data_dir: Path) -> bool:
-    """Whether some process holds the reaper's lock."""
+    """Return whether any process holds the reaper's lock."""
     return is_locked(reaper_lock_path(data_dir))
 
 
 class _Gone(Exception):
-    """The connection to the reaper ended, or it does not answer."""
+    """The connection to the reaper has closed, or the reaper does not respond."""
 
 
 class _Link:
-    """One connection to a reaper: one request at a time."""
+    """A connection to the reaper's control socket, with one request in flight at a time."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
@@ -88,7 +100,7 @@ class _Link:
         self._number = 0
 
     async def read(self) -> None:
-        """Take answers until the connection ends; then raises `_Gone`."""
+        """Queue responses until the connection closes, and then raise `_ReaperLostError`."""
         frames = Frames()
         while True:
             try:
@@ -101,28 +113,29 @@ class _Link:
                 raise _Gone("it has ended")
             frames.feed(data)
 
-    async def ask(self, do: str, **fields: Any) -> dict[str, Any]:
-        """Send a request and wait for its answer. Raises `_Gone` if none comes."""
+    async def ask(self, operation: str, **fields: Any) -> dict[str, Any]:
+        """Send a request and return its response. Raises `_ReaperLostError` if none arrives."""
         async with self._turn:
             self._number += 1
             try:
-                self._writer.write(encode({"id": self._number, "do": do, **fields}))
+                self._writer.write(encode({"id": self._number, "do": operation, **fields}))
                 async with asyncio.timeout(_ANSWER_TIMEOUT):
                     await self._writer.drain()
-                    while (answer := await self._answers.get()).get("id") != self._number:
+                    while (response := await self._answers.get()).get("id") != self._number:
                         continue
             except (OSError, TimeoutError) as error:
                 raise _Gone(f"it does not answer ({str(error) or type(error).__name__})") from error
-            return answer
+            return response
 
     def close(self) -> None:
         self._writer.close()
 
 
 class ReaperProcess:
-    """Supervises the reaper of one data directory. `run` is its life; the rest may be called from the loop's thread.
+    """Keeps the reaper of a data directory running while `run` is active.
 
-    `on_change` is called when a reaper is ready, and when it is gone.
+    All methods must be called from the event loop's thread. `on_change` is called when a reaper becomes ready and when
+    it is lost.
     """
 
     def __init__(self, data_dir: Path, clock: Clock, *, on_change: Callable[[], None] = lambda: None) -> None:
@@ -139,18 +152,18 @@ class ReaperProcess:
         self._stopping = asyncio.Event()
         self._problem = "it has not started yet"
         self.restarts = 0
-        """How often one that was gone was replaced."""
+        """The number of times that a lost reaper was replaced."""
 
-    # ---- what main asks
+    # ---- interface for the main process
 
     @property
     def running(self) -> bool:
-        """A reaper of this main runs and answers."""
+        """Whether a reaper is watching this process and responding."""
         return self._link is not None
 
     @property
     def pid(self) -> int:
-        """Its process; 0 if none runs."""
+        """The reaper's PID, or 0 if it is not running."""
         return self._pid if self.running else 0
 
     @property
@@ -159,41 +172,43 @@ class ReaperProcess:
         return self._known_end if self.running else 0.0
 
     def on_renewed(self, end: float, epoch: int) -> None:
-        """The lease keeper's listener: tell the reaper."""
+        """Forward a renewal of the lease to the reaper."""
         self.tell_lease(end)
 
     def on_lapsed(self, epoch: int) -> None:
-        """The lease keeper's listener: the reaper knows the end and acts by itself."""
+        """Do nothing when the lease expires, because the reaper acts on that by itself."""
 
     def tell_lease(self, end: float) -> None:
-        """Tell the reaper the end of the lease, in seconds of `Clock.boot()`, without waiting."""
+        """Send the end of the lease, in seconds of `Clock.boot()`, to the reaper without waiting."""
         if end > self._wanted_end:
             self._wanted_end = end
             self._told.set()
 
     async def stop(self) -> bool:
-        """Ask the reaper to end, because main is about to. False if something is not reverted: the reaper then
-        stays, and reverts it once main has ended."""
+        """Ask the reaper to exit because the peer is shutting down, and return whether it agreed.
+
+        The reaper refuses while a fault is not reverted. It then reverts the fault after the main process has exited.
+        """
         self._stopping.set()
-        link = self._link
-        if link is None:
+        connection = self._link
+        if connection is None:
             return False
         try:
-            answer = await link.ask("stop")
+            response = await connection.ask("stop")
         except _Gone:
             return False
-        if answer.get("ok") and self._child is not None:
+        if response.get("ok") and self._child is not None:
             with contextlib.suppress(subprocess.TimeoutExpired):
                 await asyncio.to_thread(self._child.wait, _ANSWER_TIMEOUT)
-        return bool(answer.get("ok"))
+        return bool(response.get("ok"))
 
-    # ---- its life
+    # ---- supervision
 
     async def run(self) -> None:
-        """Keep a reaper running until `stop` or cancellation. A cancelled supervisor leaves its reaper running."""
+        """Keep a reaper running until `stop` is called. Canceling this task leaves the reaper running."""
         backoff = Backoff(_RESTART_FIRST, _RESTART_LAST)
         while not self._stopping.is_set():
-            began = self._clock.boot()
+            started_at = self._clock.boot()
             try:
                 await self._one_life()
             except* (_Gone, OSError) as group:
@@ -202,52 +217,54 @@ class ReaperProcess:
                 return
             log.warning("the reaper is gone (%s); starting another", self._problem)
             self.restarts += 1
-            if self._clock.boot() - began > _RESTART_LAST:
+            if self._clock.boot() - started_at > _RESTART_LAST:
                 backoff.reset()
             await asyncio.sleep(backoff.next())
 
     async def _one_life(self) -> None:
         reader, writer = await self._find_or_start()
-        link = _Link(reader, writer)
+        connection = _Link(reader, writer)
         try:
             async with asyncio.TaskGroup() as group:
-                group.create_task(link.read())
-                hello = await link.ask("hello")
+                group.create_task(connection.read())
+                hello = await connection.ask("hello")
                 if (hello.get("main_pid"), hello.get("main_start")) != self._main:
-                    await self._send_away(link, hello)
-                self._pid, self._known_end = int(hello["pid"]), float(hello["lease_end"])
-                self._link = link
+                    await self._send_away(connection, hello)
+                self._pid = int(hello["pid"])
+                self._known_end = float(hello["lease_end"])
+                self._link = connection
                 self._told.set()
                 self._on_change()
-                await self._tell(link)
+                await self._tell(connection)
         except* _Gone:
-            if self._link is link and not self._stopping.is_set():
-                await self._kill(self._pid)  # it may be frozen, and a reaper that does not answer is useless
+            if self._link is connection and not self._stopping.is_set():
+                await self._kill(self._pid)  # The reaper may be frozen, and is then useless.
             raise
         finally:
-            link.close()
-            self._link, self._known_end = None, 0.0
+            connection.close()
+            self._link = None
+            self._known_end = 0.0
             self._on_change()
 
-    async def _tell(self, link: _Link) -> None:
+    async def _tell(self, connection: _Link) -> None:
         while True:
             await self._told.wait()
             self._told.clear()
             if self._wanted_end <= self._known_end:
                 continue
-            answer = await link.ask("lease", end=self._wanted_end)
-            if answer.get("ok"):
-                renewed = self._known_end <= self._clock.boot()
-                self._known_end = float(answer["lease_end"])
-                if renewed:
+            response = await connection.ask("lease", end=self._wanted_end)
+            if response.get("ok"):
+                had_expired = self._known_end <= self._clock.boot()
+                self._known_end = float(response["lease_end"])
+                if had_expired:
                     self._on_change()
             else:
-                self._problem = str(answer.get("error"))
+                self._problem = str(response.get("error"))
                 await asyncio.sleep(0.1)
                 self._told.set()
 
     async def _find_or_start(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """A connection to the running reaper, else to a new one."""
+        """Connect to the running reaper, starting one first if there is none."""
         if not reaper_runs(self._data_dir):
             await asyncio.to_thread(self._spawn)
         deadline = self._clock.boot() + _CONNECT_TIMEOUT
@@ -266,11 +283,11 @@ class ReaperProcess:
         with socket_name(self._data_dir / NAME) as name:
             return await asyncio.open_unix_connection(name)
 
-    async def _send_away(self, link: _Link, hello: dict[str, Any]) -> None:
-        """Ask a reaper of an earlier main to end, as it also does when all is reverted; then ours takes over."""
-        answer = await link.ask("retire")
-        if not answer.get("ok"):
-            raise _Gone(str(answer.get("error")))
+    async def _send_away(self, connection: _Link, hello: dict[str, Any]) -> None:
+        """Make the reaper of an earlier main process exit. Always raises `_ReaperLostError`, so that ours starts."""
+        response = await connection.ask("retire")
+        if not response.get("ok"):
+            raise _Gone(str(response.get("error")))
         deadline = self._clock.boot() + _OLD_REAPER_PATIENCE
         while reaper_runs(self._data_dir):
             if self._clock.boot() > deadline:
@@ -279,7 +296,7 @@ class ReaperProcess:
         raise _Gone("the one of an earlier start has left")
 
     async def _kill(self, pid: int) -> None:
-        """End a reaper that does not answer: reverting is idempotent, so nothing is lost by it."""
+        """Kill an unresponsive reaper. This is safe because reverting is idempotent."""
         if (pid, start_of(pid)) == read_process(reaper_lock_path(self._data_dir)) and reaper_runs(self._data_dir):
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)

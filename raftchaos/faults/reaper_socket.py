@@ -1,9 +1,11 @@
-"""The reaper's control socket: messages of `raftchaos.records.wire`, synchronous.
+"""The reaper's control protocol, and the synchronous server for it.
 
-hello  {}         -> {pid, main_pid, main_start, lease_end}
-lease  {end}      -> {lease_end}   all under an ended old lease is reverted first, then the new one begins
-stop   {}         -> {}            main is about to end by itself; refused while something is not reverted
-retire {}         -> {}            a new main takes over; refused while the old one lives
+Messages are framed by `raftchaos.records.wire`. The requests and the fields of their responses are:
+
+- `hello` returns `pid`, `main_pid`, `main_start` and `lease_end`.
+- `lease` takes `end` and returns `lease_end`. If the old lease has expired, its faults are reverted first.
+- `stop` announces that the main process is shutting down. It is refused while a fault is not reverted.
+- `retire` announces that a new main process is taking over. It is refused while the old one is alive.
 """
 
 from __future__ import annotations
@@ -25,14 +27,14 @@ Answer = dict[str, Any]
 
 
 class ControlSocket:
-    """The reaper's end: listens in the data directory, and after `open` passes each message to `handle`."""
+    """The reaper's Unix socket in the data directory. After `open`, it passes each request to a handler."""
 
     def __init__(self, directory: Path) -> None:
-        """Writes to the disk, and blocks as long as that takes. Raises OSError."""
+        """Create the socket, which blocks for as long as the disk does. Raises `OSError`."""
         self._path = directory / NAME
         self._clients: dict[socket.socket, Frames] = {}
         self._listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        self._path.unlink(missing_ok=True)  # left by a killed reaper: we hold the lock, so nobody listens
+        self._path.unlink(missing_ok=True)  # We hold the reaper's lock, so an existing socket is stale.
         with socket_name(self._path) as name:
             self._listener.bind(name)
         self._path.chmod(0o600)
@@ -41,11 +43,12 @@ class ControlSocket:
 
     def open(self, selector: selectors.BaseSelector, handle: Callable[[Answer], Answer]) -> None:
         """Handle messages from now on, whenever `selector` is polled."""
-        self._selector, self._handle = selector, handle
+        self._selector = selector
+        self._handle = handle
         selector.register(self._listener, selectors.EVENT_READ, self._accept)
 
     def close(self) -> None:
-        """Close everything; clients see the end of the connection."""
+        """Close all connections and remove the socket."""
         for client in list(self._clients):
             self._drop(client)
         with contextlib.suppress(OSError):
@@ -65,7 +68,8 @@ class ControlSocket:
 
     def _read(self, client: socket.socket) -> None:
         try:
-            data, frames = client.recv(65536), self._clients[client]
+            data = client.recv(65536)
+            frames = self._clients[client]
             if not data:
                 self._drop(client)
                 return

@@ -1,4 +1,4 @@
-"""What a fault found when it resolved its targets, and needs again when it injects."""
+"""A bounded cache for the data that a fault gathers in `resolve` and needs again in `inject`."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ _KEPT: Final = 1_000
 
 
 class Recent(dict[str, T]):
-    """By target. Those that were resolved and never started are forgotten, the oldest first."""
+    """A dictionary by target that evicts its oldest entries, since a resolved target may never be injected."""
 
-    def __setitem__(self, target: str, found: T) -> None:
+    def __setitem__(self, target: str, value: T) -> None:
         self.pop(target, None)
-        super().__setitem__(target, found)
+        super().__setitem__(target, value)
         while len(self) > _KEPT:
             del self[next(iter(self))]

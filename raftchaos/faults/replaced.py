@@ -1,4 +1,4 @@
-"""Notices that the targets of a run have ended, and that something has taken their place."""
+"""If a target exits and is replaced, `ReplacementMonitor` ends the run so that it can move to the new target."""
 
 from __future__ import annotations
 
@@ -21,70 +21,83 @@ _PROCESS: Final = "process:"
 
 
 class Followed(NamedTuple):
-    """The targets of a run that continues at what takes their place."""
+    """The targets of a run that moves on to their replacements when they exit."""
 
     step: ResolvedStep
     targets: frozenset[str]
     pods: Sequence[Pod]
-    """Those of them that are pods."""
+    """The targeted pods."""
     processes: Sequence[Process | None]
-    """One target ends with each of them; None: it has ended already."""
+    """The processes whose exit means that a target has ended. None stands for one that has already exited."""
 
     def ended(self) -> bool:
-        """Whether a target has ended."""
-        return any(each is None or not each.still_runs() for each in self.processes)
+        """Return whether any target has exited."""
+        return any(tracked is None or not tracked.still_runs() for tracked in self.processes)
 
     def left(self) -> bool:
-        """Whether the pod has left this node. The leader picks its replacement."""
+        """Return whether a pod has left this node, in which case the leader chooses its replacement."""
         return any(not pods.is_here(pod) for pod in self.pods)
 
 
-def followed(run: str, step: ResolvedStep, uses: Sequence[Use], inside: Sequence[Pod]) -> Followed | None:
-    """What to look at while a run is active; None if it ends with its targets. A fault whose work is to end them never
-    continues elsewhere."""
-    if not step.retarget or any(fault.one_shot for fault in step.faults) or any(use.fault.ends_targets for use in uses):
+def followed(run: str, step: ResolvedStep, injections: Sequence[Use], target_pods: Sequence[Pod]) -> Followed | None:
+    """Return the targets to track during a run, or None if the run does not move to replacements.
+
+    A fault that terminates its targets on purpose never moves.
+    """
+    if (
+        not step.retarget
+        or any(fault.one_shot for fault in step.faults)
+        or any(injection.fault.ends_targets for injection in injections)
+    ):
         return None
     if RunId.parse(run).attempt > limits.REPLACEMENTS:
         return None
-    targets = frozenset(use.target for use in uses)
+    targets = frozenset(injection.target for injection in injections)
     pids = [int(target.removeprefix(_PROCESS)) for target in targets if target.startswith(_PROCESS)]
-    for pod in inside:
+    for pod in target_pods:
         with contextlib.suppress(NotFound):
             pids.append(first_of(pods.processes_of(pod)))
-    return Followed(step, targets, inside, [process(pid) for pid in pids])
+    return Followed(step, targets, target_pods, [process(pid) for pid in pids])
 
 
 class Replacements:
-    """The active runs that continue at what takes the place of their targets."""
+    """Detects that the targets of active runs have been replaced."""
 
     def __init__(
-        self, resolve: Callable[[ResolvedStep], Awaitable[tuple[str, ...]]], tell: Callable[[str, str], None]
+        self, resolve: Callable[[ResolvedStep], Awaitable[tuple[str, ...]]], end_run: Callable[[str, str], None]
     ) -> None:
-        """`resolve` finds the present targets of a step; `tell` takes a run that is over here, and why."""
-        self._resolve, self._tell = resolve, tell
+        """Create a monitor.
+
+        Args:
+            resolve: Returns the current targets of a step.
+            end_run: Receives a run that has ended on this node, and the reason.
+        """
+        self._resolve = resolve
+        self._tell = end_run
         self.runs: dict[str, Followed] = {}
 
-    async def watch(self, in_use: asyncio.Event) -> None:
-        """Notice targets that were replaced, which may take long to find out, while `in_use`; until cancelled."""
-        while await in_use.wait():
+    async def watch(self, has_injections: asyncio.Event) -> None:
+        """Poll for replaced targets while `has_injections` is set, until canceled. A poll may be slow."""
+        while await has_injections.wait():
             await asyncio.sleep(limits.LOST_LOOK)
             for run, targets in list(self.runs.items()):
-                if await self._moved(targets) and run in self.runs:  # nobody has begun to revert it meanwhile
+                # A revert may have begun during the check.
+                if await self._moved(targets) and run in self.runs:
                     self._tell(run, reasons.REPLACED)
 
     async def next_pod(self, run: str) -> bool:
-        """Whether a run whose fault has ended continues at the next pod."""
+        """Return whether a run's pod has exited, so that the run moves on instead of failing with its fault."""
         targets = self.runs.get(run)
         return targets is not None and bool(targets.pods) and await blocking(targets.ended)
 
-    async def _moved(self, followed: Followed) -> bool:
-        """Whether a run is to continue at what has taken the place of its targets."""
-        if not await blocking(followed.ended):
+    async def _moved(self, tracked: Followed) -> bool:
+        """Return whether a target has exited and the run should move to its replacement."""
+        if not await blocking(tracked.ended):
             return False
-        if await blocking(followed.left):
+        if await blocking(tracked.left):
             return True
         try:
-            now = await self._resolve(followed.step)
-        except RaftchaosError:  # nothing has taken their place yet
+            current_targets = await self._resolve(tracked.step)
+        except RaftchaosError:  # There is no replacement yet.
             return False
-        return bool(followed.pods) or not followed.targets.issuperset(now)
+        return bool(tracked.pods) or not tracked.targets.issuperset(current_targets)

@@ -1,4 +1,4 @@
-"""Waits until the targets of one-shot faults serve again: a run lasts as long as what it did."""
+"""A one-shot run lasts until the targets that it terminated are serving again (`wait_for_recovery`)."""
 
 from __future__ import annotations
 
@@ -15,38 +15,42 @@ from raftchaos.faults.uses import Use
 from raftchaos.model.runs import AWAY
 
 _HARMLESS: Final = 3.0
-"""Seconds: what serves all the time since its fault was not ended by it. A program may finish its work first."""
-_SOONEST, _LATEST, _SHARE = 0.1, 1.0, 0.1
-"""Seconds between two looks; in between, this share of the time that has passed."""
+"""A target that keeps serving for this long has survived the fault. A program may finish its work before it exits."""
+_SOONEST = 0.1
+_LATEST = 1.0
+_SHARE = 0.1
+"""The poll interval is this fraction of the elapsed time, within the two bounds above."""
 
 log = logging.getLogger(__name__)
 
 
-async def until_back(uses: Sequence[Use], clock: Clock) -> None:
-    """Wait until all targets of these uses, or what has replaced them, serve as before. The effect of each fault counts
-    as `away_ms` how long that has taken its last target, or has until now."""
-    began = clock.boot()
-    one_of_each = {use.index: use for use in uses}
-    await asyncio.gather(*(_until_back(use, clock, began) for use in one_of_each.values()))
+async def until_back(injections: Sequence[Use], clock: Clock) -> None:
+    """Wait until all targets of the injections, or their replacements, are serving as before.
+
+    The counter `away_ms` of each fault records how long its slowest target has been down.
+    """
+    started_at = clock.boot()
+    injection_by_fault = {injection.index: injection for injection in injections}
+    await asyncio.gather(*(_until_back(injection, clock, started_at) for injection in injection_by_fault.values()))
 
 
-async def _until_back(use: Use, clock: Clock, began: float) -> None:
+async def _until_back(injection: Use, clock: Clock, started_at: float) -> None:
     while True:
-        away = await _is_away(use)
-        passed = clock.boot() - began
-        if away or AWAY in use.past:
-            use.past[AWAY] = int(1000 * passed)
-        if not away and (AWAY in use.past or passed >= _HARMLESS):
+        is_down = await _is_away(injection)
+        elapsed = clock.boot() - started_at
+        if is_down or AWAY in injection.past:
+            injection.past[AWAY] = int(1000 * elapsed)
+        if not is_down and (AWAY in injection.past or elapsed >= _HARMLESS):
             return
-        await asyncio.sleep(min(max(_SHARE * passed, _SOONEST), _LATEST))
+        await asyncio.sleep(min(max(_SHARE * elapsed, _SOONEST), _LATEST))
 
 
-async def _is_away(use: Use) -> bool:
-    """Whether a target of a fault is away. One that nobody can ask about now counts as that, too."""
+async def _is_away(injection: Use) -> bool:
+    """Return whether a target of the fault is down. A target whose state is unknown counts as down."""
     try:
         async with asyncio.timeout(limits.OBSERVE_TIMEOUT):
-            with told_as(Refused, use.fault.type):
-                return await use.fault.away(use.key)
+            with told_as(Refused, injection.fault.type):
+                return await injection.fault.away(injection.key)
     except (RaftchaosError, TimeoutError) as error:
-        log.debug("could not look whether %s is back: %s", use.target, str(error) or "it took too long")
+        log.debug("could not look whether %s is back: %s", injection.target, str(error) or "it took too long")
         return True

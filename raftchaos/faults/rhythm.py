@@ -1,4 +1,4 @@
-"""When a fault is active within its run: the beats of a pulse or of a repetition, drawn from its seed."""
+"""The schedule of a fault that pulses or repeats during its run, as a sequence of beats."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from raftchaos.model.parameters import Every, Pulse
 
 
 class Beat(NamedTuple):
-    """One time that a fault is active."""
+    """A period during which a fault is active."""
 
     wait: float
-    """Seconds from the end of the beat before, or from the start of the run, until it comes on."""
+    """Seconds from the end of the previous beat, or from the start of the run, to the start of this one."""
     lasts: float
-    """Seconds that it is active; 0 for a one-shot fault, which is done and over."""
+    """Seconds for which the fault is active. This is 0 for a one-shot fault."""
 
 
 AT_ONCE = Beat(0.0, 0.0)

@@ -1,4 +1,7 @@
-"""The fault scale: another number of pods. Its parameters are in `model.faults.scale`."""
+"""The `scale` fault, which changes the replica count of a workload.
+
+Its parameters are defined in `raftchaos.model.faults.scale`.
+"""
 
 from __future__ import annotations
 
@@ -15,26 +18,28 @@ _SCALED: Final = {"Deployment": "deployments", "StatefulSet": "statefulsets", "R
 
 
 class Scale(ChangeFault[ScaleParameters]):
-    """Targets are `deployment:<namespace>/<name>`, or those of what else has made the pods."""
+    """Scales the controllers of pods. A target is `<kind>:<namespace>/<name>`, such as `deployment:shop/cart`."""
 
-    def find(self, server: Kubernetes, wanted: ScaleParameters, node: NodeContext) -> Iterator[tuple[str, Change]]:
-        """Who has made each pod, and how many it is to have."""
+    def find(self, server: Kubernetes, parameters: ScaleParameters, node: NodeContext) -> Iterator[tuple[str, Change]]:
+        """Yield a change of the replica count for the top-level controller of each pod."""
         for pod in node.pods:
             kind, name = maker_of(found_pod(server, pod)["metadata"])
             if kind == "ReplicaSet":
-                above = server.get(f"/apis/apps/v1/namespaces/{pod.namespace}/replicasets/{name}")["metadata"]
-                kind, name = maker_of(above) if maker_of(above)[0] else (kind, name)
+                replica_set = server.get(f"/apis/apps/v1/namespaces/{pod.namespace}/replicasets/{name}")["metadata"]
+                kind, name = maker_of(replica_set) if maker_of(replica_set)[0] else (kind, name)
             if kind not in _SCALED:
                 raise Refused(f"the pod {pod} was made by {kind or 'hand'}, which cannot be scaled")
             path = f"/apis/apps/v1/namespaces/{pod.namespace}/{_SCALED[kind]}/{name}/scale"
-            found = server.get(path)
-            now = found["spec"].get("replicas", 0)
-            if now == wanted.replicas:
-                raise Refused(f"the {kind} {pod.namespace}/{name} has {now} replicas already", hint="say others")
-            before, after = ({"/spec/replicas": count or None} for count in (now, wanted.replicas))
-            yield f"{kind.lower()}:{pod.namespace}/{name}", Change(path, name, found["metadata"]["uid"], before, after)
+            scale = server.get(path)
+            replicas = scale["spec"].get("replicas", 0)
+            if replicas == parameters.replicas:
+                raise Refused(f"the {kind} {pod.namespace}/{name} has {replicas} replicas already", hint="say others")
+            # Kubernetes omits the field when the count is zero.
+            before = {"/spec/replicas": replicas or None}
+            after = {"/spec/replicas": parameters.replicas or None}
+            yield f"{kind.lower()}:{pod.namespace}/{name}", Change(path, name, scale["metadata"]["uid"], before, after)
 
 
 def make(host: Host) -> Scale:
-    """The fault."""
+    """Create the fault."""
     return Scale(FAULT, ScaleParameters, host)

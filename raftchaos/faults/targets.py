@@ -1,5 +1,8 @@
-"""Finds what a step is done to on this node, and asks whether it may be: for the dry run, before it is granted, and
-again when it is injected. No fault is asked for its targets in any other way, so none can do without a permission."""
+"""Resolves the targets of a step on this node, and checks the permission to affect each of them.
+
+This happens for a dry run, before a run is granted, and again at injection. It is the only caller of `Fault.resolve`,
+so no fault can bypass the permission check.
+"""
 
 from __future__ import annotations
 
@@ -21,8 +24,10 @@ from raftchaos.model.resolved import ResolvedStep
 T = TypeVar("T")
 
 Permission = Callable[[str, Parameters, NodeContext, ResolvedStep], None]
-"""Asks for a target of a fault with these parameters, in this step. Raises `Refused` with what does not allow it, and
-`ApiServerFailed` while it is unknown."""
+"""Checks that a fault of a step may affect a target.
+
+It raises `Refused` if that is forbidden, and `ApiServerFailed` if the answer is currently unknown.
+"""
 
 
 class DecodedFault(NamedTuple):
@@ -33,45 +38,55 @@ class DecodedFault(NamedTuple):
 
 
 class Targets:
-    """Those of one node. Looking has its own threads: those that revert faults must not wait for a look that hangs."""
+    """Resolves targets on one node, in threads of its own so that a hung lookup cannot delay a revert."""
 
     def __init__(
         self, node: str, proxy: ProxyControl, proxies: Callable[[], Iterable[str]], permission: Permission | None
     ) -> None:
-        """`proxies` returns the present names of the node's proxies. Without `permission` operators may touch all."""
-        self._node, self._proxy, self._proxies = node, proxy, proxies
+        """Create a resolver.
+
+        Args:
+            proxies: Returns the current names of the node's proxies.
+            permission: Checks each target. If it is None, every target is allowed.
+        """
+        self._node = node
+        self._proxy = proxy
+        self._proxies = proxies
         self._ask: Permission = permission or (lambda *_: None)
         self._threads = ThreadPoolExecutor(limits.LOOKS, "looking")
 
-    async def look(self, step: ResolvedStep, faults: Sequence[DecodedFault], at: Look) -> list[tuple[str, ...]]:
-        """Call `at` for each fault of a step with its targets, in a thread: /proc, the kernel and a container runtime
-        may be slow."""
-        blind = await sealed(self._proxy, [fault for fault, _ in faults])
+    async def look(self, step: ResolvedStep, faults: Sequence[DecodedFault], report: Look) -> list[tuple[str, ...]]:
+        """Resolve and authorize the targets of each fault of a step, and return what `report` makes of them.
+
+        The work runs in a thread, because /proc, the kernel or a container runtime may be slow.
+        """
+        passthrough_proxies = await sealed(self._proxy, [fault for fault, _ in faults])
         pods = step.pods_on(self._node)
         if step.pods and not pods:
             raise NotFound(f"none of the pods of the step {step.name!r} is on this node")
-        node = NodeContext(self._node, tuple(sorted(self._proxies())), step.disarm, blind, pods)
+        node = NodeContext(self._node, tuple(sorted(self._proxies())), step.disarm, passthrough_proxies, pods)
 
-        def look() -> list[tuple[str, ...]]:
+        def resolve_all() -> list[tuple[str, ...]]:
             return [
-                () if step.is_elsewhere(logged, node.proxies) else self._look_at(fault, parameters, node, step, at)
-                for (fault, parameters), logged in zip(faults, step.faults, strict=True)
+                ()
+                if step.is_elsewhere(fault_spec, node.proxies)
+                else self._look_at(fault, parameters, node, step, report)
+                for (fault, parameters), fault_spec in zip(faults, step.faults, strict=True)
             ]
 
-        return await self._threaded(look, step)
+        return await self._threaded(resolve_all, step)
 
     def _look_at(
-        self, fault: Fault, parameters: Parameters, node: NodeContext, step: ResolvedStep, at: Look
+        self, fault: Fault, parameters: Parameters, node: NodeContext, step: ResolvedStep, report: Look
     ) -> tuple[str, ...]:
         with told_as(Refused, fault.type):
             targets = fault.resolve(parameters, node)
             for target in targets:
                 self._ask(target, parameters, node, step)
-            return at(fault, parameters, targets)
+            return report(fault, parameters, targets)
 
     async def check(self, step: ResolvedStep, target: str, parameters: Parameters) -> None:
-        """Raises `RaftchaosError` if a target that was found before, or that its fault has found, may not be touched
-        now."""
+        """Raise `RaftchaosError` unless the step may currently affect a target that is already known."""
         node = NodeContext(self._node, (), pods=step.pods_on(self._node))
         await self._threaded(lambda: self._ask(target, parameters, node, step), step)
 
@@ -86,5 +101,5 @@ class Targets:
             ) from None
 
     def close(self) -> None:
-        """Leave threads that still look."""
+        """Shut down without waiting for lookups in progress."""
         self._threads.shutdown(wait=False, cancel_futures=True)

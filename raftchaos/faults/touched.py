@@ -1,8 +1,8 @@
-"""What a fault touches: found on the machine from its targets, not from the words by which they were chosen.
+"""Determines the blast radius of a target: the pods that a fault affects, and whether it affects the node.
 
-A pod has many names: its processes, its container, its network, its address, its disk. Code that asks whether something
-may be touched asks it of what is found here. A target of which nothing more can be found is the whole node, which needs
-the most rights; so a type of fault that says little gets no more than one that says all.
+A pod can be reached through its processes, its container, its network, its address or its disk. Permissions are
+therefore checked against what a target really is on the machine, not against the selector that chose it. A target of an
+unknown kind counts as the entire node, which needs the most privileges, so a new fault type is restricted by default.
 """
 
 from __future__ import annotations
@@ -25,36 +25,39 @@ from raftchaos.model.parameters.network import NamespaceParameters, NetworkParam
 from raftchaos.model.parameters.selection import ProcessSelection
 
 Finder = Callable[[str, Parameters, NodeContext], "Touched"]
-"""What one kind of target is: from its name, the parameters of the fault, and the node with the chosen pods."""
+"""Computes the blast radius of one kind of target from its name, the fault's parameters and the node."""
 
 _NETWORK: Final = re.compile(r"netns=(\d+)")
 
 
 class Touched(NamedTuple):
-    """What is touched on a node of Kubernetes."""
+    """The parts of a Kubernetes node that a fault affects."""
 
     node: bool = False
-    """What belongs to no pod."""
+    """Whether the fault affects something that belongs to no pod."""
     whole: bool = False
-    """All of the node, and so its pods, too."""
+    """Whether the fault affects the entire node, including all of its pods."""
     pods: frozenset[str] = frozenset()
-    """UIDs of pods of which something was found."""
+    """The UIDs of the pods that are known to be affected."""
     addresses: tuple[Network, ...] = ()
-    """Pods at these addresses, too: the node passes on what they send and get."""
+    """Pods with these addresses are also affected, because the node forwards their traffic."""
     maker: str = ""
-    """The path of what makes and removes pods, as Kubernetes has it: all of its pods, on any node."""
+    """The API path of a workload controller, such as a Deployment, whose pods are affected on all nodes."""
 
 
 _WHOLE: Final = Touched(node=True, whole=True)
 
 
 def touched(target: str, parameters: Parameters, node: NodeContext) -> Touched:
-    """What a target (`<what>:<name>`) of a fault with these parameters is, now. Takes some looks at /proc. Raises
-    `Refused` for a way into a pod that does not tell which one."""
-    what, _, name = target.partition(":")
+    """Return the current blast radius of a target (`<kind>:<name>`). This reads /proc.
+
+    Raises:
+        Refused: If the target leads into a pod that cannot be identified.
+    """
+    kind, _, name = target.partition(":")
     try:
-        return _FOUND.get(what, _as_chosen)(name, parameters, node)
-    except NotFound:  # it has ended, so nothing of it is touched
+        return _FOUND.get(kind, _as_chosen)(name, parameters, node)
+    except NotFound:  # The target no longer exists, so nothing is affected.
         return Touched()
 
 
@@ -67,11 +70,11 @@ def _whole(name: str, parameters: Parameters, node: NodeContext) -> Touched:
 
 
 def _maker(kind: str) -> Finder:
-    def found(name: str, parameters: Parameters, node: NodeContext) -> Touched:
-        namespace, _, own = name.partition("/")
-        return Touched(maker=f"/apis/apps/v1/namespaces/{namespace}/{kind}/{own}")
+    def find(name: str, parameters: Parameters, node: NodeContext) -> Touched:
+        namespace, _, controller_name = name.partition("/")
+        return Touched(maker=f"/apis/apps/v1/namespaces/{namespace}/{kind}/{controller_name}")
 
-    return found
+    return find
 
 
 def _process(name: str, parameters: Parameters, node: NodeContext) -> Touched:
@@ -83,20 +86,20 @@ def _selected(name: str, parameters: Parameters, node: NodeContext) -> Touched:
 
 
 def _unit(name: str, parameters: Parameters, node: NodeContext) -> Touched:
-    return _of(each.pid for each in units.processes_of(name, ()))
+    return _of(process.pid for process in units.processes_of(name, ()))
 
 
 def _command(name: str, parameters: Parameters, node: NodeContext) -> Touched:
-    """It may do anything on the node; what it restarts is selected."""
+    """Return the entire node, since a command can do anything, with the pods of the selected processes."""
     selects = isinstance(parameters, ProcessSelection) and parameters.selects
     selected = _of(_selection(parameters, node)) if selects else Touched()
     return _WHOLE._replace(pods=selected.pods)
 
 
 def _limited(name: str, parameters: Parameters, node: NodeContext) -> Touched:
-    """The control groups of the selected processes, with all that is in them."""
+    """Return the radius of all processes in the cgroups of the selected processes."""
     groups = {_unified(pid) for pid in _selection(parameters, node)}
-    return _of(pid for pid in _everybody() if any(units.within(groups_of(pid), one) for one in groups))
+    return _of(pid for pid in _everybody() if any(units.within(groups_of(pid), group) for group in groups))
 
 
 def _folder(name: str, parameters: Parameters, node: NodeContext) -> Touched:
@@ -110,12 +113,15 @@ def _network(name: str, parameters: Parameters, node: NodeContext) -> Touched:
 
 
 def _network_traffic(name: str, parameters: Parameters, node: NodeContext, interface: str | None) -> Touched:
-    """All that is in a network namespace. In that of the node, which passes on what pods send, those that are named:
-    by their addresses, by a port on which they listen, or by the interface that leads to them."""
+    """Return the radius of a fault on the traffic of a network namespace.
+
+    A pod's namespace affects all processes in it. The node's namespace also forwards the traffic of pods, so it affects
+    the pods that the parameters identify by address or listening port. An interface that leads into a pod is refused.
+    """
     if node.pods:
         return _as_chosen(name, parameters, node)
-    found = _NETWORK.match(name)
-    inode = int(found[1]) if found else places.own().inode
+    match = _NETWORK.match(name)
+    inode = int(match[1]) if match else places.own().inode
     if inode not in {places.own().inode, *_networks([1])}:
         return _of(pid for pid in _everybody() if _networks([pid]) == {inode})
     if interface and where.leads_out(places.own(), interface):
@@ -127,14 +133,16 @@ def _network_traffic(name: str, parameters: Parameters, node: NodeContext, inter
     local_ports = parameters.local_ports if isinstance(parameters, NetworkParameters) else None
     networks, host_names = names.split(remote_hosts or ())
     networks += names.look_up_now(host_names)
-    ranges = [port_range(port) for port in local_ports or ()]
-    users = listening.on_ports(ranges, processes()) if ranges else frozenset()
-    inside = _of(users)
-    return _WHOLE._replace(pods=inside.pods, addresses=tuple(each for each in networks if each.prefixlen))
+    port_ranges = [port_range(port) for port in local_ports or ()]
+    listening_pids = listening.on_ports(port_ranges, processes()) if port_ranges else frozenset()
+    listeners_radius = _of(listening_pids)
+    return _WHOLE._replace(
+        pods=listeners_radius.pods, addresses=tuple(network for network in networks if network.prefixlen)
+    )
 
 
 def _interface(name: str, parameters: Parameters, node: NodeContext) -> Touched:
-    """The interface may follow from the routes to the hosts."""
+    """Take the interface from the target's name, because it may have been derived from the routes."""
     return _network_traffic(name, parameters, node, name.rpartition(",")[2])
 
 
@@ -152,19 +160,21 @@ _FOUND: Final[Mapping[str, Finder]] = {
     "statefulset": _maker("statefulsets"),
     "unit": _unit,
 }
-"""By what a target is."""
 
 
-def _of(found: Iterable[int]) -> Touched:
-    """Processes by their numbers, and those below them, which may end with them: the containers of a pod are below a
-    process of the container runtime, which is in no pod."""
-    uids = {pods.pod_of(groups) for pid in with_descendants(found) if (groups := groups_of(pid))}  # else it has ended
+def _of(pids: Iterable[int]) -> Touched:
+    """Return the radius of some processes and their descendants, which may die with them.
+
+    Descendants matter because a pod's containers are children of a container runtime process that is in no pod.
+    """
+    # A process without cgroups has exited.
+    uids = {pods.pod_of(groups) for pid in with_descendants(pids) if (groups := groups_of(pid))}
     return Touched(node=None in uids, pods=frozenset(filter(None, uids)))
 
 
 def _selection(parameters: Parameters, node: NodeContext) -> list[int]:
     selection = parameters if isinstance(parameters, ProcessSelection) else ProcessSelection()
-    return [each.pid for each in selecting.select(selection, (), node.pods)]
+    return [process.pid for process in selecting.select(selection, (), node.pods)]
 
 
 def _everybody() -> list[int]:
@@ -172,17 +182,17 @@ def _everybody() -> list[int]:
 
 
 def _unified(pid: int) -> str:
-    """The path of its group in cgroup v2."""
+    """Return the path of a process's cgroup in the v2 hierarchy."""
     lines = (groups_of(pid) or "").splitlines()
     return next((line[3:] for line in lines if line.startswith("0::")), "/")
 
 
 def _networks(pids: Iterable[int]) -> set[int]:
-    """The network namespaces of processes, as far as they can be told."""
-    found = set()
+    """Return the inodes of the network namespaces of those processes that can be inspected."""
+    inodes = set()
     for pid in pids:
         try:
-            found.add(Path(f"/proc/{pid}/ns/net").stat().st_ino)
-        except OSError:  # it has ended, or is a kernel thread
+            inodes.add(Path(f"/proc/{pid}/ns/net").stat().st_ino)
+        except OSError:  # The process has exited, or is a kernel thread.
             continue
-    return found
+    return inodes

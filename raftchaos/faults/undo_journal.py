@@ -1,9 +1,15 @@
-"""The undo journal: what must be reverted is on disk before anything is done.
+"""The undo journal: a write-ahead log of the steps that revert each fault.
 
-One directory holds it: `journal` (append-only records), `lock` (flock; main holds it from its check to the end of an
-injection, the reaper while it reverts; helper processes inherit it), `epoch` (raised by any process that reverts
-records of a live main, so that main notices) and `past-…` (what a run that is switched on and off has done). Everything
-here is synchronous and small: the reaper imports it.
+The directory `undo` in the data directory contains these files:
+
+- `journal` holds the records, and is append-only between compactions.
+- `lock` is an flock. The main process holds it from its checks to the end of an injection, and the reaper holds it
+  while it reverts. Subprocesses of an injection inherit it.
+- `epoch` is a counter. A process that reverts the records of a live main process increments it, so that the main
+  process notices.
+- `past-*` holds the effect counters of the completed beats of a pulsing run.
+
+The reaper imports this module, so it is synchronous and has few dependencies.
 """
 
 from __future__ import annotations
@@ -35,7 +41,7 @@ from raftchaos.files import open_lock, sync_folder, write_new
 from raftchaos.identity.private import check_writers
 
 DONE_KEPT: Final = 200
-"""Done records that a compaction keeps: their effects may not have been reported yet."""
+"""The number of done records that a compaction keeps, because their effects may not be reported yet."""
 _COMPACT_BYTES: Final = 256 * 1024
 _EPOCH_DIGITS: Final = 20
 _POLL: Final = 0.01
@@ -46,11 +52,14 @@ class LockTimeout(TimeoutError):
 
 
 class UndoJournal:
-    """One process's access to the undo journal of a data directory.
+    """A process's handle on the undo journal of a data directory.
 
-    Methods that write say so and need the lock (`lock` or `try_lock`). Raises `DataCorrupt` when the file does not pass
-    its checks, `MachineUnusable` when it cannot be written, or others may write to the data directory: the steps in the
-    journal are carried out, usually by root.
+    Methods that write require the lock (`lock` or `try_lock`), unless they say otherwise.
+
+    Raises:
+        DataCorrupt: If the file is damaged.
+        HostEnvironmentError: If the journal cannot be written, or other users can write to the data directory. They
+            could otherwise add undo steps, which usually run as root.
     """
 
     def __init__(self, data_dir: Path) -> None:
@@ -59,11 +68,12 @@ class UndoJournal:
         self._path = os.fspath(self._journal)
         self._epoch = self.directory / "epoch"
         self._seen = Scan({}, 0)
-        self._seen_fd, self._seen_inode = -1, 0
-        """The file that was read last. It stays open, so that no other one gets its inode number."""
+        self._seen_fd = -1
+        self._seen_inode = 0
+        """The inode of the file that was last read. That file stays open, so that the number is not reused."""
         self._epoch_fd = -1
         self._compacted = 0
-        """Bytes that the last compaction left."""
+        """The size of the file after the last compaction."""
         if data_dir.exists():
             check_writers(data_dir)
         try:
@@ -77,17 +87,16 @@ class UndoJournal:
 
     @property
     def lock_fd(self) -> int:
-        """The lock's file descriptor: pass it to a helper process that continues an injection, so that the lock is held
-        as long as the helper lives."""
+        """The lock's file descriptor. A subprocess that inherits it keeps the lock held until it exits."""
         return self._lock_fd
 
     @property
     def held(self) -> bool:
-        """Whether this process has the lock."""
+        """Whether this process holds the lock."""
         return self._held
 
     def try_lock(self) -> bool:
-        """Take the lock if it is free. Never waits."""
+        """Take the lock if it is free, without waiting, and return whether that succeeded."""
         if self._held:
             raise RuntimeError("this process has the undo journal's lock already")
         try:
@@ -98,7 +107,7 @@ class UndoJournal:
         return True
 
     def try_lock_for(self, timeout: float) -> bool:
-        """Take the lock if it is free within `timeout` seconds."""
+        """Wait up to `timeout` seconds for the lock, and return whether it was taken."""
         deadline = time.monotonic() + timeout
         while not self.try_lock():
             if time.monotonic() >= deadline:
@@ -113,7 +122,7 @@ class UndoJournal:
 
     @contextlib.contextmanager
     def lock(self, timeout: float) -> Iterator[None]:
-        """Hold the lock; waits at most `timeout` seconds for it, then raises `LockTimeout`."""
+        """Hold the lock within a `with` block. Raises `LockTimeoutError` after waiting `timeout` seconds."""
         if not self.try_lock_for(timeout):
             raise LockTimeout(f"another process holds {self.directory / 'lock'}")
         try:
@@ -122,7 +131,7 @@ class UndoJournal:
             self.unlock()
 
     def close(self) -> None:
-        """Close the files. This frees the lock, unless a helper process inherited it."""
+        """Close the files. This releases the lock, unless a subprocess has inherited it."""
         os.close(self._lock_fd)
         if self._epoch_fd >= 0:
             os.close(self._epoch_fd)
@@ -132,9 +141,9 @@ class UndoJournal:
 
     @property
     def epoch(self) -> int:
-        """How often somebody undid records that their main may still have believed to be open."""
+        """The number of times that another process reverted records which the main process considered open."""
         try:
-            if self._epoch_fd < 0:  # the file is written in place, so it stays the same one
+            if self._epoch_fd < 0:  # The file is never replaced, so it can stay open.
                 self._epoch_fd = os.open(self._epoch, os.O_RDONLY | os.O_CLOEXEC)
             text = os.pread(self._epoch_fd, 100, 0)
         except FileNotFoundError:
@@ -142,16 +151,16 @@ class UndoJournal:
         except OSError as error:
             raise self._unusable("read", error) from error
         if not text.strip(b"\0"):
-            return 0  # created, never written: after a power cut, which no main survived
+            return 0  # A power failure lost the first write, and also ended the main process.
         if len(text) != _EPOCH_DIGITS + 1 or not text[:-1].isdigit():
             raise self._corrupt(self._epoch, "found no number in it")
         return int(text)
 
     def raise_epoch(self) -> int:
-        """Raise it by one (needs the lock). Returns the new one."""
+        """Increment the epoch and return its new value."""
         self._need_lock()
         epoch = self.epoch + 1
-        # Written in place within one sector, so that it works on a full disk.
+        # The value is overwritten in place within one sector, which also works on a full disk.
         fd = os.open(self._epoch, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             os.pwrite(fd, b"%0*d\n" % (_EPOCH_DIGITS, epoch), 0)
@@ -162,18 +171,22 @@ class UndoJournal:
     # ---- records
 
     def records(self) -> dict[str, UndoRecord]:
-        """The newest record of every run, from the file as it is now. Cheap while the file does not change."""
+        """Return the current record of every run. This is cheap if the file has not changed."""
         return self.scan().records
 
     def open_records(self) -> list[UndoRecord]:
-        """What is not reverted yet, oldest first."""
+        """Return the records that are not yet reverted, oldest first."""
         return list(self.scan().unfinished.values())
 
     def record_open(self, run: str, kind: str, plan: Iterable[Step], holder: str = "") -> None:
-        """Record what will have to be reverted; on disk when this returns (needs the lock). `holder`: see `UndoRecord`;
-        such a record is only written, for other processes to read: its faults end with their process and its lease.
+        """Append the undo record of a run, and sync it to disk.
 
-        Raises `ValueError` for a run that was opened before: a run is injected once.
+        Args:
+            holder: See `UndoRecord.holder`. A record with a holder is neither synced nor mirrored, because its faults
+                end with their process and its lease. It only has to be visible to other processes.
+
+        Raises:
+            ValueError: If the run already has a record. A run is injected only once.
         """
         record = UndoRecord(run, self.epoch, kind, tuple(plan), holder=holder)
         if run in self.records():
@@ -183,48 +196,55 @@ class UndoJournal:
             self._notes.keep(record)
 
     def recover(self, timeout: float) -> None:
-        """Record again what was open in an earlier journal here that somebody has deleted, and note from now on what is
-        open. Waits as long for the lock, then raises `LockTimeout`."""
+        """Enable the mirror, and restore from it the open records of a journal that was deleted.
+
+        This takes the lock itself, and raises `LockTimeoutError` after waiting `timeout` seconds.
+        """
         self._notes.begin()
         if not self._notes.left():
             return
         with self.lock(timeout):
-            known = self.records()
+            records = self.records()
             for record in self._notes.left():
-                if record.run not in known:
+                if record.run not in records:
                     self.record_open(record.run, record.kind, record.plan, record.holder)
-                elif known[record.run].done:
+                elif records[record.run].done:
                     self._notes.drop(record.run)
 
     def mark_done(self, run: str, effects: Effects, by: str) -> bool:
-        """Mark a run as done (needs the lock). False if it was marked before, or never opened."""
+        """Mark a run as done. Returns False if it was already marked or never opened."""
         return run in self.mark_all_done({run: effects}, by)
 
-    def mark_all_done(self, done: Mapping[str, Effects], by: str) -> Set[str]:
-        """Mark runs as done, in one write (needs the lock). Returns those that were open until now.
+    def mark_all_done(self, effects_by_run: Mapping[str, Effects], by: str) -> Set[str]:
+        """Mark runs as done in a single write, and return those that were open.
 
-        Not synced: a power cut that loses the marks also ends the machine's faults, and reverting is idempotent.
+        The write is not synced: a power failure that loses it also ends the machine's faults, and reverting is
+        idempotent.
         """
         unfinished = self.scan().unfinished
-        were_open = {run: effects for run, effects in done.items() if run in unfinished}
-        if were_open:
-            self._append(b"".join(done_entry(run, effects, by) for run, effects in were_open.items()), sync=False)
-            for run in were_open:
+        newly_done = {run: effects for run, effects in effects_by_run.items() if run in unfinished}
+        if newly_done:
+            self._append(b"".join(done_entry(run, effects, by) for run, effects in newly_done.items()), sync=False)
+            for run in newly_done:
                 self._notes.drop(run)
                 with contextlib.suppress(OSError):
                     self._past(run).unlink()
-        return were_open.keys()
+        return newly_done.keys()
 
     def keep_past(self, run: str, effects: Effects) -> None:
-        """Keep what a run that is switched on and off did until it was last off: a process that reverts it without main
-        adds that to its effects. Needs no lock, as only main writes it. On a full disk the earlier counts stay."""
+        """Save the counters of a pulsing run's completed beats, for a process that may have to revert the run.
+
+        This needs no lock, because only the main process writes the file. If the disk is full, the previous counters
+        remain.
+        """
         with contextlib.suppress(OSError):
             fd = os.open(self._past(run), os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
             with open(fd, "wb", buffering=0) as file:
-                file.write(json.dumps(effects).encode() + b"\n")  # counts only grow, so the old text is not longer
+                # Counters only grow, so this covers all of the old text.
+                file.write(json.dumps(effects).encode() + b"\n")
 
     def past(self, run: str) -> Effects:
-        """What `keep_past` kept for a run; nothing for most."""
+        """Return the counters that `save_past_effects` saved for a run. Most runs have none."""
         with contextlib.suppress(OSError, ValueError):
             return tuple(json.loads(self._past(run).read_bytes()))
         return ()
@@ -233,33 +253,37 @@ class UndoJournal:
         return self.directory / f"past-{hashlib.sha256(run.encode()).hexdigest()[:24]}"
 
     def compact(self, forget: Iterable[str] = ()) -> None:
-        """Rewrite the file (needs the lock) with the open records, and the newest done ones except those of runs in
-        `forget`. Completed records that belong to a process (`holder`) are dropped."""
+        """Rewrite the file with only the open records and the newest done records.
+
+        Done records are always dropped if their run is in `forget` or they have a holder.
+        """
         self._need_lock()
-        gone = set(forget)
+        forgotten = set(forget)
         records = self.records()
-        done = [run for run, record in records.items() if record.done and run not in gone and not record.holder]
-        kept = {run for run, record in records.items() if not record.done} | set(done[-DONE_KEPT:])
-        self._replace(MAGIC + b"".join(entries_of(record) for run, record in records.items() if run in kept))
+        done_runs = [
+            run for run, record in records.items() if record.done and run not in forgotten and not record.holder
+        ]
+        kept_runs = {run for run, record in records.items() if not record.done} | set(done_runs[-DONE_KEPT:])
+        self._replace(MAGIC + b"".join(entries_of(record) for run, record in records.items() if run in kept_runs))
         self._compacted = self.scan().end
 
     @property
     def oversized(self) -> bool:
-        """Whether a compaction is worth it, as of the last look. Records that the last one had to keep do not count."""
+        """Whether the file, as last read, is large and has more than doubled since the last compaction."""
         return self._seen.end > max(_COMPACT_BYTES, 2 * self._compacted)
 
     # ---- files
 
     def scan(self) -> Scan:
-        """The present content. Reads only what was appended since the last look."""
+        """Return the current contents, reading only the bytes that were appended since the last call."""
         try:
-            found = os.stat(self._path)
-            if found.st_ino != self._seen_inode:  # the file was replaced
+            stat = os.stat(self._path)
+            if stat.st_ino != self._seen_inode:  # The file was replaced.
                 self._let_go()
                 self._seen_fd = os.open(self._path, os.O_RDONLY | os.O_CLOEXEC)
-                found = os.fstat(self._seen_fd)
-                self._seen_inode = found.st_ino
-            size = found.st_size
+                stat = os.fstat(self._seen_fd)
+                self._seen_inode = stat.st_ino
+            size = stat.st_size
             if self._seen.end == 0 or size < self._seen.end:
                 self._seen = scan(os.pread(self._seen_fd, size, 0), self._path)
             elif size > self._seen.end:
@@ -275,7 +299,9 @@ class UndoJournal:
     def _let_go(self) -> None:
         if self._seen_fd >= 0:
             os.close(self._seen_fd)
-        self._seen, self._seen_fd, self._seen_inode = Scan({}, 0), -1, 0
+        self._seen = Scan({}, 0)
+        self._seen_fd = -1
+        self._seen_inode = 0
 
     def _append(self, entry: bytes, *, sync: bool) -> None:
         self._need_lock()
@@ -287,7 +313,7 @@ class UndoJournal:
             fd = os.open(self._journal, os.O_RDWR | os.O_CLOEXEC)
             try:
                 if os.fstat(fd).st_size > end:
-                    os.ftruncate(fd, end)  # the torn end of a write that never finished
+                    os.ftruncate(fd, end)  # Remove the remains of a torn write.
                 if os.pwrite(fd, entry, end) != len(entry):
                     raise OSError("the disk took a part of the record only")
                 if sync:
@@ -298,10 +324,10 @@ class UndoJournal:
             raise self._unusable("write", error) from error
 
     def _replace(self, content: bytes) -> None:
-        new = self.directory / "journal.new"
+        temporary = self.directory / "journal.new"
         try:
-            write_new(new, content)
-            os.replace(new, self._journal)
+            write_new(temporary, content)
+            os.replace(temporary, self._journal)
             sync_folder(self.directory)
         except OSError as error:
             raise self._unusable("write", error) from error
@@ -310,15 +336,15 @@ class UndoJournal:
         if not self._held:
             raise RuntimeError("the undo journal is written under its lock only")
 
-    def _unusable(self, what: str, error: OSError) -> MachineUnusable:
+    def _unusable(self, operation: str, error: OSError) -> MachineUnusable:
         return MachineUnusable(
-            f"cannot {what} the undo journal in {self.directory}: {error.strerror or error}",
+            f"cannot {operation} the undo journal in {self.directory}: {error.strerror or error}",
             hint="make the folder writable for this user and see that its disk is not full",
         )
 
-    def _corrupt(self, path: Path, found: str) -> DataCorrupt:
+    def _corrupt(self, path: Path, problem: str) -> DataCorrupt:
         return DataCorrupt(
-            f"the undo journal {path} is damaged: {found}",
+            f"the undo journal {path} is damaged: {problem}",
             hint="faults of an earlier start may be active: look at the proxies and the network of this machine, "
             f"revert what you find, then move {path} away and start again",
         )

@@ -1,5 +1,8 @@
-"""What is open in the undo journal, noted outside of the data directory, too: somebody may empty that after its peer
-was killed with faults on. The kernel and the processes that have them end with the machine, and so do these notes."""
+"""A copy of the undo journal's open records outside the data directory.
+
+A user may empty the data directory after its peer was killed with active faults. The mirror lets the next start revert
+them anyway. Like faults in the kernel and in processes, it lasts until the machine reboots.
+"""
 
 from __future__ import annotations
 
@@ -18,46 +21,51 @@ log = logging.getLogger(__name__)
 
 
 class UndoNotes:
-    """Those of one data directory, a file for each open run. One that cannot be written is missing: the journal counts,
-    as long as it is there."""
+    """The mirror of one data directory, with a file for each open run.
+
+    Write errors are ignored, because the journal is authoritative for as long as it exists.
+    """
 
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir.absolute()
 
     @cached_property
     def _folder(self) -> Path:
-        """Told by the place of the data directory: another one there is another file, and a container may have the same
-        path."""
-        place = f"{identity_of(self._data_dir.parent)} {self._data_dir}"
-        return own_folder() / f"undo-{hashlib.sha256(place.encode()).hexdigest()[:24]}"
+        """The mirror's directory, named after the data directory's path and the identity of its parent.
+
+        The data directory's own inode changes when it is recreated, and the path alone may be the same in another
+        container.
+        """
+        location = f"{identity_of(self._data_dir.parent)} {self._data_dir}"
+        return own_folder() / f"undo-{hashlib.sha256(location.encode()).hexdigest()[:24]}"
 
     def begin(self) -> None:
-        """A peer starts here: before that nothing is noted."""
+        """Create the mirror's directory when a peer starts. Until then, no records are mirrored."""
         with contextlib.suppress(OSError, MachineUnusable):
             self._folder.mkdir(mode=0o700, exist_ok=True)
 
     def keep(self, record: UndoRecord) -> None:
-        """Note an open record."""
+        """Mirror an open record."""
         with contextlib.suppress(OSError, MachineUnusable):
             self._file(record.run).write_bytes(MAGIC + open_entry(record))
 
     def drop(self, run: str) -> None:
-        """Forget a run that is reverted."""
+        """Remove the record of a reverted run."""
         with contextlib.suppress(OSError, MachineUnusable):
             self._file(run).unlink()
 
     def left(self) -> list[UndoRecord]:
-        """All that are noted."""
-        found: list[UndoRecord] = []
+        """Return all mirrored records."""
+        records: list[UndoRecord] = []
         with contextlib.suppress(OSError, MachineUnusable):
             for file in sorted(self._folder.iterdir()):
                 try:
-                    found += scan(file.read_bytes(), str(file)).unfinished.values()
+                    records += scan(file.read_bytes(), str(file)).unfinished.values()
                 except ValueError:
                     continue  # Its peer was killed while writing it.
                 except UnsupportedFormat as error:
                     log.error("a fault may still be active: %s; %s", error, error.hint)
-        return found
+        return records
 
     def _file(self, run: str) -> Path:
         return self._folder / hashlib.sha256(run.encode()).hexdigest()[:24]

@@ -1,7 +1,7 @@
-"""Carries out undo plans, without the cluster and without main.
+"""Executes undo plans, without help from the cluster or the main process.
 
-A plan is data. Each step is idempotent; if its target is gone, it succeeds. Synchronous and small: the reaper, the
-start of a peer and `raftchaos fault revert` use it.
+A plan is a list of idempotent steps in the form of plain data. A step succeeds if its target no longer exists. The
+reaper, the peer's startup and `raftchaos fault revert` use this module, so it is synchronous and has few dependencies.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from raftchaos.files import socket_name
 from raftchaos.records.wire import ask
 
 STEP_TIMEOUT: Final = 0.7
-"""A process that does not answer within this is asked again in the next pass, not in this one."""
+"""The time that a data plane has to respond. After a timeout, the step is retried in the next pass."""
 PLUGIN_STEP: Final = "plugin:"
-"""An undo step `plugin:<type>` is carried out by the installed package that has the fault of this type."""
+"""An undo step `plugin:<type>` is handled by the installed package that provides that fault type."""
 
 _STEPS: Final[dict[str, str]] = {
     "kubernetes.revert": "raftchaos.faults.kubernetes.records:revert",
@@ -37,26 +37,27 @@ _STEPS: Final[dict[str, str]] = {
     "resources.restore_files": "raftchaos.faults.resources.undo:restore_files",
     "resources.restore_io": "raftchaos.faults.resources.undo:restore_io",
 }
-"""Where each undo step of the other faults is carried out, as `module:function`: it takes the step, returns what was
-done, and raises `RevertFailed` if it is to be tried again. Loaded when the first such step is met."""
+"""The handler of each kind of step, as `module:function`. It is imported on first use.
+
+A handler takes the step and returns effect counters. It raises `RevertFailed` if the step must be retried.
+"""
 
 _TOGETHER: Final[dict[str, str]] = {"network.rules": "raftchaos.faults.network.undo:delete_rules"}
-"""Those of which many cost hardly more than one: it takes all the steps, and returns for each what was done, or a
-`RevertFailed`."""
+"""The handlers of steps that are much cheaper in a batch. Each takes a list and returns a `StepOutcome` per step."""
 
 
 _ORDER: Final = ("proxy.", "processes.", "network.", "resources.restore", "resources.end")
-"""The kinds of undo steps as a pass takes them: what others wait for first, and last what others wrote and may hang."""
+"""The order of steps in a pass. Faults that block others come first. Plug-ins match no prefix and come last."""
 _SLOW: Final = _ORDER.index("resources.restore")
-"""From here on they may take long, or hang on a disk."""
+"""Steps of this rank or higher may be slow, or hang on a disk."""
 
 
 Done = dict[str, int] | RevertFailed
-"""What a step did, or why it is to be tried again."""
+"""The effect counters of a step, or the error because of which it must be retried."""
 
 
 class UndoPass:
-    """One pass over open records. Keeps a connection to each proxy process."""
+    """A single attempt to revert open records. It keeps one connection to each data plane until it is closed."""
 
     def __init__(self) -> None:
         self._proxies: dict[str, socket.socket | None] = {}
@@ -70,77 +71,90 @@ class UndoPass:
                 connection.close()
 
     def undo(self, record: UndoRecord) -> tuple[Effects, str]:
-        """Carry out the plan of one record: see `undo_all`."""
+        """Execute the plan of one record, and return its effects and problem as `undo_all` does."""
         return next((effects, problem) for _, effects, problem in self.undo_all([record]))
 
     def undo_all(self, records: Iterable[UndoRecord]) -> Iterator[tuple[UndoRecord, Effects, str]]:
-        """Carry out the plans of many records. Yields each record once it is finished, with what each of its faults
-        did, and why it is not all reverted ("" if it is).
+        """Execute the plans of many records. Every step is attempted, even if others fail.
 
-        Steps that can be reverted together go first. Then each record, those with slow kinds of steps last, so that
-        nothing waits for a plug-in that hangs. Within a record slow uses are reverted at the same time, after the
-        others. The last step of a use comes first. Every step is tried, even if others fail.
+        Steps that can be batched run first. The records follow, those with slow steps last, so that a hung plug-in
+        delays no other fault. Within a record, slow injections are reverted concurrently after the others. The steps of
+        one injection run in reverse order.
+
+        Yields:
+            Each record when it is finished, the counters of its faults, and a description of what failed ("" on
+            success).
         """
         ordered = sorted(records, key=_last_place)
-        together = self._undo_together(ordered)
-        for record, done in zip(ordered, together, strict=True):
-            yield record, *self._undo(record, done)
+        batched = self._undo_together(ordered)
+        for record, outcomes in zip(ordered, batched, strict=True):
+            yield record, *self._undo(record, outcomes)
 
     def _undo_together(self, records: Sequence[UndoRecord]) -> list[dict[int, Done]]:
-        """For each record, the results of the steps that were done for all records at once, by their index in the plan.
-        If a plan repeats a step, only the one done first is among them: the other must be done between other steps."""
+        """Run the steps that can be batched, and return each record's outcomes by the step's index in its plan.
+
+        If a plan repeats a step, only the occurrence that is due first is batched. The other must run in its place
+        between other steps.
+        """
         outcomes: list[dict[int, Done]] = [{} for _ in records]
         for kind in (*_TOGETHER, "proxy.revert"):
-            found: list[tuple[int, int]] = []
-            for number, record in enumerate(records):
-                mine = {repr(step): index for index, step in enumerate(record.plan) if step.get("do") == kind}
-                found += [(number, index) for index in mine.values()]
-            if not found:
+            positions: list[tuple[int, int]] = []
+            for record_index, record in enumerate(records):
+                index_by_step = {repr(step): index for index, step in enumerate(record.plan) if step.get("do") == kind}
+                positions += [(record_index, index) for index in index_by_step.values()]
+            if not positions:
                 continue
             try:
-                work = self.revert_on_proxies if kind == "proxy.revert" else _load(_TOGETHER[kind])
-                done = list(work([records[number].plan[index] for number, index in found]))
-            except Exception as error:  # noqa: BLE001 - whatever is wrong with them, the others are to be reverted
-                done = [RevertFailed(f"the undo steps {kind} failed: {type(error).__name__}: {error}")] * len(found)
-            for (number, index), outcome in zip(found, done, strict=True):
-                outcomes[number][index] = outcome
+                handler = self.revert_on_proxies if kind == "proxy.revert" else _load(_TOGETHER[kind])
+                batch_outcomes = list(handler([records[record_index].plan[index] for record_index, index in positions]))
+            except Exception as error:  # noqa: BLE001 - a failed batch must not stop the other steps
+                batch_outcomes = [RevertFailed(f"the undo steps {kind} failed: {type(error).__name__}: {error}")] * len(
+                    positions
+                )
+            for (record_index, index), outcome in zip(positions, batch_outcomes, strict=True):
+                outcomes[record_index][index] = outcome
         return outcomes
 
-    def _undo(self, record: UndoRecord, together: Mapping[int, Done]) -> tuple[Effects, str]:
-        uses: dict[int, list[int]] = {}
+    def _undo(self, record: UndoRecord, batched: Mapping[int, Done]) -> tuple[Effects, str]:
+        steps_by_injection: dict[int, list[int]] = {}
         for index in reversed(range(len(record.plan))):
-            uses.setdefault(int(record.plan[index].get("use", 0)), []).append(index)
-        slow = [steps for steps in uses.values() if any(_place(record.plan[index]) >= _SLOW for index in steps)]
-        quick = [steps for steps in uses.values() if steps not in slow]
-        undo = partial(self._undo_use, record.plan, together)
-        done = list(map(undo, quick))
+            steps_by_injection.setdefault(int(record.plan[index].get("use", 0)), []).append(index)
+        slow = [
+            steps
+            for steps in steps_by_injection.values()
+            if any(_place(record.plan[index]) >= _SLOW for index in steps)
+        ]
+        quick = [steps for steps in steps_by_injection.values() if steps not in slow]
+        undo = partial(self._undo_use, record.plan, batched)
+        outcomes = list(map(undo, quick))
         if len(slow) > 1:
             with ThreadPoolExecutor(len(slow), "undo") as threads:
-                done += threads.map(undo, slow)
+                outcomes += threads.map(undo, slow)
         else:
-            done += map(undo, slow)
+            outcomes += map(undo, slow)
         totals: list[dict[str, int]] = [
-            {"touched": 0} for _ in range(max((fault for fault, *_ in done), default=-1) + 1)
+            {"touched": 0} for _ in range(max((fault for fault, *_ in outcomes), default=-1) + 1)
         ]
-        for fault, effect, _ in done:
+        for fault, effect, _ in outcomes:
             effects_of.add(totals[fault], effect)
-        return tuple(totals), "; ".join(dict.fromkeys(failure for *_, failures in done for failure in failures))
+        return tuple(totals), "; ".join(dict.fromkeys(failure for *_, failures in outcomes for failure in failures))
 
     def _undo_use(
-        self, plan: Sequence[Step], together: Mapping[int, Done], steps: Sequence[int]
+        self, plan: Sequence[Step], batched: Mapping[int, Done], steps: Sequence[int]
     ) -> tuple[int, dict[str, int], list[str]]:
-        """Carry out these steps of a plan. Returns the index of their fault, what it did, and what went wrong."""
-        total, failures = {"touched": 0}, []
+        """Run the steps with the given indexes, and return their fault's index, its counters and the failures."""
+        total = {"touched": 0}
+        failures = []
         for index in steps:
             step = plan[index]
             try:
-                done = together[index] if index in together else self._action(str(step.get("do")))(step)
-                if isinstance(done, RevertFailed):
-                    raise done
-                effects_of.add(total, done)
+                outcome = batched[index] if index in batched else self._action(str(step.get("do")))(step)
+                if isinstance(outcome, RevertFailed):
+                    raise outcome
+                effects_of.add(total, outcome)
             except RevertFailed as error:
                 failures.append(str(error))
-            except Exception as error:  # noqa: BLE001 - whatever is wrong with one step, the others are to be reverted
+            except Exception as error:  # noqa: BLE001 - a failed step must not stop the other steps
                 failures.append(f"the undo step {step.get('do')} failed: {type(error).__name__}: {error}")
         return int(plan[steps[0]].get("fault", 0)), total, failures
 
@@ -153,37 +167,38 @@ class UndoPass:
             return lambda step: _load(_TOGETHER[name])([step])[0]
         if name not in _STEPS:
             raise RevertFailed(f"this release knows no undo step {name!r}")
-        action: Callable[[Step], dict[str, int]] = _load(_STEPS[name])
-        return action
+        handler: Callable[[Step], dict[str, int]] = _load(_STEPS[name])
+        return handler
 
     def revert_on_proxies(self, steps: Sequence[Step]) -> list[Done]:
-        """Revert faults of proxies, with one request to each proxy process. A process that is gone has none."""
-        keys: dict[str, list[str]] = {}
+        """Revert proxy faults with one request per data plane. A data plane that has exited has no faults."""
+        keys_by_socket: dict[str, list[str]] = {}
         for step in steps:
-            keys.setdefault(str(step["socket"]), []).append(str(step["key"]))
-        ended = {path: self._revert_on(path, mine) for path, mine in keys.items()}
-        return [
-            found if isinstance(found, RevertFailed) else found.get(str(step["key"]), {})
-            for step in steps
-            for found in [ended[str(step["socket"])]]
-        ]
+            keys_by_socket.setdefault(str(step["socket"]), []).append(str(step["key"]))
+        responses = {path: self._revert_on(path, keys) for path, keys in keys_by_socket.items()}
+        outcomes: list[Done] = []
+        for step in steps:
+            response = responses[str(step["socket"])]
+            outcomes.append(response if isinstance(response, RevertFailed) else response.get(str(step["key"]), {}))
+        return outcomes
 
     def _revert_on(self, path: str, keys: list[str]) -> dict[str, dict[str, int]] | RevertFailed:
         try:
-            answer = self._ask_proxy(path, {"id": 1, "do": "revert", "what": keys})
+            response = self._ask_proxy(path, {"id": 1, "do": "revert", "what": keys})
         except (OSError, ValueError) as error:
-            why = str(error) or type(error).__name__
-            return RevertFailed(f"the proxy process behind {path} does not answer: {why}")
-        if answer is None:
+            reason = str(error) or type(error).__name__
+            return RevertFailed(f"the proxy process behind {path} does not answer: {reason}")
+        if response is None:
             return {}
-        if answer.get("error") is not None:
-            return RevertFailed(f"the proxy process could not revert {', '.join(keys[:3])}: {answer['error']}")
+        if response.get("error") is not None:
+            return RevertFailed(f"the proxy process could not revert {', '.join(keys[:3])}: {response['error']}")
         return {
             str(key): {str(name): int(count) for name, count in dict(effect).items()}
-            for key, effect in dict(answer["answer"]).items()
+            for key, effect in dict(response["answer"]).items()
         }
 
     def _ask_proxy(self, path: str, request: dict[str, Any]) -> dict[str, Any] | None:
+        """Send a request to a data plane and return the response, or None if the data plane is not running."""
         for attempt in (1, 2):
             if path not in self._proxies:
                 self._proxies[path] = _connect(path)
@@ -196,18 +211,18 @@ class UndoPass:
                 connection.close()
                 del self._proxies[path]
                 if attempt == 2 or not isinstance(error, ConnectionError):
-                    raise  # otherwise it may just have died: the next connect will show that
+                    raise  # Otherwise the process may just have died, which reconnecting will show.
         raise AssertionError("unreachable")
 
 
-def _load(where: str) -> Any:
-    module, _, function = where.partition(":")
+def _load(reference: str) -> Any:
+    module, _, function = reference.partition(":")
     return getattr(importlib.import_module(module), function)
 
 
 def _place(step: Step) -> int:
     name = str(step.get("do"))
-    return next((place for place, kind in enumerate(_ORDER) if name.startswith(kind)), len(_ORDER))
+    return next((rank for rank, prefix in enumerate(_ORDER) if name.startswith(prefix)), len(_ORDER))
 
 
 def _last_place(record: UndoRecord) -> int:
@@ -215,12 +230,12 @@ def _last_place(record: UndoRecord) -> int:
 
 
 def may_hang(record: UndoRecord) -> bool:
-    """Whether reverting it may hang: on a disk, for files of a load or of a limit, or in a plug-in."""
+    """Return whether reverting a record may hang, in a plug-in or on the files of a stressor or a limit."""
     return _last_place(record) >= _SLOW
 
 
 def _connect(path: str) -> socket.socket | None:
-    """A connection to a control socket; None if nobody listens there."""
+    """Connect to a control socket, or return None if no process listens on it."""
     with contextlib.ExitStack() as stack:
         connection = stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM))
         connection.settimeout(STEP_TIMEOUT)

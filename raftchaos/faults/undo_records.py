@@ -1,6 +1,7 @@
-"""The records of the undo journal, and their format in its file.
+"""The records of the undo journal and their file format.
 
-A file is `MAGIC` and then records of `raftchaos.records.sealed`, each of which holds a map in msgpack.
+A file consists of `MAGIC` followed by checksummed records (`raftchaos.records.sealed`), each holding a MessagePack map.
+An `open` entry stores the undo plan of a run, and a later `done` entry marks the run as reverted.
 """
 
 from __future__ import annotations
@@ -15,57 +16,69 @@ from raftchaos.records import formats, sealed
 MAGIC: Final = formats.UNDO_JOURNAL.header
 
 Step = dict[str, Any]
-"""One idempotent undo step as data: `do` names what is done, `fault` the index of the fault in its step, `use` its use
-in this record. Steps of one use are done in order, those of different ones perhaps at the same time."""
+"""An idempotent action that reverts part of a fault, as plain data.
+
+`do` names the action, `fault` is the fault's position in the experiment's step, and `use` is the injection's position
+in the record. The steps of one injection run sequentially, while different injections may be reverted concurrently.
+"""
 Effects = tuple[dict[str, int], ...]
+"""The effect counters of each fault of a run."""
 
 
 @dataclass(frozen=True, slots=True)
 class UndoRecord:
-    """What has to be reverted for one run, and whether it was."""
+    """The plan that reverts one run, and whether it has been executed."""
 
     run: str
     epoch: int
-    """Epoch of the undo journal when it was opened."""
+    """The journal's epoch when the record was opened."""
     kind: str
-    """`continuous` or `oneShot`."""
+    """Either `continuous` or `oneShot`."""
     plan: tuple[Step, ...]
-    """In the order of the injection; reverted from the last to the first."""
+    """The undo steps in the order of injection. They are executed in reverse."""
     done: bool = False
     effects: Effects = ()
-    """One per fault, once it is done."""
+    """The counters of each fault, once the record is done."""
     by: str = ""
-    """Who undid it: `main`, `reaper` or `command`."""
+    """The process that reverted the run: `main`, `reaper` or `command`."""
     holder: str = ""
-    """The process during whose life it is valid, as `PID START`; empty for a run, which is under the node's lease."""
+    """The process whose lifetime limits the faults, as `PID START`. Empty if the node's lease limits them."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scan:
-    """The content of a file, never changed: later records are added to a copy. Agents read it many times a second, and
-    every fault appends to it."""
+    """An immutable snapshot of a journal file.
+
+    The agent reads the journal many times a second and every run appends to it, so new records are applied to a copy
+    instead of parsing the file again.
+    """
 
     records: dict[str, UndoRecord]
-    """The newest of each run, in the order in which they were opened."""
+    """The current record of each run, in the order in which they were opened."""
     end: int
-    """Where the last whole record ends; what follows is the torn end of a write that never finished."""
+    """The offset after the last complete record. Any bytes beyond it are the remains of a torn write."""
     unfinished: dict[str, UndoRecord] = field(default_factory=dict)
-    """Those that are open."""
+    """The open records."""
     reverted: dict[str, Effects] = field(default_factory=dict)
-    """Runs that are marked done, with their effects."""
+    """The effects of each run that is marked done."""
     happened: dict[str, bool] = field(default_factory=dict)
-    """One-shot runs that were done (True), or that may have been: their peer ended before it wrote that down."""
+    """For one-shot runs: True if the fault ran, False if the peer died before it recorded the outcome."""
 
     def after(self, data: bytes) -> Scan:
-        """With the records in `data`, which follow `end`. Raises ValueError for anything but an incomplete last
-        record."""
+        """Return a snapshot that also includes the records in `data`, which are the file's bytes from `end` on.
+
+        Raises:
+            ValueError: For any damage other than an incomplete last record.
+        """
         if not data:
             return self
-        grown = Scan(self.records.copy(), self.end, self.unfinished.copy(), self.reverted.copy(), self.happened.copy())
+        contents = Scan(
+            self.records.copy(), self.end, self.unfinished.copy(), self.reverted.copy(), self.happened.copy()
+        )
         end = self.end
         for end, body in sealed.records(data, self.end):
-            grown._take(msgpack.unpackb(body), end)
-        return replace(grown, end=end)
+            contents._take(msgpack.unpackb(body), end)
+        return replace(contents, end=end)
 
     def _take(self, entry: Any, end: int) -> None:
         try:
@@ -76,7 +89,7 @@ class Scan:
                 self.records[run] = self.unfinished[run] = record
             elif entry["t"] == "done":
                 effects = tuple(dict(effect) for effect in entry["effects"])
-                if run in self.records:  # a done entry of a forgotten run means nothing
+                if run in self.records:  # Otherwise compaction has dropped the run.
                     self._close(replace(self.records[run], done=True, effects=effects, by=entry["by"]))
             else:
                 raise ValueError(f"the record that ends at byte {end} is of the unknown kind {entry['t']!r}")
@@ -92,20 +105,28 @@ class Scan:
 
 
 def open_entry(record: UndoRecord) -> bytes:
-    """The bytes that open a run."""
-    return _record({"t": "open", "run": record.run, "epoch": record.epoch, "kind": record.kind, "plan": record.plan,
-                   "holder": record.holder})  # fmt: skip
+    """Encode the entry that opens a run."""
+    return _record(
+        {
+            "t": "open",
+            "run": record.run,
+            "epoch": record.epoch,
+            "kind": record.kind,
+            "plan": record.plan,
+            "holder": record.holder,
+        }
+    )
 
 
 def done_entry(run: str, effects: Effects, by: str) -> bytes:
-    """The bytes that mark a run as done."""
+    """Encode the entry that marks a run as done."""
     return _record({"t": "done", "run": run, "effects": effects, "by": by})
 
 
 def entries_of(record: UndoRecord) -> bytes:
-    """The bytes of a whole record, open or done."""
-    opened = open_entry(record)
-    return opened + done_entry(record.run, record.effects, record.by) if record.done else opened
+    """Encode a record as its `open` entry, followed by its `done` entry if it has one."""
+    opening = open_entry(record)
+    return opening + done_entry(record.run, record.effects, record.by) if record.done else opening
 
 
 def scan(data: bytes, source: str = "the undo journal") -> Scan:

@@ -1,5 +1,7 @@
-"""Reverts what open records name, each once, and marks them as done when the disk allows it: two separate steps, so
-that no revert waits for a disk."""
+"""Reverts open undo records on behalf of the reaper or of `raftchaos fault revert`.
+
+Reverting a record and marking it done are separate operations, so that a revert never waits for the disk.
+"""
 
 from __future__ import annotations
 
@@ -16,38 +18,48 @@ from raftchaos.faults.undo_plan import UndoPass, may_hang
 from raftchaos.faults.undo_records import Effects, UndoRecord
 
 APART_TIMEOUT: Final = 1.6
-"""Seconds that one pass waits for what may hang: a plug-in may take as long."""
+"""How long a pass waits for steps that may hang. A plug-in may take this long."""
 
 
 class Undoer:
-    """Reverts records for the reaper, or by hand."""
+    """Reverts each record once, and remembers it until it can be marked done."""
 
-    def __init__(self, journal: UndoJournal, by: str, apart: Executor | None = None) -> None:
-        """`apart` runs what may hang, so that nothing else waits for it; without it the caller's thread runs all."""
+    def __init__(self, journal: UndoJournal, by: str, slow_executor: Executor | None = None) -> None:
+        """Create a reverter.
+
+        Args:
+            by: The name of this process in the journal. See `UndoRecord.by`.
+            slow_executor: Runs the records that may hang, so that they delay no others. If it is None, all records run
+                in the caller's thread.
+        """
         self._journal = journal
         self._by = by
-        self._apart = apart
+        self._apart = slow_executor
         self._under_way: dict[str, Future[tuple[Effects, str]]] = {}
         self.off: dict[str, Effects] = {}
-        """What is reverted and not marked yet, and what it did."""
+        """The effects of the runs that are reverted but not yet marked done."""
         self._did: dict[str, Effects] = {}
 
     def undo(self, records: Iterable[UndoRecord]) -> dict[str, str]:
-        """Try once to undo these records, except those that are off. Touches no file of the journal. Returns the runs
-        that are still on, and why."""
-        due = [record for record in records if record.run not in self.off]
-        apart = [record for record in due if self._apart is not None and may_hang(record)]
-        for record in apart:
+        """Make one attempt to revert the records that are not yet reverted. This does not access the journal.
+
+        Returns the reason for each run that is still active.
+        """
+        pending = [record for record in records if record.run not in self.off]
+        slow_records = [record for record in pending if self._apart is not None and may_hang(record)]
+        for record in slow_records:
             if self._apart is not None and record.run not in self._under_way:
                 self._under_way[record.run] = self._apart.submit(_undo_one, record)
         problems: dict[str, str] = {}
-        with UndoPass() as one_pass:
-            for record, effects, problem in one_pass.undo_all([one for one in due if one.run not in self._under_way]):
+        with UndoPass() as undo_pass:
+            for record, effects, problem in undo_pass.undo_all(
+                [candidate for candidate in pending if candidate.run not in self._under_way]
+            ):
                 problems[record.run] = self._take(record.run, effects, problem)
-        end = time.monotonic() + APART_TIMEOUT
-        for record in apart:
+        deadline = time.monotonic() + APART_TIMEOUT
+        for record in slow_records:
             try:
-                effects, problem = self._under_way[record.run].result(max(0.0, end - time.monotonic()))
+                effects, problem = self._under_way[record.run].result(max(0.0, deadline - time.monotonic()))
             except TimeoutError:
                 problems[record.run] = "an undo step has not ended yet: it may wait for a disk"
             else:
@@ -61,22 +73,27 @@ class Undoer:
         return problem
 
     def doubt(self) -> None:
-        """What was reverted without the journal's lock may be injected again: the next pass reverts it once more."""
+        """Make the next pass revert the unmarked runs again. Without the lock, an injection may have raced with it."""
         self._did |= self.off
         self.off.clear()
 
     def mark(self) -> None:
-        """Raise the epoch, and mark what is off as done, in one write (needs the journal's lock). Raises
-        `MachineUnusable` if the disk refuses: then all is off, and only the marks are missing.
+        """Increment the epoch and mark the reverted runs as done in one write. This requires the journal's lock.
+
+        Raises:
+            HostEnvironmentError: If the write fails. The faults are still reverted, and only the marks are missing.
         """
-        with contextlib.suppress(OSError, RaftchaosError):  # a live main sees the records marked done all the same
+        with contextlib.suppress(OSError, RaftchaosError):  # A live main process still sees the done marks.
             self._journal.raise_epoch()
-        done, past = dict(self.off), self._journal.past
-        self._journal.mark_all_done({run: effects_of.together(past(run), did) for run, did in done.items()}, self._by)
-        for run in done:
+        reverted = dict(self.off)
+        load_past = self._journal.past
+        self._journal.mark_all_done(
+            {run: effects_of.together(load_past(run), effects) for run, effects in reverted.items()}, self._by
+        )
+        for run in reverted:
             self.off.pop(run, None)
 
 
 def _undo_one(record: UndoRecord) -> tuple[Effects, str]:
-    with UndoPass() as one_pass:
-        return one_pass.undo(record)
+    with UndoPass() as undo_pass:
+        return undo_pass.undo(record)

@@ -1,4 +1,7 @@
-"""A use: one fault of a run on one target. Injects several uses together, and reverts them together."""
+"""Injections, and functions that inject or revert several of them concurrently.
+
+An injection is one fault of a run on one target.
+"""
 
 from __future__ import annotations
 
@@ -21,34 +24,35 @@ from raftchaos.model.faults import FAULTS
 from raftchaos.model.parameters import SHARED, Parameters
 from raftchaos.model.resolved import SEED_MAX
 
-_INJECT_LOOK: Final = 0.1  # an injection that may not continue (a halt, a cancel) is given up within this
+_INJECT_LOOK: Final = 0.1
+"""How often an injection in progress checks whether it was halted or canceled."""
 
 
 @dataclass(slots=True)
 class Use:
-    """One fault of a run on one target."""
+    """A single fault of a run on a single target, with its current state."""
 
     index: int
-    """Of the fault in its step."""
+    """The position of the fault in its step."""
     fault: Fault
     target: str
     parameters: Parameters
     key: str
     seed: int
     beats: Iterator[Beat] | None = None
-    """When it is switched on and off; None if it is active for the whole run, or does that itself."""
+    """The schedule by which the executor toggles the fault. None if it stays active or toggles itself."""
     first: Beat = AT_ONCE
     on: bool = False
-    """It is, or may be, on. A one-shot fault: it was done, and its effect was not read yet."""
+    """Whether the fault may be active. For a one-shot fault: it ran, and its counters were not yet read."""
     whole: bool = False
-    """It is active for certain, and nobody has begun to revert it."""
+    """Whether the injection has succeeded and no revert has begun."""
     past: dict[str, int] = field(default_factory=lambda: {"touched": 0})
-    """What it did up to when it was last reverted."""
+    """The effect counters up to the most recent revert."""
     check: Check | None = None
-    """None if nobody is asked."""
+    """None if no permission is required."""
 
     async def inject(self, lease_end: float) -> None:
-        """Inject it. Raises `RaftchaosError` if that fails, and it may be active all the same."""
+        """Inject the fault. If this raises `RaftchaosError`, the fault may nevertheless be active."""
         self.on = True
         CHECK.set(self.check)
         with told_as(InjectionFailed, self.fault.type):
@@ -56,7 +60,7 @@ class Use:
         self.whole = True
 
     async def revert(self) -> None:
-        """Revert it, unless it is off. Raises `RaftchaosError` if it is still on."""
+        """Revert the fault if it may be active. Raises `RaftchaosError` if it remains active."""
         self.whole = False
         if self.on:
             with told_as(RevertFailed, self.fault.type):
@@ -64,7 +68,7 @@ class Use:
             self.on = False
 
     async def effect(self) -> dict[str, int]:
-        """What it has done so far."""
+        """Return the effect counters so far, including those of earlier beats."""
         total = dict(self.past)
         if self.on:
             with told_as(Refused, self.fault.type):
@@ -73,39 +77,42 @@ class Use:
 
 
 Look = Callable[[Fault, Parameters, tuple[str, ...]], tuple[str, ...]]
-"""Asks a fault about its targets in a step that is not begun."""
+"""Turns the resolved targets of a fault into the strings that the caller wants, before a step begins."""
 
 
 def resolved(fault: Fault, parameters: Parameters, targets: tuple[str, ...]) -> tuple[str, ...]:
-    """The targets themselves."""
+    """Return the targets unchanged."""
     return targets
 
 
 def foretold(fault: Fault, parameters: Parameters, targets: tuple[str, ...]) -> tuple[str, ...]:
-    """What a fault would do to its targets, if type and parameters do not say it. Raises `RaftchaosError`."""
-    deeds = [fault.foretell(parameters, target) for target in targets]
-    said = listing(list(filter(None, deeds)))
-    return (f"{fault.type} {said}",) if said else ()
+    """Describe what a fault would do to its targets beyond its type and parameters. Raises `RaftchaosError`."""
+    phrases = [fault.foretell(parameters, target) for target in targets]
+    description = listing(list(filter(None, phrases)))
+    return (f"{fault.type} {description}",) if description else ()
 
 
-def kind_of(uses: Sequence[Use]) -> str:
-    """`oneShot` if none of them can be reverted, else `continuous`."""
-    return "oneShot" if all(use.fault.kind == "oneShot" for use in uses) else "continuous"
+def kind_of(injections: Sequence[Use]) -> str:
+    """Return `oneShot` if none of the injections can be reverted, and `continuous` otherwise."""
+    return "oneShot" if all(injection.fault.kind == "oneShot" for injection in injections) else "continuous"
 
 
-def undo_plan_of(uses: Sequence[Use]) -> list[Step]:
-    """The undo steps of all uses, in the order of the injection."""
+def undo_plan_of(injections: Sequence[Use]) -> list[Step]:
+    """Return the undo steps of all injections, in the order of injection."""
     steps: list[Step] = []
-    for number, use in enumerate(uses):
-        with told_as(InjectionFailed, use.fault.type):
-            steps += [{**_complete(step, use), "use": number} for step in use.fault.undo_steps(use.key, use.target)]
+    for number, injection in enumerate(injections):
+        with told_as(InjectionFailed, injection.fault.type):
+            steps += [
+                {**_complete(step, injection), "use": number}
+                for step in injection.fault.undo_steps(injection.key, injection.target)
+            ]
     return steps
 
 
-def _complete(step: Step, use: Use) -> Step:
-    completed = {**step, "fault": use.index}
+def _complete(step: Step, injection: Use) -> Step:
+    completed = {**step, "fault": injection.index}
     if "parameters" in step:
-        completed["parameters"] = undo_parameters(use.parameters)
+        completed["parameters"] = undo_parameters(injection.parameters)
     return completed
 
 
@@ -114,61 +121,73 @@ def undo_parameters(parameters: Parameters) -> dict[str, Any]:
     return {name: value for name, value in parameters.complete().items() if name not in SHARED}
 
 
-def total_of(uses: Sequence[Use]) -> Effects:
-    """What each fault of the step did until it was reverted, in the step's order."""
-    totals: list[dict[str, int]] = [{"touched": 0} for _ in range(max(use.index for use in uses) + 1)]
-    for use in uses:
-        effects.add(totals[use.index], use.past)
+def total_of(injections: Sequence[Use]) -> Effects:
+    """Return the counters of each fault of the step up to its last revert, summed over its targets."""
+    totals: list[dict[str, int]] = [{"touched": 0} for _ in range(max(injection.index for injection in injections) + 1)]
+    for injection in injections:
+        effects.add(totals[injection.index], injection.past)
     return tuple(totals)
 
 
-def idle(uses: Sequence[Use], told: Effects) -> str | None:
-    """A sentence on a fault that had no effect, or did not see all; else None. `told` is what each fault of the step
-    did."""
-    for use in uses:
-        if use.index < len(told) and not told[use.index].get("touched"):
-            return nothing_touched(FAULTS.get(use.fault.type), use.target, told[use.index])
-    return next(filter(None, map(unfollowed, told)), None)
+def idle(injections: Sequence[Use], step_effects: Effects) -> str | None:
+    """Describe the first fault that had no effect or missed some traffic, or return None.
+
+    Args:
+        step_effects: The counters of each fault of the step.
+    """
+    for injection in injections:
+        if injection.index < len(step_effects) and not step_effects[injection.index].get("touched"):
+            return nothing_touched(FAULTS.get(injection.fault.type), injection.target, step_effects[injection.index])
+    return next(filter(None, map(unfollowed, step_effects)), None)
 
 
-async def inject_all(uses: Sequence[Use], lease_end: float, timeout: float, permit: Callable[[], float]) -> str | None:
-    """Inject all; returns why not all are active, None if they are. A halt does not wait for a fault that hangs."""
-    work = asyncio.gather(*(use.inject(lease_end) for use in uses), return_exceptions=True)
-    watch = asyncio.ensure_future(_until_forbidden(permit))
-    both: list[asyncio.Future[Any]] = [work, watch]
+async def inject_all(
+    injections: Sequence[Use], lease_end: float, timeout: float, permit: Callable[[], float]
+) -> str | None:
+    """Inject concurrently, and return a description of the failure, or None if all are active.
+
+    The injections are canceled after `timeout` seconds or as soon as `permit` raises `Refused`, so a halt does not wait
+    for a fault that hangs.
+    """
+    injecting = asyncio.gather(*(injection.inject(lease_end) for injection in injections), return_exceptions=True)
+    forbidden = asyncio.ensure_future(_until_forbidden(permit))
+    futures: list[asyncio.Future[Any]] = [injecting, forbidden]
     try:
-        await asyncio.wait(both, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
-        if work.done():
-            return problems_of(uses, work.result())
-        return watch.result() if watch.done() else f"the faults were not on within {timeout:.1f} s"
+        await asyncio.wait(futures, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
+        if injecting.done():
+            return problems_of(injections, injecting.result())
+        return forbidden.result() if forbidden.done() else f"the faults were not on within {timeout:.1f} s"
     finally:
-        for each in both:
-            each.cancel()
-        await asyncio.gather(*both, return_exceptions=True)
+        for future in futures:
+            future.cancel()
+        await asyncio.gather(*futures, return_exceptions=True)
 
 
-async def revert_all(uses: Sequence[Use]) -> str | None:
-    """Revert all; returns why not all are off, None if they are."""
+async def revert_all(injections: Sequence[Use]) -> str | None:
+    """Revert concurrently, and return a description of the failure, or None if all are reverted."""
     try:
         async with asyncio.timeout(limits.REVERT):
-            return problems_of(uses, await asyncio.gather(*(use.revert() for use in uses), return_exceptions=True))
+            return problems_of(
+                injections,
+                await asyncio.gather(*(injection.revert() for injection in injections), return_exceptions=True),
+            )
     except TimeoutError:
         return f"the faults were not off within {limits.REVERT:g} s"
 
 
-def problems_of(uses: Sequence[Use], results: Sequence[Any]) -> str | None:
-    """What went wrong, in words. Raises a cancellation again."""
-    texts = []
-    for use, result in zip(uses, results, strict=True):
+def problems_of(injections: Sequence[Use], results: Sequence[Any]) -> str | None:
+    """Describe the `RaftchaosError`s among the results. Other exceptions, such as a cancellation, are raised."""
+    failures = []
+    for injection, result in zip(injections, results, strict=True):
         if isinstance(result, RaftchaosError):
-            texts.append(f"{use.fault.type} on {use.target}: {result}")
+            failures.append(f"{injection.fault.type} on {injection.target}: {result}")
         elif isinstance(result, BaseException):
             raise result
-    return "; ".join(texts) or None
+    return "; ".join(failures) or None
 
 
 async def _until_forbidden(permit: Callable[[], float]) -> str:
-    """Wait until the injection may not continue; returns why."""
+    """Wait until `permit` raises `Refused`, and return the reason."""
     while True:
         await asyncio.sleep(_INJECT_LOOK)
         try:
@@ -178,6 +197,6 @@ async def _until_forbidden(permit: Callable[[], float]) -> str:
 
 
 def fault_seed(seed: int, step: str, index: int) -> int:
-    """The seed of one fault of a step: the same on every node and in every attempt, so that samples match."""
+    """Derive the seed of one fault of a step. All nodes and attempts get the same, and so sample alike."""
     digest = hashlib.sha256(f"{seed}/{step}/{index}".encode()).digest()
     return int.from_bytes(digest[:8], "big") & SEED_MAX

@@ -1,4 +1,4 @@
-"""Identifies a process by its number and its start, since numbers are reused."""
+"""Watches and kills a process that is identified by its PID and start time, because PIDs are reused."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pathlib import Path
 
 @dataclass(frozen=True, slots=True)
 class Stat:
-    """What /proc says about a process."""
+    """The fields of /proc/PID/stat that raftchaos uses."""
 
     pid: int
     state: str
@@ -21,47 +21,47 @@ class Stat:
     group: int
     session: int
     start: int
-    """When it started, in clock ticks since this machine did; with the pid it names the process for ever."""
+    """The start time in clock ticks since boot. Together with the PID, it identifies the process."""
     name: str
-    """At most 15 characters, as the kernel and `ps` show it."""
+    """The command name as `ps` shows it, at most 15 characters long."""
     flags: int
-    """PF_* of linux/sched.h."""
+    """The PF_* flags from linux/sched.h."""
     ticks: int
-    """Clock ticks of a CPU that it and those of its children that have ended have used."""
+    """The CPU time of the process and its exited children, in clock ticks."""
     killed: bool
-    """SIGKILL has been sent: it does nothing more, though one that waits for a disk ends only when that answers."""
+    """Whether SIGKILL is pending. The process runs no more code, but cannot exit while blocked on a disk."""
 
 
 def stat_of(pid: int) -> Stat | None:
-    """The process with this number, by proc_pid_stat(5); None if there is none."""
+    """Parse /proc/PID/stat as proc_pid_stat(5) describes it, or return None if there is no such process."""
     try:
         text = Path(f"/proc/{pid}/stat").read_text(errors="replace")
     except (FileNotFoundError, ProcessLookupError):
         return None
     head, _, tail = text.rpartition(")")
-    rest = tail.split()
+    fields = tail.split()
     return Stat(
         pid,
-        state=rest[0],
-        parent=int(rest[1]),
-        group=int(rest[2]),
-        session=int(rest[3]),
-        start=int(rest[19]),
+        state=fields[0],
+        parent=int(fields[1]),
+        group=int(fields[2]),
+        session=int(fields[3]),
+        start=int(fields[19]),
         name=head.partition("(")[2],
-        flags=int(rest[6]),
-        ticks=sum(map(int, rest[11:15])),
-        killed=bool(int(rest[28]) >> signal.SIGKILL - 1 & 1),
+        flags=int(fields[6]),
+        ticks=sum(map(int, fields[11:15])),
+        killed=bool(int(fields[28]) >> signal.SIGKILL - 1 & 1),
     )
 
 
 def start_of(pid: int) -> int:
-    """When a live process started, in clock ticks; 0 if it is gone or a zombie."""
+    """Return the start time of a process in clock ticks, or 0 if it has exited or is a zombie."""
     stat = stat_of(pid)
     return 0 if stat is None or stat.state in "ZX" else stat.start
 
 
 class Watched:
-    """A process, identified by its number and its start."""
+    """A handle on a process that stays valid if its PID is reused."""
 
     def __init__(self, pid: int, start: int) -> None:
         self.pid = pid
@@ -80,11 +80,11 @@ class Watched:
 
     @property
     def fd(self) -> int:
-        """Readable once the process has ended; -1 if this kernel has no pidfd, or it was gone already."""
+        """A pidfd that becomes readable on exit, or -1 if pidfds are unsupported or the process was already gone."""
         return self._fd
 
     def alive(self) -> bool:
-        """Whether it still runs. A zombie does not, nor a killed process that waits for a disk."""
+        """Return whether the process is running. Zombies and killed processes that are blocked on a disk are not."""
         if self._fd >= 0:
             poll = select.poll()
             poll.register(self._fd, select.POLLIN)
@@ -94,9 +94,10 @@ class Watched:
         return stat is not None and stat.start == self.start != 0 and stat.state not in "ZX" and not stat.killed
 
     def kill(self) -> None:
-        """SIGKILL to it, and to what it started in its own process group.
+        """Send SIGKILL to the process and its process group.
 
-        A group that it does not lead belongs to a shell or script: then only its descendants in that group are killed.
+        If the process does not lead its group, the group belongs to a shell or a script. Only the process's descendants
+        in that group are then killed.
         """
         victims = [stat.pid for stat in self._group()]
         if self.alive():
@@ -106,27 +107,32 @@ class Watched:
                 os.kill(pid, signal.SIGKILL)
 
     def close(self) -> None:
-        """Close the descriptor."""
+        """Close the pidfd."""
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1
 
     def _group(self) -> list[Stat]:
-        everybody = {stat.pid: stat for stat in _processes()}
+        stat_by_pid = {stat.pid: stat for stat in _processes()}
         if self._leads:
-            return [stat for stat in everybody.values() if stat.group == self.pid and stat.session == self._session]
-        own = everybody.get(self.pid)
-        if own is None or own.start != self.start:
+            return [stat for stat in stat_by_pid.values() if stat.group == self.pid and stat.session == self._session]
+        own_stat = stat_by_pid.get(self.pid)
+        if own_stat is None or own_stat.start != self.start:
             return []
-        return [stat for stat in everybody.values() if stat.group == own.group and _descends(stat, self.pid, everybody)]
+        return [
+            stat
+            for stat in stat_by_pid.values()
+            if stat.group == own_stat.group and _descends(stat, self.pid, stat_by_pid)
+        ]
 
 
-def _descends(stat: Stat, ancestor: int, everybody: dict[int, Stat]) -> bool:
-    seen = 0
-    while stat.parent in everybody and seen < len(everybody):
+def _descends(stat: Stat, ancestor: int, stat_by_pid: dict[int, Stat]) -> bool:
+    depth = 0
+    while stat.parent in stat_by_pid and depth < len(stat_by_pid):
         if stat.parent == ancestor:
             return True
-        stat, seen = everybody[stat.parent], seen + 1
+        stat = stat_by_pid[stat.parent]
+        depth += 1
     return False
 
 

@@ -1,1 +1,21 @@
-"""Faults that Kubernetes itself carries out: a resource is changed through its API, and changed back."""
+"""Faults on Kubernetes pods and nodes, and the permission checks for all faults on a Kubernetes node.
+
+Most faults here are *patch faults*: they change some fields of a resource through the API server, and change them back.
+Each such change is also stored in a ConfigMap, the *remote journal*, so that another peer can revert it if this node is
+lost.
+
+- `patch_fault` is the base class of `node_cordon`, `node_drain`, `pod_failure` and `scale`.
+- `pod_kill` deletes pods, which cannot be reverted.
+- `remote_journal` stores and executes the undo steps of patch faults.
+
+Proxy faults reach a pod through a *redirect*: an nftables rule that sends connections to a proxy in the pod's network
+namespace.
+
+- `inbound_redirect` manages those proxies and rules, and `port_state` holds the state that faults share.
+- `outbound_redirect` adds what is needed for the calls that a pod makes.
+
+Two modules apply to faults of every type:
+
+- `authorization` checks that nodes and pods *consent* to faults by an annotation, and that the user has access to them.
+- `pod_watcher` measures the readiness and restarts of pods during a run.
+"""

@@ -1,4 +1,4 @@
-"""What the faults of Kubernetes have in common: each changes some fields of a resource, and changes them back."""
+"""The base class of faults that patch fields of a Kubernetes resource and later restore them."""
 
 from __future__ import annotations
 
@@ -22,24 +22,24 @@ from raftchaos.model.resolved import Pod
 
 P = TypeVar("P", bound=Parameters)
 Values = Mapping[str, Any]
-"""Values of a resource by their JSON pointers; None is a field that is not there."""
+"""The values of a resource's fields by JSON pointer. None stands for an absent field."""
 
 NOWHERE: Final = "this peer is on no node (apply deploy/kubernetes/nodes)"
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A change of one resource."""
+    """A reversible change to the fields of one resource."""
 
     path: str
-    """Of the resource in the API."""
+    """The resource's path in the API."""
     name: str
     uid: str
     before: Values
     after: Values
 
     def patch(self, old: Values, new: Values) -> list[Json]:
-        """From old to new values (RFC 6902), only of this very resource, and only if it has the old ones."""
+        """Return a JSON Patch (RFC 6902) that sets `new`, provided that the UID and the `old` values match."""
         tests = {"/metadata/uid": self.uid, **old}
         return [
             *({"op": "test", "path": pointer, "value": value} for pointer, value in tests.items()),
@@ -51,7 +51,7 @@ class Change:
 
 
 class ChangeFault(CatalogueFault[P], Generic[P]):
-    """Subclasses say what is changed."""
+    """A fault that patches resources. Subclasses implement `plan_changes`."""
 
     ends_targets = True
 
@@ -61,23 +61,23 @@ class ChangeFault(CatalogueFault[P], Generic[P]):
         self._uses: dict[tuple[str, str], tuple[Change, Step]] = {}
 
     @abstractmethod
-    def find(self, server: Kubernetes, wanted: P, node: NodeContext) -> Iterator[tuple[str, Change]]:
-        """Each target and what is changed there. Raises `Refused` and ApiServerFailed."""
+    def find(self, server: Kubernetes, parameters: P, node: NodeContext) -> Iterator[tuple[str, Change]]:
+        """Yield each target with the change to apply to it. Raises `Refused` or `ApiServerFailed`."""
 
     def why_not(self) -> str | None:
-        """Only peers on nodes of Kubernetes have an account that may do it."""
+        """Require a peer on a Kubernetes node, since only its service account may patch resources."""
         return super().why_not() or (None if self._host.kubernetes_node else NOWHERE)
 
     def resolve(self, parameters: P, node: NodeContext) -> tuple[str, ...]:
-        """The resources, as Kubernetes has them now."""
+        """Plan the changes from the current state of the resources, and return their targets."""
         self._node = node.name
-        found = dict(self.find(Kubernetes(server_of_pod()), parameters, node))
-        for target, change in found.items():
+        changes = dict(self.find(Kubernetes(server_of_pod()), parameters, node))
+        for target, change in changes.items():
             self._found[target] = change
-        return tuple(sorted(found))
+        return tuple(sorted(changes))
 
     def undo_steps(self, key: str, target: str) -> list[Step]:
-        """Change it back; then drop the note that says so to others."""
+        """Return the step that restores the resource and then deletes its record from the remote journal."""
         change = self._found[target]
         step = {
             "do": "kubernetes.revert",
@@ -91,7 +91,7 @@ class ChangeFault(CatalogueFault[P], Generic[P]):
         return [step]
 
     async def inject(self, key: str, target: str, parameters: P, seed: int, lease_end: float) -> None:
-        """Change it, unless somebody else has meanwhile."""
+        """Write the remote undo record and apply the patch, which fails if the fields have changed since `resolve`."""
         change, step = self._uses[key, target]
         patch = change.patch(change.before, change.after)
         try:
@@ -101,53 +101,64 @@ class ChangeFault(CatalogueFault[P], Generic[P]):
             raise InjectionFailed(f"{target} cannot be changed: {error}") from None
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """As the reaper would."""
+        """Execute the undo step in the same way as the reaper."""
         if (key, target) not in self._uses:
             return {"touched": 0}
         return {"touched": 0, **await blocking(records.revert, self._uses[key, target][1])}
 
     async def observe(self) -> list[tuple[str, str]] | None:
-        """The resources that are as the fault has left them."""
-        return [use for use, (change, _) in list(self._uses.items()) if await blocking(_is_changed, change)]
+        """Return the injections whose resources still have the patched values."""
+        return [
+            injection_id
+            for injection_id, (change, _) in list(self._uses.items())
+            if await blocking(_is_changed, change)
+        ]
 
     async def forget(self, key: str, target: str) -> None:
-        """Drop what is kept of one use."""
+        """Discard the state of an injection."""
         self._uses.pop((key, target), None)
 
 
 def _is_changed(change: Change) -> bool:
-    """Whether a resource has the values of a change now. Raises ApiServerFailed."""
+    """Return whether the resource currently has the change's new values. Raises `ApiServerFailed`."""
     try:
-        found = Kubernetes(server_of_pod()).get(change.path)
+        resource = Kubernetes(server_of_pod()).get(change.path)
     except ApiServerFailed as error:
         if error.status != GONE:
             raise
         return False
-    return all(_at(found, pointer) == value for pointer, value in {"/metadata/uid": change.uid, **change.after}.items())
+    return all(
+        _at(resource, pointer) == value for pointer, value in {"/metadata/uid": change.uid, **change.after}.items()
+    )
 
 
-def _at(found: Any, pointer: str) -> Any:
-    """The value at a JSON pointer; None if there is none."""
-    for word in pointer.split("/")[1:]:
-        found = found[int(word)] if isinstance(found, list) else found.get(word)
-        if found is None:
+def _at(value: Any, pointer: str) -> Any:
+    """Return the value at a JSON pointer, or None if there is none."""
+    for segment in pointer.split("/")[1:]:
+        value = value[int(segment)] if isinstance(value, list) else value.get(segment)
+        if value is None:
             return None
-    return found
+    return value
 
 
 def found_pod(server: Kubernetes, pod: Pod) -> Json:
-    """A chosen pod as it is now. Raises `NotFound` if it is gone, and ApiServerFailed."""
+    """Fetch the current resource of a pod.
+
+    Raises:
+        NotFound: If the pod was deleted or replaced by one of the same name.
+        ApiServerFailed: If the request fails.
+    """
     try:
-        found = server.get(path_of(pod))
+        resource = server.get(path_of(pod))
     except ApiServerFailed as error:
         if error.status != GONE:
             raise
-        found = {"metadata": {"uid": ""}}
-    if found["metadata"]["uid"] != pod.uid:
+        resource = {"metadata": {"uid": ""}}
+    if resource["metadata"]["uid"] != pod.uid:
         raise NotFound(f"the pod {pod} is gone", hint=InspectWith("kubectl get pods", "what has taken its place"))
-    return found
+    return resource
 
 
 def path_of(pod: Pod) -> str:
-    """Of a pod in the API."""
+    """Return a pod's path in the API."""
     return f"/api/v1/namespaces/{pod.namespace}/pods/{pod.name}"

@@ -1,8 +1,11 @@
-"""The executables of a custom fault, and how they are run. Standard library only: the reaper imports this.
+"""Runs the `inject` and `revert` executables of a `custom` fault.
 
-Each gets in its environment RAFTCHAOS_KEY (names this use), RAFTCHAOS_TARGET, RAFTCHAOS_ARGUMENTS (JSON) and, for
-`inject`, RAFTCHAOS_SEED and RAFTCHAOS_LEASE_END (seconds of CLOCK_BOOTTIME). Exit code 0 means success: the fault is
-on, or off. The last line that `revert` writes may be a JSON object of counts, `touched` among them.
+Both receive the environment variables RAFTCHAOS_KEY (identifies the injection), RAFTCHAOS_TARGET and
+RAFTCHAOS_ARGUMENTS (JSON). `inject` also receives RAFTCHAOS_SEED and RAFTCHAOS_LEASE_END (seconds of CLOCK_BOOTTIME).
+Exit code 0 means success. The last line that `revert` prints may be a JSON object of effect counters, including
+`touched`.
+
+The reaper imports this module, so it must not use third-party libraries.
 """
 
 from __future__ import annotations
@@ -22,65 +25,73 @@ from raftchaos.subprocesses import starting
 from raftchaos.subprocesses.plugin_files import problem_of
 
 REVERT_TIMEOUT: Final = 1.2
-"""Seconds: with what ends the processes before it, within the revert that the fault declares."""
+"""Together with the time to kill leftover processes, this fits into the fault's declared revert time."""
 _END_TIMEOUT: Final = 0.25
 _KILLED_TIMEOUT: Final = 0.2
-"""Seconds that a killed `revert` is waited for; one that the kernel holds ends when it can."""
+"""How long to wait for a killed `revert`. If it is blocked in the kernel, it exits later."""
 _OUTPUT: Final = 4096
 PAIR: Final = ("inject", "revert")
 
 
-def names(folder: Path) -> list[str]:
-    """The names of the plug-ins in a folder, sorted: those with both executables."""
+def names(directory: Path) -> list[str]:
+    """Return the sorted names of the subdirectories that contain both executables."""
     try:
-        found = sorted(entry.name for entry in os.scandir(folder) if entry.is_dir())
+        subdirectories = sorted(entry.name for entry in os.scandir(directory) if entry.is_dir())
     except OSError:
         return []
-    return [name for name in found if all((folder / name / part).exists() for part in PAIR)]
+    return [name for name in subdirectories if all((directory / name / executable).exists() for executable in PAIR)]
 
 
-def environment(step: Mapping[str, Any], **more: Any) -> dict[str, str]:
-    """The environment of an executable: who runs it, and what to do, from its undo step."""
+def environment(step: Mapping[str, Any], **extra: Any) -> dict[str, str]:
+    """Return the environment for an executable. Each extra argument becomes a variable `RAFTCHAOS_<NAME>`."""
     return {
         **starting.small(),
         "RAFTCHAOS_KEY": str(step["key"]),
         "RAFTCHAOS_TARGET": str(step["target"]),
         "RAFTCHAOS_ARGUMENTS": json.dumps(step["parameters"].get("arguments", {}), sort_keys=True),
-        **{f"RAFTCHAOS_{name.upper()}": str(value) for name, value in more.items()},
+        **{f"RAFTCHAOS_{name.upper()}": str(value) for name, value in extra.items()},
     }
 
 
 def revert(step: dict[str, Any]) -> dict[str, int]:
-    """The undo step: end what `inject` left running, then run `revert`. Returns its counts. What `revert` leaves
-    running, such as a restarted service, is left alone."""
+    """Kill the processes that `inject` left running, run `revert`, and return its counters.
+
+    Processes that `revert` leaves running, such as a restarted service, are not killed.
+
+    Raises:
+        RevertFailed: If the step must be retried.
+    """
     path = Path(str(step["folder"])) / "revert"
-    left = marks.end_bearers(str(step["token"]), _END_TIMEOUT)
-    if left:
-        raise RevertFailed(f"processes of the plug-in {step['target']} do not end: {', '.join(map(str, left))}")
+    survivors = marks.end_bearers(str(step["token"]), _END_TIMEOUT)
+    if survivors:
+        raise RevertFailed(f"processes of the plug-in {step['target']} do not end: {', '.join(map(str, survivors))}")
     problem = problem_of(path)
     if problem:
         raise RevertFailed(f"the plug-in cannot revert its fault: {problem}")
-    code, said = _run(path, environment(step))
-    if code != 0:
-        raise RevertFailed(f"{path} ended with exit code {code}: {(said or 'it said nothing').splitlines()[-1]}")
-    return counts_of(said)
+    exit_code, output = _run(path, environment(step))
+    if exit_code != 0:
+        raise RevertFailed(f"{path} ended with exit code {exit_code}: {(output or 'it said nothing').splitlines()[-1]}")
+    return counts_of(output)
 
 
-def counts_of(said: str) -> dict[str, int]:
-    """The counts in the last line of what `revert` wrote; {"touched": 0} if there are none."""
+def counts_of(output: str) -> dict[str, int]:
+    """Parse the counters in the last line of `revert`'s output. `touched` defaults to 0."""
     try:
-        found = json.loads(said.strip().splitlines()[-1])
+        parsed = json.loads(output.strip().splitlines()[-1])
     except (ValueError, IndexError):
         return {"touched": 0}
-    if not isinstance(found, dict):
+    if not isinstance(parsed, dict):
         return {"touched": 0}
-    good = {str(name): value for name, value in found.items() if type(value) is int and value >= 0}
-    return {"touched": 0, **good}
+    counters = {str(name): value for name, value in parsed.items() if type(value) is int and value >= 0}
+    return {"touched": 0, **counters}
 
 
 def _run(path: Path, variables: dict[str, str]) -> tuple[int, str]:
-    """Run it, and wait for its end, not that of its output, which a service that it starts may hold open. The output
-    goes to memory, since the disk may be full."""
+    """Run an executable, and return its exit code and the end of its output.
+
+    This waits for the process rather than for end-of-file, because a service that it starts may keep the output open.
+    The output is buffered in memory, because the disk may be full.
+    """
     with open(os.memfd_create("revert"), "w+b") as output:
         process = starting.start(
             [str(path)],

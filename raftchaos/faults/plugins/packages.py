@@ -1,8 +1,8 @@
-"""Faults of installed Python packages, found by the entry-point group `raftchaos.faults`.
+"""Loads the faults of installed Python packages from the entry point group `raftchaos.faults`.
 
-An entry point names a module with `FAULT` (its `FaultType`), `make(host)` (its `Fault`) and, unless it is one-shot,
-`undo(step)`, which carries out its undo steps: steps whose `do` is `plugin:<type>`. The reaper imports this to find
-`undo`, so the module with `undo` must import little.
+An entry point names a module that defines `FAULT` (a `FaultType`) and `make(host)` (which returns a `Fault`). Unless
+the fault is one-shot, the module also defines `undo(step)`, which executes the undo steps whose `do` is
+`plugin:<type>`. The reaper imports that module to call `undo`, so it should have few dependencies.
 """
 
 from __future__ import annotations
@@ -24,48 +24,50 @@ log = logging.getLogger(__name__)
 
 
 def load() -> dict[str, str]:
-    """Register the faults of installed packages beside our own. Returns which entry points could not be loaded, and
-    why. Safe to repeat."""
+    """Register the faults of installed packages, and return the error for each that failed. This is idempotent."""
     from raftchaos.model.faults import FAULTS
 
-    refused: dict[str, str] = {}
-    for point in sorted(entry_points(group=GROUP)):
+    errors: dict[str, str] = {}
+    for entry_point in sorted(entry_points(group=GROUP)):
         try:
-            entry = _entry(point)
-        except Exception as error:  # noqa: BLE001 - code of others: whatever is wrong with it, the rest continues
-            refused[point.name] = f"{type(error).__name__}: {error}"
-            log.warning("the plug-in %s of %s is not used: %s", point.name, point.value, refused[point.name])
+            fault_type = _entry(entry_point)
+        except Exception as error:  # noqa: BLE001 - a broken plug-in must not stop the others
+            errors[entry_point.name] = f"{type(error).__name__}: {error}"
+            log.warning(
+                "the plug-in %s of %s is not used: %s", entry_point.name, entry_point.value, errors[entry_point.name]
+            )
         else:
-            FAULTS[entry.type], PLUGGED[entry.type] = entry, point.value
-    FAULTS.data = dict(sorted(FAULTS.data.items()))  # its own items() would make the models of all faults
-    return refused
+            FAULTS[fault_type.type] = fault_type
+            PLUGGED[fault_type.type] = entry_point.value
+    FAULTS.data = dict(sorted(FAULTS.data.items()))  # `FAULTS.items()` would build the models of all faults.
+    return errors
 
 
 def undo_of(fault: str) -> Callable[[dict[str, Any]], dict[str, int]]:
-    """What carries out the undo steps of a plug-in's fault. Raises `RevertFailed` if its package is gone."""
-    for point in entry_points(group=GROUP, name=fault):
-        action: Callable[[dict[str, Any]], dict[str, int]] = importlib.import_module(point.value).undo
-        return action
+    """Return the `undo` function of a plug-in's fault. Raises `RevertFailed` if its package is not installed."""
+    for entry_point in entry_points(group=GROUP, name=fault):
+        handler: Callable[[dict[str, Any]], dict[str, int]] = importlib.import_module(entry_point.value).undo
+        return handler
     raise RevertFailed(f"no installed package has the fault {fault}, which must be reverted")
 
 
-def _entry(point: EntryPoint) -> FaultType:
+def _entry(entry_point: EntryPoint) -> FaultType:
     from raftchaos.faults.needs import NEEDS
     from raftchaos.model.faults import FAULTS
     from raftchaos.model.parameters import FaultType
 
-    module = importlib.import_module(point.value)
-    entry = module.FAULT
-    if not isinstance(entry, FaultType) or entry.type != point.name:
-        raise TypeError(f"found {entry!r} as its FAULT, expected a FaultType of the type {point.name}")
-    entry.parameters.field_names()  # raises TypeError if one says nothing about itself
-    if entry.type in FAULTS and PLUGGED.get(entry.type) != point.value:
-        raise ValueError(f"the type {entry.type} is taken by {PLUGGED.get(entry.type, 'raftchaos')}")
-    strange = sorted(set(entry.needs) - set(NEEDS))
-    if strange:
-        raise ValueError(f"found the needs {', '.join(strange)}, expected some of {', '.join(NEEDS)}")
-    expected = ("make", "undo") if entry.kind == "continuous" else ("make",)
-    lacking = [name for name in expected if not hasattr(module, name)]
-    if lacking:
-        raise TypeError(f"its module lacks {' and '.join(lacking)}")
-    return entry
+    module = importlib.import_module(entry_point.value)
+    fault_type = module.FAULT
+    if not isinstance(fault_type, FaultType) or fault_type.type != entry_point.name:
+        raise TypeError(f"found {fault_type!r} as its FAULT, expected a FaultType of the type {entry_point.name}")
+    fault_type.parameters.field_names()  # This raises TypeError if a parameter has no description.
+    if fault_type.type in FAULTS and PLUGGED.get(fault_type.type) != entry_point.value:
+        raise ValueError(f"the type {fault_type.type} is taken by {PLUGGED.get(fault_type.type, 'raftchaos')}")
+    unknown_needs = sorted(set(fault_type.needs) - set(NEEDS))
+    if unknown_needs:
+        raise ValueError(f"found the needs {', '.join(unknown_needs)}, expected some of {', '.join(NEEDS)}")
+    expected = ("make", "undo") if fault_type.kind == "continuous" else ("make",)
+    missing = [name for name in expected if not hasattr(module, name)]
+    if missing:
+        raise TypeError(f"its module lacks {' and '.join(missing)}")
+    return fault_type

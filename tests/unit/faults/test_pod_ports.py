@@ -133,4 +133,4 @@ def test_pods_whose_names_are_cut_do_not_share_a_proxy(data_dir: Path, reached: 
     """Not even with names that were chosen for it: these have the same CRC-32."""
     ports = PodPorts(Host(proxy=ProxyProcess(data_dir / "proxy", SystemClock()), data_dir=data_dir), "latency")
     pods = [Pod("shop", name, "2", "app", "node-1") for name in ("web-ff81d0f447", "web-69d19deb1c")]
-    assert len(set(ports.resolve_calls(pods, f"{'a' * 60}.localhost", read=False))) == 2
+    assert len(set(ports.resolve_calls(pods, f"{'a' * 60}.localhost", terminate_tls=False))) == 2
