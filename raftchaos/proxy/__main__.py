@@ -1,4 +1,4 @@
-"""`python -m raftchaos.proxy`: the data plane as a process. Started by the peer; not meant to be started by hand."""
+"""The entry point of the proxy process, `python -m raftchaos.proxy`. The peer starts it; users do not."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from raftchaos.subprocesses.starting import event_loop
 
 
 def main() -> int:
-    """Run until told to stop; returns the exit code."""
+    """Run the data plane until it is stopped, and return the exit code."""
     parser = argparse.ArgumentParser(prog="raftchaos.proxy", description="the data plane of a raftchaos peer")
     parser.add_argument("--socket", required=True, type=Path, help="path of the control socket")
     parser.add_argument(
@@ -32,40 +32,45 @@ def main() -> int:
     parser.add_argument("--reaper-command", default="[]", help="what starts a reaper, as a JSON list")
     parser.add_argument("--reaper-lock", type=Path, help="the file that a running reaper has locked")
     arguments = parser.parse_args()
-    said = logs.set_up_kept()
+    log_buffer = logs.set_up_kept()
     prepare_process()
     try:
         with asyncio.Runner(loop_factory=event_loop) as runner:
-            runner.run(serve(arguments, said))
+            runner.run(serve(arguments, log_buffer))
     except RaftchaosError as error:
         sys.stderr.write(f"{error}\n")
         return error.spec.exit_code
     return 0
 
 
-async def serve(arguments: argparse.Namespace, said: logs.Kept) -> None:
-    """The control server and the data plane, until SIGTERM, `shutdown`, or a long time without a main."""
-    plane = DataPlane(SystemClock())
-    server = ControlServer(plane, arguments.socket, orphan=arguments.orphan_seconds, said=said)
+async def serve(arguments: argparse.Namespace, log_buffer: logs.Kept) -> None:
+    """Run the control server and the data plane.
+
+    They stop on SIGTERM or SIGINT, on a `shutdown` request, or when no main process has been connected for too long.
+    """
+    data_plane = DataPlane(SystemClock())
+    server = ControlServer(data_plane, arguments.socket, orphan_timeout=arguments.orphan_seconds, log_buffer=log_buffer)
     loop = asyncio.get_running_loop()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, server.stop)
+    for signal_number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(signal_number, server.stop)
     gc.collect()
-    gc.freeze()  # what exists now stays; the collector need not look at it again
-    command = json.loads(arguments.reaper_command)
-    if not command or arguments.reaper_lock is None:
+    gc.freeze()  # These objects live as long as the process, so the collector can skip them.
+    reaper_command = json.loads(arguments.reaper_command)
+    if not reaper_command or arguments.reaper_lock is None:
         await server.run()
         return
     async with asyncio.TaskGroup() as group:
-        guard = group.create_task(guard_reaper(plane.table, command, arguments.reaper_lock, plane.faulty))
+        watchdog = group.create_task(
+            guard_reaper(data_plane.table, reaper_command, arguments.reaper_lock, data_plane.faulty)
+        )
         try:
             await server.run()
         finally:
-            guard.cancel()
+            watchdog.cancel()
 
 
 def prepare_process() -> None:
-    """As many open files as we may have; never the real-time priority of main."""
+    """Raise the limit on open files to its maximum, and drop real-time priority inherited from the main process."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft < hard:
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))

@@ -1,5 +1,9 @@
-"""Accepts the connections of a proxy. Its socket can stop listening, so that the kernel refuses new connections; it can
-also listen only to find out whether anybody comes."""
+"""The listening socket of a proxy.
+
+A listener is in one of three modes. Normally, the event loop accepts connections. In *manual* mode, the listener calls
+back when a connection is waiting, and the proxy decides how to accept it. When *closed*, the socket keeps its port but
+does not listen, so the kernel refuses new connections.
+"""
 
 from __future__ import annotations
 
@@ -17,78 +21,88 @@ from raftchaos.identity.tls_termination import Termination
 from raftchaos.proxy.sides import RESET
 
 _COME: Final = (errno.ECONNABORTED, errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
-_LISTEN_RETRY: Final = 0.5  # between two tries to listen again where somebody else has taken the port
+"""The errors of accept(2) that show that a client has arrived, although it could not be accepted."""
+_LISTEN_RETRY: Final = 0.5
+"""The pause before listening again, after another process took the port or file descriptors ran out."""
 
 log = logging.getLogger("raftchaos.proxy")
 
 
 Greeting = tuple[float, Termination | None]
-"""After how many seconds a handshake begins, and with which certificate; None: the usual one, if any."""
+"""The delay in seconds before a handshake, and the TLS settings to use instead of the usual ones, if any."""
 
 
 def _options(tls: Termination | None) -> dict[str, Any]:
-    """What the loop has to know of TLS."""
+    """Return the keyword arguments that make the event loop terminate TLS."""
     if tls is None:
         return {}
-    seconds = {"ssl_handshake_timeout": limits.PROXY_CONNECT, "ssl_shutdown_timeout": limits.PROXY_TLS_END}
-    return {"ssl": tls.context, **seconds}
+    timeouts = {"ssl_handshake_timeout": limits.PROXY_CONNECT, "ssl_shutdown_timeout": limits.PROXY_TLS_END}
+    return {"ssl": tls.context, **timeouts}
 
 
 class _Server(Protocol):
-    """Has a part in accepting connections until it is closed."""
+    """An asyncio server or a `_PendingConnectionWatcher`."""
 
     def close(self) -> None: ...
 
 
 class _Watch:
-    """Calls somebody whenever a connection waits to be accepted."""
+    """Calls a function whenever a connection is waiting to be accepted."""
 
-    def __init__(self, sock: socket.socket, come: Callable[[], None]) -> None:
-        self._sock, self._loop = sock, asyncio.get_running_loop()
-        self._loop.add_reader(sock, come)
+    def __init__(self, sock: socket.socket, on_pending: Callable[[], None]) -> None:
+        self._sock = sock
+        self._loop = asyncio.get_running_loop()
+        self._loop.add_reader(sock, on_pending)
 
     def close(self) -> None:
         self._loop.remove_reader(self._sock)
 
 
 class Acceptor:
-    """Accepts connections from a listening socket, which stays the caller's."""
+    """Accepts connections from a listening socket. The caller keeps ownership of the socket."""
 
     def __init__(
         self,
         sock: socket.socket,
-        accept: Callable[[], asyncio.Protocol],
+        protocol_factory: Callable[[], asyncio.Protocol],
         tls: Termination | None = None,
-        come: Callable[[], None] | None = None,
+        on_pending: Callable[[], None] | None = None,
     ) -> None:
-        """`come`: see `set_open`."""
+        """Create a listener, which starts in manual mode if `on_pending` is given."""
         self._sock = sock
-        self._connected = unfailing(accept)
+        self._connected = unfailing(protocol_factory)
         self._tls = tls
-        self._open = True  # as it is meant to be
-        self._come = come
+        self._open = True
+        self._come = on_pending
         self._servers: list[_Server] = []
         self._opening: asyncio.Task[None] | None = None
         self._greeting: set[asyncio.Task[object]] = set()
-        self._hurry = asyncio.Event()  # set when nobody has to wait any more
+        self._hurry = asyncio.Event()
 
     async def start(self) -> None:
-        """Accept connections. Raises OSError if the socket cannot listen, or without free file descriptors."""
+        """Start accepting connections.
+
+        Raises:
+            OSError: The socket cannot listen, or there are no free file descriptors.
+        """
         self._share_port(True)
         if self._come is not None:
             self._sock.listen(limits.PROXY_BACKLOG)
             self._servers.append(_Watch(self._sock, self._come))
             return
-        # the loop closes the socket it gets; ours stays open for the next main
+        # The loop closes the sockets that it is given, so it gets duplicates. The original must stay open for the next
+        # main process.
         loop = asyncio.get_running_loop()
         options = _options(self._tls)
         try:
-            # uvloop accepts one connection per server and turn of the loop, and a turn lasts longer the busier we are
+            # uvloop accepts only one connection per server and loop iteration, and iterations are slow under load.
+            # Several servers on the same socket accept several connections at a time.
             while self._open and len(self._servers) < limits.PROXY_ACCEPTS:
                 server = await loop.create_server(
                     self._accept, sock=self._sock.dup(), backlog=limits.PROXY_BACKLOG, start_serving=False, **options
                 )
-                self._servers.append(server)  # first, so that it is closed whatever happens meanwhile
+                # Register it first, so that it is closed even if starting fails.
+                self._servers.append(server)
                 await server.start_serving()
         except OSError:
             self._close_servers()
@@ -100,7 +114,7 @@ class Acceptor:
         return self._connected()
 
     async def stop(self) -> None:
-        """Accept nothing more. The socket itself keeps listening if it did."""
+        """Stop accepting connections. If the socket is listening, it continues to listen."""
         if self._opening is not None:
             self._opening.cancel()
             await asyncio.gather(self._opening, return_exceptions=True)
@@ -108,71 +122,83 @@ class Acceptor:
         for task in self._greeting:
             task.cancel()
 
-    def set_open(self, is_open: bool, come: Callable[[], None] | None = None) -> None:
-        """Listen, or stop: then new connections are refused, and those not accepted yet are reset. With `come` it
-        listens, but accepts nobody: `come` is called while somebody waits."""
-        if (is_open, come) == (self._open, self._come):
+    def set_open(self, is_open: bool, on_pending: Callable[[], None] | None = None) -> None:
+        """Open or close the port.
+
+        Closing refuses new connections and resets those in the backlog. With `on_pending`, an open listener is in
+        manual mode: it accepts nothing by itself, and calls `on_pending` while a connection is waiting.
+        """
+        if (is_open, on_pending) == (self._open, self._come):
             return
-        self._open, self._come = is_open, come
+        self._open = is_open
+        self._come = on_pending
         if not is_open:
             self._take_down()
             return
         self._close_servers()
         if self._opening is None or self._opening.done():
             self._share_port(True)
-            with contextlib.suppress(OSError):  # tried again below; new connections wait in the backlog
+            with contextlib.suppress(OSError):  # `_reopen` retries. New connections wait in the backlog.
                 self._sock.listen(limits.PROXY_BACKLOG)
             self._opening = asyncio.get_running_loop().create_task(self._reopen())
 
     def hurry(self) -> None:
-        """Handshakes that wait begin now."""
+        """Start all delayed handshakes now."""
         self._hurry.set()
         self._hurry = asyncio.Event()
 
     def turn_away(self) -> tuple[int, list[socket.socket]]:
-        """How many connections wait to be accepted, and those that could be, before any TLS: they are reset when they
-        are closed."""
-        turned: list[socket.socket] = []
-        while len(turned) < limits.PROXY_BACKLOG:
+        """Accept the waiting connections, without TLS, and make them send a reset when they are closed.
+
+        Return the number of clients that arrived, and the sockets of those that could be accepted.
+        """
+        sockets: list[socket.socket] = []
+        while len(sockets) < limits.PROXY_BACKLOG:
             try:
                 accepted, _ = self._sock.accept()
-            except OSError as error:  # most likely there is none left; one that cannot be accepted has come, too
-                return len(turned) + (error.errno in _COME), turned
+            except OSError as error:  # Usually none is left, but a client that cannot be accepted counts too.
+                return len(sockets) + (error.errno in _COME), sockets
             accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
-            turned.append(accepted)
-        return len(turned), turned
+            sockets.append(accepted)
+        return len(sockets), sockets
 
-    def greet(self, take: Callable[[socket.socket, str], Coroutine[None, None, object]]) -> None:
-        """Accept the connections that wait; `take` gets each, with its client's IP address."""
+    def greet(self, handle: Callable[[socket.socket, str], Coroutine[None, None, object]]) -> None:
+        """Accept the waiting connections, and run `handle` in a task for each, with the client's IP address."""
         for _ in range(limits.PROXY_BACKLOG):
             try:
                 accepted, address = self._sock.accept()
             except BlockingIOError:
                 return
             except OSError as error:
-                if error.errno != errno.ECONNABORTED:  # out of file descriptors: pause accepting for a moment
+                if error.errno != errno.ECONNABORTED:  # File descriptors have run out, so pause for a moment.
                     self._close_servers()
                     self._opening = asyncio.get_running_loop().create_task(self._reopen(_LISTEN_RETRY))
                 return
             accepted.setblocking(False)
-            task = asyncio.get_running_loop().create_task(take(accepted, address[0]))
+            task = asyncio.get_running_loop().create_task(handle(accepted, address[0]))
             self._greeting.add(task)
             task.add_done_callback(self._greeting.discard)
 
     async def admit(
-        self, accepted: socket.socket, how: Greeting, accept: Callable[[], asyncio.Protocol] | None = None
+        self,
+        accepted: socket.socket,
+        override: Greeting,
+        protocol_factory: Callable[[], asyncio.Protocol] | None = None,
     ) -> bool:
-        """Serve a connection that `greet` has accepted, with `accept` in place of the usual one. Returns False if the
-        client leaves in the handshake, as those do that refuse the certificate."""
-        wait, tls = how[0], how[1] or self._tls
-        if wait:
+        """Serve a connection from `accept_pending`, optionally with a different protocol factory.
+
+        Return False if the client disconnects during the handshake, as clients do that reject the certificate.
+        """
+        delay, override_tls = override
+        tls = override_tls or self._tls
+        if delay:
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._hurry.wait(), wait)
+                await asyncio.wait_for(self._hurry.wait(), delay)
         if tls is not None:
             tls.refresh()
         try:
             loop = asyncio.get_running_loop()
-            await loop.connect_accepted_socket(accept or self._connected, accepted, **_options(tls))
+            await loop.connect_accepted_socket(protocol_factory or self._connected, accepted, **_options(tls))
         except OSError:
             return False
         return True
@@ -190,15 +216,18 @@ class Acceptor:
             server.close()
         self._servers.clear()
 
-    def _share_port(self, shared: bool) -> None:
-        """Set SO_REUSEADDR (socket(7)). Off while nothing listens, or any server could take the port; on to listen
-        again, which open connections would prevent otherwise."""
-        self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, shared)
+    def _share_port(self, enabled: bool) -> None:
+        """Set SO_REUSEADDR (see socket(7)).
 
-    async def _reopen(self, wait: float = 0.0) -> None:
-        """Listen again, after so many seconds. If another process has taken the port, try until it is free."""
-        if wait:  # else it listens in the same turn of the loop, before anybody is told
-            await asyncio.sleep(wait)
+        It must be off while the socket is not listening, or any server could take the port. It must be on to listen
+        again, or the open connections on the port would prevent that.
+        """
+        self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, enabled)
+
+    async def _reopen(self, delay: float = 0.0) -> None:
+        """Listen again after `delay` seconds. If another process has taken the port, retry until it is free."""
+        if delay:  # Without a delay, listen in this loop iteration, before the change is reported as done.
+            await asyncio.sleep(delay)
         while self._open and not self._servers:
             try:
                 await self.start()

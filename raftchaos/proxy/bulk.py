@@ -1,4 +1,10 @@
-"""Decides when a direction of a connection goes through the kernel (`splice`), and hands it back."""
+"""Zero-copy forwarding of bulk transfers with splice(2).
+
+The kernel moves the data from one socket through a pipe to the other, without copying it into this process. That halves
+the CPU time of large transfers, but is slower for small messages. `ConnectionSplicer` therefore starts a splice only
+after a large read, and only for bytes that the engine does not need to inspect. At an error, an end of the stream or a
+run of small reads, the normal transport takes over again.
+"""
 
 from __future__ import annotations
 
@@ -11,24 +17,29 @@ from raftchaos.proxy.sides import Side, is_plain
 from raftchaos.proxy.splice import Splice, Splices
 from raftchaos.proxy.stats import Stats
 
-_SPLICED: Final = 32  # a reason to pause reading from one side: the kernel moves what comes
+_SPLICED: Final = 32  # This bit is the reason to pause reading from a socket that is being spliced.
 
 
 class Bulk:
-    """The splices of one connection, which has had a large read. Implements `splice.Spliced`."""
+    """Starts and stops the splices of one connection. It implements `SpliceOwner`."""
 
     __slots__ = ("_engine", "_moving", "_sides", "_splices", "_stats")
 
-    def __init__(self, splices: Splices, sides: tuple[Side, Side], engine: Engine, stats: Stats) -> None:
-        """`sides` by the direction that comes from them."""
-        self._splices, self._sides, self._engine, self._stats = splices, sides, engine, stats
-        self._moving: dict[int, Splice] = {}  # by direction
+    def __init__(self, splices: Splices, endpoints: tuple[Side, Side], engine: Engine, stats: Stats) -> None:
+        """`endpoints` is indexed by the direction that comes from each endpoint."""
+        self._splices = splices
+        self._sides = endpoints
+        self._engine = engine
+        self._stats = stats
+        self._moving: dict[int, Splice] = {}  # The key is the direction.
 
     def splice(self, direction: int, data: bytes) -> bool:
-        """Let the kernel move `data` and what follows, if possible and worth it. No earlier data may wait to be
-        written, as it must go first.
+        """Start splicing with `data` if that is possible and worthwhile, and return whether it started.
+
+        It is not possible while earlier data is waiting in the write buffer, because that data must be sent first.
         """
-        source, sink = self._sides[direction].transport, self._sides[1 - direction].transport
+        source = self._sides[direction].transport
+        sink = self._sides[1 - direction].transport
         if source is None or sink is None or self._sides[direction].held or sink.get_write_buffer_size():
             return False
         if self.untouched(direction) < limits.PROXY_SPLICE_LEAST or not (is_plain(source) and is_plain(sink)):
@@ -36,31 +47,32 @@ class Bulk:
         fds = (source.get_extra_info("socket").fileno(), sink.get_extra_info("socket").fileno())
         try:
             self._moving[direction] = self._splices.begin(self, direction, *fds, data)
-        except OSError:  # no pipe is available: relay in the usual way
+        except OSError:  # No pipe is available, so the data is relayed normally.
             return False
         self._sides[direction].hold(_SPLICED)
         return True
 
     def untouched(self, direction: int) -> int:
-        """See `splice.Spliced`."""
+        """Return how many bytes of `direction` may be forwarded without inspection."""
         return self._engine.untouched(direction)
 
     def spliced(self, direction: int, count: int) -> None:
-        """See `splice.Spliced`."""
+        """Account for `count` bytes that were spliced."""
         self._engine.passed(direction, count)
         if direction == UPSTREAM:
             self._stats.bytes_up += count
         else:
             self._stats.bytes_down += count
 
-    def unsplice(self, direction: int, broken: int | None = None) -> None:
-        """Stop moving this direction in the kernel. Data that it has taken is sent first. Idempotent."""
+    def unsplice(self, direction: int, broken_direction: int | None = None) -> None:
+        """Stop splicing a direction, and write the data that is left in its pipe. Idempotent."""
         splice = self._moving.pop(direction, None)
         if splice is None:
             return
-        held, sink = splice.end(), self._sides[1 - direction].transport
-        if held and sink is not None and not sink.is_closing():
-            sink.write(held)
-        if broken is not None and (lost := self._sides[broken].transport) is not None:
-            lost.abort()  # the splice got the error, which is reported only once
+        unwritten = splice.end()
+        sink = self._sides[1 - direction].transport
+        if unwritten and sink is not None and not sink.is_closing():
+            sink.write(unwritten)
+        if broken_direction is not None and (broken_transport := self._sides[broken_direction].transport) is not None:
+            broken_transport.abort()  # The splice consumed the error, which a socket reports only once.
         self._sides[direction].free(_SPLICED)

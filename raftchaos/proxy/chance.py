@@ -1,4 +1,8 @@
-"""Random numbers without a generator: keyed hashes of a seed and a position. Pure."""
+"""Reproducible random numbers, computed as hashes of a seed and a position.
+
+This is counter-based random number generation. There is no shared generator, so a decision about one connection or
+request does not depend on how others were interleaved with it.
+"""
 
 from __future__ import annotations
 
@@ -8,23 +12,23 @@ import struct
 
 
 def draw(seed: int, *position: int | str) -> float:
-    """A number from 0 up to 1, the same for the same seed and position."""
+    """Return a uniform number in [0, 1) that depends only on the seed and the position."""
     key = ":".join(map(str, (seed, *position))).encode()
     return int.from_bytes(hashlib.blake2b(key, digest_size=7).digest(), "big") / (1 << 56)
 
 
 class Numbers:
-    """A cheap sequence of numbers from 0 up to 1, the same for the same seed and position."""
+    """A cheap sequence of uniform numbers in [0, 1) that depends only on the seed and the position."""
 
     __slots__ = ("_key", "_left", "_rounds")
 
-    def __init__(self, seed: int, *place: int | str) -> None:
-        self._key = ":".join(map(str, (seed, *place))).encode()
+    def __init__(self, seed: int, *position: int | str) -> None:
+        self._key = ":".join(map(str, (seed, *position))).encode()
         self._rounds = 0
         self._left: list[int] = []
 
     def next(self) -> float:
-        """The next number."""
+        """Return the next number of the sequence."""
         if not self._left:
             self._rounds += 1
             digest = hashlib.shake_128(self._key + b"/%d" % self._rounds).digest(_BATCH.size)
@@ -33,43 +37,46 @@ class Numbers:
 
 
 _BATCH = struct.Struct("256I")
-_FAR = 1e18  # bytes: farther than any stream reaches
+_FAR = 1e18  # This distance is longer than any real stream.
 
 
 class Damage:
-    """Bytes of a stream that are changed, each with the same chance: the distances from one to the next are drawn.
+    """Corrupts each byte of a stream with the same probability, `rate`.
 
-    `bitFlips` turns a bit of such a byte, `randomBytes` makes any other byte of it.
+    Instead of deciding about every byte, it draws the gap to the next corrupted byte from the geometric distribution.
+    The mode `bitFlips` flips one bit of that byte, and `randomBytes` replaces it with any other value.
     """
 
     __slots__ = ("_flips", "_left", "_log", "_numbers")
 
-    def __init__(self, rate: float, mode: str, seed: int, *place: int | str) -> None:
+    def __init__(self, rate: float, mode: str, seed: int, *position: int | str) -> None:
         self._flips = mode == "bitFlips"
         self._log = math.log1p(-rate) if rate < 1 else -math.inf
-        self._numbers = Numbers(seed, *place)
+        self._numbers = Numbers(seed, *position)
         self._left = self._distance()
 
     def _distance(self) -> float:
-        if self._log == 0:  # rate 0: an infinite distance
+        if self._log == 0:  # At a rate of 0, no byte is ever corrupted.
             return math.inf
         return math.floor(min(math.log1p(-self._numbers.next()) / self._log, _FAR))
 
     def first(self) -> None:
-        """Damage the next byte in any case."""
+        """Make sure that the next byte is corrupted."""
         self._left = 0
 
     def apply(self, data: bytes) -> tuple[bytes, int]:
-        """The next part of the stream with its damage, and how many bytes of it were changed."""
-        size, position = len(data), self._left
+        """Corrupt the next part of the stream, and return it with the number of changed bytes."""
+        size = len(data)
+        position = self._left
         if position >= size:
             self._left = position - size
             return data, 0
-        changed, count = bytearray(data), 0
+        corrupted = bytearray(data)
+        count = 0
         while position < size:
-            chance = self._numbers.next()
-            changed[int(position)] ^= 1 << int(chance * 8) if self._flips else 1 + int(chance * 255)
+            uniform = self._numbers.next()
+            corrupted[int(position)] ^= 1 << int(uniform * 8) if self._flips else 1 + int(uniform * 255)
             count += 1
             position += 1 + self._distance()
         self._left = position - size
-        return bytes(changed), count
+        return bytes(corrupted), count

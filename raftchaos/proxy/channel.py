@@ -1,4 +1,4 @@
-"""One end of a control connection in an event loop. Plain sockets, since transports do not pass file descriptors."""
+"""`ControlChannel`, which the server also uses, works on a plain socket because transports cannot pass descriptors."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 class Channel:
-    """Sends and receives frames with file descriptors. One sender and one receiver at a time."""
+    """Sends and receives framed messages with file descriptors. It supports one sender and one receiver at a time."""
 
     def __init__(self, sock: socket.socket) -> None:
         sock.setblocking(False)
@@ -33,24 +33,24 @@ class Channel:
         self.closed = False
 
     async def send(self, message: Any, fds: Sequence[int] = (), *, timeout: float) -> None:
-        """Send one frame within `timeout` seconds. Raises OSError, TimeoutError or BadFrame (too large)."""
+        """Send one message within `timeout` seconds. Raises OSError, TimeoutError, or BadFrame if it is too large."""
         data = memoryview(encode(to_builtins(message, builtin_types=(bytes,))))
         ancillary = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", fds))] if fds else []
         async with asyncio.timeout(timeout):
             while data:
                 try:
-                    sent = self._sock.sendmsg([data], ancillary)
+                    bytes_sent = self._sock.sendmsg([data], ancillary)
                 except BlockingIOError:
                     await self._until(self._loop.add_writer, self._loop.remove_writer)
                     continue
-                data, ancillary = data[sent:], []
+                data = data[bytes_sent:]
+                ancillary = []
 
-    async def receive(self, kind: type[T], *, timeout: float | None = None) -> tuple[T, list[int]] | None:
-        """The next message, of this type, and the file descriptors that came with it, which are the caller's to close;
-        None: closed.
+    async def receive(self, message_type: type[T], *, timeout: float | None = None) -> tuple[T, list[int]] | None:
+        """Return the next message and its file descriptors, which the caller owns, or None if the other end has closed.
 
-        `timeout` is for the first byte; a frame that has begun must end within `limits.CONTROL_CALL`. Raises OSError,
-        TimeoutError or BadFrame; the connection is unusable then.
+        `timeout` applies to the first byte. A frame that has begun must be complete within `limits.CONTROL_CALL`.
+        Raises OSError, TimeoutError or BadFrame, after which the connection is unusable.
         """
         if not self._frames:
             async with asyncio.timeout(timeout):
@@ -61,20 +61,21 @@ class Channel:
                 if not await self._fill():
                     raise BadFrame("the connection ended within a frame")
         try:
-            message = convert(decode(body), kind)
+            message = convert(decode(body), message_type)
         except ValidationError as error:
             raise BadFrame(f"no message: {error}") from None
-        fds, self._fds = self._fds, []
+        fds = self._fds
+        self._fds = []
         return message, fds
 
     def close(self) -> None:
-        """Close the connection, and file descriptors that nobody took; waiting calls get an OSError. Idempotent."""
+        """Close the connection and any unclaimed file descriptors. Pending calls raise OSError. Idempotent."""
         if self.closed:
             return
         self.closed = True
-        for ready in self._waiting:
-            if not ready.done():
-                ready.set_exception(ConnectionError("the connection was closed here"))
+        for waiter in self._waiting:
+            if not waiter.done():
+                waiter.set_exception(ConnectionError("the connection was closed here"))
         self._loop.remove_reader(self._sock)
         self._loop.remove_writer(self._sock)
         close_all(self._fds)
@@ -82,6 +83,7 @@ class Channel:
         self._sock.close()
 
     async def _fill(self) -> bool:
+        """Read more data into the frame buffer. Return False at the end of the stream."""
         while True:
             try:
                 data, ancillary, _, _ = self._sock.recvmsg(_READ, ANCILLARY, socket.MSG_CMSG_CLOEXEC)
@@ -94,21 +96,21 @@ class Channel:
             self._frames.feed(data)
             return bool(data)
 
-    async def _until(self, add: Callable[..., Any], remove: Callable[[Any], Any]) -> None:
-        """Wait until the socket can be read or written."""
-        ready: asyncio.Future[None] = self._loop.create_future()
-        self._waiting.add(ready)
-        add(self._sock, lambda: None if ready.done() else ready.set_result(None))
+    async def _until(self, register: Callable[..., Any], unregister: Callable[[Any], Any]) -> None:
+        """Wait until the socket is readable or writable, depending on the event loop methods that are passed."""
+        waiter: asyncio.Future[None] = self._loop.create_future()
+        self._waiting.add(waiter)
+        register(self._sock, lambda: None if waiter.done() else waiter.set_result(None))
         try:
-            await ready
+            await waiter
         finally:
-            self._waiting.discard(ready)
+            self._waiting.discard(waiter)
             if not self.closed:
-                remove(self._sock)
+                unregister(self._sock)
 
 
 def close_all(fds: Sequence[int]) -> None:
-    """Close file descriptors that nobody uses."""
+    """Close file descriptors, ignoring errors."""
     for fd in fds:
         with contextlib.suppress(OSError):
             os.close(fd)

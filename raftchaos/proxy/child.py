@@ -1,4 +1,4 @@
-"""The proxy process as an operating-system process: started by us, or found running."""
+"""`ProxyProcessHandle` represents the operating system process, whether it was started or adopted."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from raftchaos.subprocesses import starting
 
 
 class Child:
-    """A process, held by a pidfd so that a signal never reaches a later process with its number."""
+    """A handle on a process. It uses a pidfd, so that a signal can never reach a later process with the same ID."""
 
     def __init__(self, pid: int, popen: starting.Process | None) -> None:
-        """Raises ProcessLookupError if there is no such process."""
+        """Open the process. `popen` is None if it was adopted. Raises ProcessLookupError if it does not exist."""
         self.pid = pid
         self._popen = popen
         self._pidfd = os.pidfd_open(pid)
@@ -28,53 +28,64 @@ class Child:
 
     @classmethod
     def start(cls, socket_path: Path, log_path: Path | None, arguments: Sequence[str] = ()) -> Self:
-        """Start a proxy process in a session of its own, so that signals to main's group do not reach it.
+        """Start a proxy process in its own session, so that signals to the main process's group do not reach it.
 
-        Its messages go to `log_path`, or nowhere. Raises MachineUnusable.
+        Its output is appended to `log_path`, or discarded if that is None.
+
+        Raises:
+            HostEnvironmentError: The process cannot be started.
         """
         command = starting.python("-m", "raftchaos.proxy", "--socket", os.path.abspath(socket_path), *arguments)
         try:
-            with open(log_path or os.devnull, "ab") as log:
-                popen = starting.start(command, starting.inherited(), stdout=log, stderr=log, start_new_session=True)
+            with open(log_path or os.devnull, "ab") as log_file:
+                popen = starting.start(
+                    command, starting.inherited(), stdout=log_file, stderr=log_file, start_new_session=True
+                )
         except OSError as error:
             raise MachineUnusable(f"the proxy process cannot be started: {error}") from None
         return cls(popen.pid, popen)
 
     @property
     def alive(self) -> bool:
-        """Whether it has not ended."""
+        """Whether the process has not exited yet."""
         return not self._exited.is_set()
 
     def used(self) -> int:
-        """Clock ticks of a CPU that it has used."""
+        """Return the CPU time that the process has used, in clock ticks."""
         return self._stat()[1]
 
-    def hangs(self, used: int) -> bool:
-        """Whether it does nothing: it has used no more than these ticks, and waits for neither a CPU nor a disk. True
-        for a process that a signal has stopped."""
-        state, now = self._stat()
-        return state in "TtZX" or (now <= used and state not in "RD")
+    def hangs(self, previous_ticks: int) -> bool:
+        """Return whether the process is making no progress.
+
+        That is the case if it is stopped or dead, or if it has used no CPU time beyond `previous_ticks` and is waiting
+        for neither a CPU nor a disk.
+        """
+        state, ticks = self._stat()
+        return state in "TtZX" or (ticks <= previous_ticks and state not in "RD")
 
     def _stat(self) -> tuple[str, int]:
+        """Return the state letter of the process and its CPU time in clock ticks, as proc_pid_stat(5) defines them."""
         try:
             text = Path(f"/proc/{self.pid}/stat").read_text(errors="replace")
         except OSError:
             return "X", 0
-        fields = text.rpartition(")")[2].split()  # proc_pid_stat(5), from the third one on
-        return fields[0], int(fields[11]) + int(fields[12])
+        fields = text.rpartition(")")[2].split()  # These are the fields after the command name.
+        user_ticks = int(fields[11])
+        system_ticks = int(fields[12])
+        return fields[0], user_ticks + system_ticks
 
     async def ended(self) -> None:
-        """Wait until the process has ended."""
+        """Wait until the process has exited."""
         await self._exited.wait()
 
     def kill(self) -> None:
-        """SIGKILL, if it still runs."""
+        """Send SIGKILL if the process is still running."""
         if self.alive:
             with contextlib.suppress(ProcessLookupError):
                 signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
 
     async def end(self, timeout: float) -> None:
-        """Wait for its end, kill it after `timeout` seconds, and release it. Also killed if the wait is cancelled."""
+        """Wait for the process to exit, and release the handle. Kill it after `timeout` seconds or on cancellation."""
         try:
             async with asyncio.timeout(timeout):
                 await self.ended()
@@ -86,7 +97,7 @@ class Child:
             self.release()
 
     def release(self) -> None:
-        """Close the pidfd, whether the process has ended or not. Idempotent."""
+        """Close the pidfd, whether or not the process has exited. Idempotent."""
         if self._pidfd >= 0:
             self._loop.remove_reader(self._pidfd)
             os.close(self._pidfd)
@@ -95,11 +106,11 @@ class Child:
     def _gone(self) -> None:
         self._loop.remove_reader(self._pidfd)
         if self._popen is not None:
-            self._popen.wait()  # it has ended: this returns at once
+            self._popen.wait()  # The process has exited, so this does not block.
         self._exited.set()
 
     def detach(self) -> None:
-        """Let it continue without us; nobody will wait for its end."""
+        """Release the handle and leave the process running."""
         self.release()
         if self._popen is not None:
-            self._popen.returncode = 0  # otherwise Python warns that it still runs
+            self._popen.returncode = 0  # Otherwise, Python warns that the process is still running.

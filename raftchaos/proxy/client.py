@@ -1,4 +1,7 @@
-"""A client of the control protocol, for an event loop."""
+"""The asyncio client of the proxy process's control protocol.
+
+`ProxyClient` has one method for each operation (see `raftchaos.proxy.control`).
+"""
 
 from __future__ import annotations
 
@@ -25,10 +28,11 @@ T = TypeVar("T")
 
 
 class ProxyClient:
-    """One connection to a proxy process. Calls are made one after the other.
+    """A connection to the proxy process. Concurrent calls are sent one after the other.
 
-    Every call raises Refused if the process declines (FaultRefused for a fault), and ProxyUnavailable if it does not
-    answer within `timeout` seconds, from when it is this call's turn; the connection is closed then.
+    Every call raises Refused if the process rejects it, or FaultRefused if it rejects a fault. If there is no response
+    within the timeout, the call raises ProxyUnavailable and the connection is closed. The time that a call waits for
+    earlier calls does not count toward its timeout.
     """
 
     def __init__(self, channel: Channel, path: Path) -> None:
@@ -37,7 +41,7 @@ class ProxyClient:
         self._lock = asyncio.Lock()
         self._number = 0
         self._role = ""
-        self._cut = False  # a call was given up half-way: the next one connects anew
+        self._cut = False  # This is set when a call was canceled midway.
 
     @classmethod
     async def connect(cls, path: Path, *, timeout: float = limits.CONTROL_CALL) -> Self:
@@ -66,87 +70,98 @@ class ProxyClient:
         return self._channel.closed and not self._cut
 
     def close(self) -> None:
-        """Close the connection; the process continues. Idempotent."""
+        """Close the connection, leaving the process running. Idempotent."""
         self._cut = False
         self._channel.close()
 
-    async def call(self, do: str, what: Any = None, kind: type[T] = Any, *, timeout: float = limits.CONTROL_CALL) -> T:  # type: ignore[assignment]
-        """Send one request; returns its answer, of type `kind`."""
-        answer, fds = await self.call_with_fds(do, what, kind, timeout=timeout)
+    async def call(
+        self,
+        operation: str,
+        argument: Any = None,
+        result_type: type[T] = Any,  # type: ignore[assignment]
+        *,
+        timeout: float = limits.CONTROL_CALL,
+    ) -> T:
+        """Send one request, and return its result as `result_type`."""
+        result, fds = await self.call_with_fds(operation, argument, result_type, timeout=timeout)
         close_all(fds)
-        return answer
+        return result
 
     async def call_with_fds(
         self,
-        do: str,
-        what: Any,
-        kind: type[T],
+        operation: str,
+        argument: Any,
+        result_type: type[T],
         fds: Sequence[int] = (),
         *,
         timeout: float = limits.CONTROL_CALL,
     ) -> tuple[T, list[int]]:
-        """Send one request with file descriptors; returns the answer and its descriptors, for the caller to close."""
+        """Send a request with file descriptors. Return the result and the received ones, for the caller to close."""
         try:
             async with self._lock, asyncio.timeout(timeout):
-                answer, received = await self._exchange(do, what, fds, timeout)
-            if answer.error is None:
-                return from_plain(answer.answer, kind), received
-        except (OSError, TimeoutError, ValueError) as error:  # a ValueError: it speaks otherwise
+                response, received_fds = await self._exchange(operation, argument, fds, timeout)
+            if response.error is None:
+                return from_plain(response.answer, result_type), received_fds
+        except (OSError, TimeoutError, ValueError) as error:  # A ValueError means a malformed response.
             self.close()
             raise ProxyUnavailable(
-                f"the proxy process at {self._path} did not answer {do!r}: {str(error) or type(error).__name__}"
+                f"the proxy process at {self._path} did not answer {operation!r}: {str(error) or type(error).__name__}"
             ) from None
-        close_all(received)
-        raise (FaultRefused if do in ("inject", "set_faults") else Refused)(answer.error)
+        close_all(received_fds)
+        error_class = FaultRefused if operation in ("inject", "set_faults") else Refused
+        raise error_class(response.error)
 
-    async def _exchange(self, do: str, what: Any, fds: Sequence[int], timeout: float) -> tuple[Answer, list[int]]:
+    async def _exchange(
+        self, operation: str, argument: Any, fds: Sequence[int], timeout: float
+    ) -> tuple[Answer, list[int]]:
         if self._cut:
             self._channel = await self._opened(self._path, timeout)
             self._cut = False
             if self._role:
                 await self._ask("hello", self._role, (), timeout)
-        return await self._ask(do, what, fds, timeout)
+        return await self._ask(operation, argument, fds, timeout)
 
-    async def _ask(self, do: str, what: Any, fds: Sequence[int], timeout: float) -> tuple[Answer, list[int]]:
+    async def _ask(self, operation: str, argument: Any, fds: Sequence[int], timeout: float) -> tuple[Answer, list[int]]:
         if self._channel.closed:
             raise ConnectionError("the connection is closed")
         self._number += 1
         try:
-            await self._channel.send(Request(self._number, do, what), fds, timeout=timeout)
+            await self._channel.send(Request(self._number, operation, argument), fds, timeout=timeout)
             received = await self._channel.receive(Answer, timeout=timeout)
         except asyncio.CancelledError:
             self._cut = not self._channel.closed
-            self._channel.close()  # an answer may still come; nobody would know to what
+            self._channel.close()  # A late response would be mistaken for that of the next request.
             raise
         if received is None:
             raise ConnectionError("the connection was closed")
-        if received[0].id != self._number:
-            close_all(received[1])
+        response, response_fds = received
+        if response.id != self._number:
+            close_all(response_fds)
             raise BadFrame("an answer to another question")
         return received
 
     async def hello(self, *, role: str = "main", timeout: float = limits.CONTROL_CALL) -> Greeting:
-        """Who answers. As "main" it keeps the process alive."""
-        answer = await self.call("hello", role, Greeting, timeout=timeout)
+        """Return the identity and state of the process. A connection with the role "main" keeps the process alive."""
+        process_info = await self.call("hello", role, Greeting, timeout=timeout)
         self._role = role
-        return answer
+        return process_info
 
     async def set_lease(self, end: float, lease: str = NODE_LEASE) -> None:
         """Extend a lease to `end` (CLOCK_BOOTTIME, seconds), if that is later."""
         await self.call("lease", Lease(end, lease))
 
     async def add_proxy(self, spec: ProxySpec, listener: HasFileno) -> str:
-        """Hand over a listening socket (the caller keeps its own); returns the address at which the proxy listens."""
-        answer, fds = await self.call_with_fds("add_proxy", spec, str, [listener.fileno()])
+        """Start a proxy on a copy of the listening socket, and return the address at which it listens."""
+        address, fds = await self.call_with_fds("add_proxy", spec, str, [listener.fileno()])
         close_all(fds)
-        return answer
+        return address
 
     async def remove_proxy(self, name: str) -> None:
-        """End a proxy and its connections. Idempotent."""
+        """Stop a proxy and its connections. Idempotent."""
         await self.call("remove_proxy", name)
 
     async def take_sockets(self) -> dict[str, socket.socket]:
-        """Copies of the listening sockets, by the proxies' names."""
+        """Return copies of the listening sockets, by proxy name."""
         names, fds = await self.call_with_fds("take_sockets", None, list[str])
         if len(names) != len(fds):
             close_all(fds)
@@ -154,42 +169,42 @@ class ProxyClient:
             raise ProxyUnavailable(f"{len(fds)} sockets came for {len(names)} proxies")
         return {name: socket.socket(fileno=fd) for name, fd in zip(names, fds, strict=True)}
 
-    async def set_faults(self, wanted: Sequence[FaultSpec]) -> dict[str, str]:
-        """Make these the only faults; returns the keys of those that cannot begin, each with the reason."""
-        return await self.call("set_faults", wanted, dict[str, str])
+    async def set_faults(self, specs: Sequence[FaultSpec]) -> dict[str, str]:
+        """Make these the only active faults. Return the reason for each refused fault, by key."""
+        return await self.call("set_faults", specs, dict[str, str])
 
     async def inject(self, spec: FaultSpec) -> None:
-        """Begin a fault, or change its values. Idempotent."""
+        """Inject a fault or change its parameters. Idempotent."""
         await self.call("inject", spec)
 
     async def revert(self, *keys: str) -> dict[str, Effects]:
-        """End faults for good; returns what each did. Idempotent."""
+        """Revert faults permanently, and return their effects by key. Idempotent."""
         return await self.call("revert", keys, dict[str, Effects])
 
     async def active(self) -> dict[str, tuple[str, str]]:
-        """Type and proxy of every fault that is active, by key."""
+        """Return the type and the proxy of every active fault, by key."""
         return await self.call("active", None, dict[str, tuple[str, str]])
 
     async def effects(self) -> dict[str, Effects]:
-        """What every fault did that the process knows, by key."""
+        """Return the effects of all faults that the process knows, by key."""
         return await self.call("effects", None, dict[str, Effects])
 
     async def forget(self, key: str) -> None:
-        """Drop the effect of an ended fault."""
+        """Discard the effect of an ended fault."""
         await self.call("forget", key)
 
-    async def exchange(self, key_prefix: str, deal: Deal | None, at: float) -> Seen:
-        """Give a deal to the faults of a search for weak spots; returns what they have seen since the last call."""
-        return await self.call("exchange", Dealt(key_prefix, deal, at), Seen)
+    async def exchange(self, key_prefix: str, assignment: Deal | None, sent_at: float) -> Seen:
+        """Send an assignment to the `explore` faults of a run, and return their trial report since the last call."""
+        return await self.call("exchange", Dealt(key_prefix, assignment, sent_at), Seen)
 
     async def cells(self) -> News:
-        """Cells and log lines since the last call, and the traffic since the start."""
+        """Return the traffic buckets and log lines since the last call, and the traffic totals since the start."""
         return await self.call("cells", None, News)
 
     async def stats(self) -> dict[str, ProxyStatistics]:
-        """The counters of each proxy by name."""
+        """Return the counters of each proxy, by name."""
         return await self.call("stats", None, dict[str, ProxyStatistics])
 
     async def shutdown(self) -> None:
-        """End the process."""
+        """Ask the process to exit."""
         await self.call("shutdown")

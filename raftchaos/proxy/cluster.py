@@ -1,4 +1,9 @@
-"""The servers of a cluster behind a proxy: which one has which of the spare ports."""
+"""Keeps the clients of a Redis or Kafka cluster behind proxies.
+
+The servers of such a cluster announce each other's addresses, and clients would then connect to them directly. A proxy
+for a cluster therefore has *spare ports*, each of which is a proxy of its own. `ClusterPortMap` assigns a spare port to
+each announced server, and stores the assignment in a file for the next proxy process.
+"""
 
 from __future__ import annotations
 
@@ -25,51 +30,58 @@ from raftchaos.proxy.rewriter import Place
 from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
 
-_PROBLEMS: Final = 16  # that are told of one cluster; a server may announce new addresses for ever
+_PROBLEMS: Final = 16  # A server may keep announcing new addresses forever.
 _HERE: Final = {"localhost": "127.0.0.1"}
 
 log = logging.getLogger("raftchaos.proxy")
 
 
 class Cluster:
-    """What the proxies of one cluster share. A server keeps its port for good, since clients keep addresses."""
+    """The assignment of one cluster's servers to spare ports. It is permanent, because clients cache addresses."""
 
     def __init__(self, spec: ClusterSpec, servers: Iterable[str] = ()) -> None:
         self.spec = spec
         self._host, self._ports = parse_ports(spec.ports)
         self._first_host, self._first_port = parse_address(spec.listen)
-        self._given = {parse_address(one): port for one, port in zip(servers, self._ports, strict=False)}
+        self._given = {parse_address(server): port for server, port in zip(servers, self._ports, strict=False)}
         self._problems: list[str] = []
         self._changed = False
         self._writing: asyncio.Task[None] | None = None
 
     @classmethod
     async def read(cls, spec: ClusterSpec) -> Cluster:
-        """With the servers that an earlier process knew. Raises UnsupportedFormat for a file of another version."""
+        """Create the map with the servers that an earlier proxy process has stored.
+
+        Raises:
+            UnsupportedFormat: The file has another format version.
+        """
         try:
             stored = await asyncio.to_thread(read_record, Path(spec.file), formats.CLUSTER_SERVERS, Announced)
-            known = stored or Announced()
+            announced = stored or Announced()
         except UnsupportedFormat:
             raise  # Starting anew would overwrite the file.
         except RaftchaosError as error:
             log.error("the servers of the cluster %s get their ports anew: %s", spec.name, error)
-            known = Announced()
-        cluster = cls(spec, known.servers)
-        if known.problems:  # they may be fixed by now
+            announced = Announced()
+        cluster = cls(spec, announced.servers)
+        if announced.problems:  # Clear the stored problems, which may have been fixed since.
             cluster._keep()
         return cluster
 
     def server(self, number: int) -> Place | None:
-        """The server behind the port with this number, from 1; None while that is spare."""
+        """Return the server behind a spare port, numbered from 1, or None if the port is still unassigned."""
         return list(self._given)[number - 1] if number <= len(self._given) else None
 
-    def address(self, server: Place, reached: str) -> Place:
-        """The address at which a client finds this server; its own if it gets no proxy. The client has `reached` this
-        machine at that IP address."""
-        ours = reached if is_wildcard(self._host) else self._host
+    def address(self, server: Place, local_ip: str) -> Place:
+        """Return the address to announce to a client in place of `server`, assigning a port if necessary.
+
+        If the server gets no proxy, its own address is returned. `local_ip` is the address at which the client has
+        reached this machine.
+        """
+        proxy_host = local_ip if is_wildcard(self._host) else self._host
         if server not in self._given:
             host, port = server
-            if not (is_host(host) and 0 < port < 65_536) or self._is_proxy(host, port, reached):
+            if not (is_host(host) and 0 < port < 65_536) or self._is_proxy(host, port, local_ip):
                 return server
             if len(self._given) == len(self._ports):
                 self.complain(
@@ -80,41 +92,56 @@ class Cluster:
             self._given[server] = self._ports[len(self._given)]
             log.info("the proxy %s-%d relays to %s", self.spec.name, len(self._given), format_address(host, port))
             self._keep()
-        return ours, self._given[server]
+        return proxy_host, self._given[server]
 
-    def _is_proxy(self, host: str, port: int, reached: str) -> bool:
-        """Whether a server announces one of these proxies, as it was told to: a proxy to that would lead in circles."""
-        ours = self._first_host if port == self._first_port else self._host if port in self._ports else None
-        if ours is None:
+    def _is_proxy(self, host: str, port: int, local_ip: str) -> bool:
+        """Return whether a server already announces one of these proxies. Relaying to it would create a loop."""
+        if port == self._first_port:
+            proxy_host = self._first_host
+        elif port in self._ports:
+            proxy_host = self._host
+        else:
             return False
-        return _HERE.get(host, host) in ((reached, "127.0.0.1") if is_wildcard(ours) else (_HERE.get(ours, ours),))
+        announced_host = _HERE.get(host, host)
+        if is_wildcard(proxy_host):
+            return announced_host in (local_ip, "127.0.0.1")
+        return announced_host == _HERE.get(proxy_host, proxy_host)
 
-    async def check(self, named: str, found: Sequence[AddrInfoType]) -> None:
-        """Raises PermissionError unless a port may lead to these addresses of an announced server; the admin has
-        `named` the host of the first. Clients can make a server announce anything, so the port would be their way to
-        what only this machine reaches."""
-        for *_, (host, port, *_) in found:
+    async def check(self, upstream_host: str, addresses: Sequence[AddrInfoType]) -> None:
+        """Check that a spare port may relay to the resolved addresses of an announced server.
+
+        Clients can make a server announce any address, which would let them reach services that are private to this
+        machine (server-side request forgery). A loopback or link-local address is therefore allowed only if
+        `upstream_host`, which the administrator has configured, is of the same kind, and never on a port of the peer.
+
+        Raises:
+            PermissionError: An address is not allowed.
+        """
+        for *_, (host, port, *_) in addresses:
             if not (scope := _scope(str(host))):
                 continue
-            first = await asyncio.get_running_loop().getaddrinfo(named, None)
-            if scope not in {_scope(str(one[4][0])) for one in first}:
-                why = f"a {scope} address, but {named} is none; if that is right, name the upstream by such an address"
+            upstream_addresses = await asyncio.get_running_loop().getaddrinfo(upstream_host, None)
+            if scope not in {_scope(str(address_info[4][0])) for address_info in upstream_addresses}:
+                reason = (
+                    f"a {scope} address, but {upstream_host} is none; if that is right, name the upstream by such an "
+                    "address"
+                )
             elif port in self.spec.closed:
-                why = "a port of this peer itself"
+                reason = "a port of this peer itself"
             else:
                 continue
-            self.complain(f"the server {format_address(str(host), int(port))} is not relayed to: it has {why}")
-            raise PermissionError(why)
+            self.complain(f"the server {format_address(str(host), int(port))} is not relayed to: it has {reason}")
+            raise PermissionError(reason)
 
     def complain(self, problem: str) -> None:
-        """Report, once, why clients may get past the proxies."""
+        """Log and store a reason why clients may bypass the proxies. Each problem is reported once."""
         if problem not in self._problems and len(self._problems) < _PROBLEMS:
             self._problems.append(problem)
             log.error("the proxy %s: %s", self.spec.name, problem)
             self._keep()
 
     async def written(self) -> None:
-        """Return once the file says what is known."""
+        """Wait until the file is up to date."""
         if self._writing is not None:
             await self._writing
 
@@ -124,16 +151,18 @@ class Cluster:
             self._writing = asyncio.get_running_loop().create_task(self._write())
 
     async def _write(self) -> None:
-        """In a thread: a disk that hangs must not keep this process from reverting its faults."""
+        """Write the file in a thread, because a hanging disk must not keep the process from reverting its faults."""
         while self._changed:
             self._changed = False
-            known = Announced(tuple(format_address(*server) for server in self._given), tuple(self._problems))
+            announced = Announced(tuple(format_address(*server) for server in self._given), tuple(self._problems))
             try:
-                await asyncio.to_thread(write_record, Path(self.spec.file), formats.CLUSTER_SERVERS, known)
+                await asyncio.to_thread(write_record, Path(self.spec.file), formats.CLUSTER_SERVERS, announced)
             except RaftchaosError as error:
                 log.error("the ports of the cluster %s may change at a restart: %s", self.spec.name, error)
 
 
 def _scope(host: str) -> str | None:
-    """The kind of an IP address that other machines do not reach; else None."""
-    return "loopback" if is_loopback(host) or is_wildcard(host) else "link-local" if is_link_local(host) else None
+    """Return "loopback" or "link-local" for an IP address of that kind, and None for any other."""
+    if is_loopback(host) or is_wildcard(host):
+        return "loopback"
+    return "link-local" if is_link_local(host) else None

@@ -1,7 +1,7 @@
-"""What the protocol part of a connection asks from the owner of its sockets.
+"""The commands that the sans-I/O engine of a connection returns to the code that owns the sockets.
 
-Bytes flow in two directions, and a direction is all that a command has to name: UPSTREAM from the client to the
-service, DOWNSTREAM from the service to the client.
+Commands name a direction rather than a socket. UPSTREAM leads from the client to the service, and DOWNSTREAM from the
+service to the client. Each direction has a *source* socket that is read and a *destination* socket that is written.
 """
 
 from __future__ import annotations
@@ -14,53 +14,53 @@ DOWNSTREAM: Final = 1
 
 
 class Connect(NamedTuple):
-    """Connect to the service; until that is done nothing is read from the client."""
+    """Connect to the service. Nothing is read from the client until the connection is established."""
 
 
 class Send(NamedTuple):
-    """Write `data` to where `direction` leads."""
+    """Write `data` to the destination of `direction`."""
 
     direction: int
     data: bytes
 
 
 class Shutdown(NamedTuple):
-    """Close the sending half of the socket to which `direction` leads, after what was sent."""
+    """Half-close the destination of `direction` after the data that was already sent."""
 
     direction: int
 
 
 class Pause(NamedTuple):
-    """Read no more from where `direction` comes from."""
+    """Stop reading from the source of `direction`."""
 
     direction: int
 
 
 class Resume(NamedTuple):
-    """Read again from where `direction` comes from."""
+    """Resume reading from the source of `direction`."""
 
     direction: int
 
 
 class Wake(NamedTuple):
-    """Call `Engine.wake` at this instant (CLOCK_BOOTTIME seconds). An earlier one replaces a later one."""
+    """Call `Engine.on_wake` at this time (CLOCK_BOOTTIME seconds). Of several pending times, the earliest counts."""
 
     at: float
 
 
 class Close(NamedTuple):
-    """Close both sockets, after what was sent."""
+    """Close both sockets after the data that was already sent."""
 
 
 class Reset(NamedTuple):
-    """Close both sockets at once with RST; what was not sent yet is lost."""
+    """Close both sockets immediately with a TCP reset. Unsent data is lost."""
 
 
 Command = Connect | Send | Shutdown | Pause | Resume | Wake | Close | Reset
 
 
 class Ending(Enum):
-    """How a fault ends a connection."""
+    """The way in which a fault ends a connection."""
 
     CLOSE = "after what waits, it is closed"
     BREAK = "after what waits, it is reset"

@@ -1,4 +1,8 @@
-"""The control socket: what comes with its messages (`raftchaos.records.wire`), and calls that block."""
+"""The control protocol, through which other processes manage the proxy process over a Unix socket.
+
+Each frame (`raftchaos.records.wire`) holds a `ControlRequest` or its `ControlResponse`, and may carry file descriptors
+(SCM_RIGHTS). `call_all` is a blocking client for callers that have no event loop. DESIGN.md lists the operations.
+"""
 
 from __future__ import annotations
 
@@ -18,33 +22,35 @@ ANCILLARY = socket.CMSG_SPACE(limits.CONTROL_FDS * array.array("i").itemsize)
 
 
 def received_fds(ancillary: Iterable[tuple[int, int, bytes]]) -> list[int]:
-    """The file descriptors that came with a message."""
+    """Return the file descriptors in the ancillary data of a message."""
     fds = array.array("i")
-    for level, kind, data in ancillary:
-        if level == socket.SOL_SOCKET and kind == socket.SCM_RIGHTS:
+    for level, message_type, data in ancillary:
+        if level == socket.SOL_SOCKET and message_type == socket.SCM_RIGHTS:
             fds.frombytes(data[: len(data) - len(data) % fds.itemsize])
     return list(fds)
 
 
 def call_all(path: Path, requests: Sequence[Mapping[str, Any]], *, timeout: float = limits.CONTROL_CALL) -> list[Any]:
-    """Make these calls over one connection, blocking for at most `timeout` seconds in all; their answers in order.
+    """Send requests over one connection, and return their results in order. Blocks for at most `timeout` seconds.
 
-    Raises ProxyUnavailable if the proxy process does not answer, Refused if it declines one.
+    Raises:
+        ProxyUnavailable: The proxy process does not respond.
+        Refused: The proxy process rejects a request.
     """
     deadline = time.monotonic() + timeout
-    answers = []
+    results = []
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as sock:
             sock.settimeout(timeout)
             with socket_name(path) as name:
                 sock.connect(name)
-            for number, request in enumerate(requests):
-                answer = ask(sock, {**request, "id": number}, deadline)
-                if answer.get("error") is not None:
-                    raise Refused(str(answer["error"]))
-                answers.append(answer["answer"])
+            for request_id, request in enumerate(requests):
+                response = ask(sock, {**request, "id": request_id}, deadline)
+                if response.get("error") is not None:
+                    raise Refused(str(response["error"]))
+                results.append(response["answer"])
     except (OSError, BadFrame) as error:
-        gone = isinstance(error, (FileNotFoundError, ConnectionRefusedError))
+        is_gone = isinstance(error, (FileNotFoundError, ConnectionRefusedError))
         message = f"the proxy process at {path} cannot be asked: {error}"
-        raise ProxyUnavailable(message, details={"gone": gone}) from None
-    return answers
+        raise ProxyUnavailable(message, details={"gone": is_gone}) from None
+    return results

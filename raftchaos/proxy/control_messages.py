@@ -1,7 +1,4 @@
-"""The messages of the control socket, in both directions. The decoder validates them; the receiver need not.
-
-A request names what to `do`, and `what` to do it with: `server` has a method for each, with its type.
-"""
+"""The decoder validates each message against its class, so receivers need no checks of their own."""
 
 from __future__ import annotations
 
@@ -13,63 +10,68 @@ from raftchaos.records.record import Record
 
 
 class Message(Record, frozen=True, forbid_unknown_fields=False):
-    """Base of all. A process of another release may send more fields: it must be understood until it is replaced."""
+    """The base class of all messages.
+
+    Unknown fields are ignored, because a process of another release must be understood until it is replaced.
+    """
 
 
 class Request(Message, frozen=True):
-    """A question to the process of the proxies."""
+    """A request to the proxy process."""
 
     id: int
-    """Its answer has the same."""
+    """The number that the response repeats."""
     do: str
+    """The name of the operation."""
     what: Any = None
+    """The argument of the operation."""
 
 
 class Answer(Message, frozen=True):
-    """The result of a request."""
+    """The response to a request."""
 
     id: int
     error: str | None = None
-    """Why it was declined."""
+    """The reason why the request was rejected, or None if it succeeded."""
     answer: Any = None
 
 
 class Lease(Message, frozen=True):
-    """A later end of a lease."""
+    """The argument of `lease`: the new end of a lease."""
 
     end: Instant
     lease: LeaseName = NODE_LEASE
 
 
 class Dealt(Message, frozen=True):
-    """See `core.interfaces.ProxyControl.exchange`."""
+    """The argument of `exchange`: an assignment of trials for the `explore` faults whose keys have this prefix."""
 
     key_prefix: str
     deal: Deal | None
     at: Instant
-    """When main sent it. The deal expires relative to this instant, however late it is read."""
+    """The time at which the main process sent it. The assignment expires relative to this, however late it is read."""
 
 
 class Greeting(Message, frozen=True):
-    """Who answers."""
+    """The result of `hello`: the identity and the state of the proxy process."""
 
     pid: int
     version: str
     proxies: list[ProxySpec]
     lease_end: float
-    """Of the node's lease."""
+    """The end of the node's lease."""
     faults: list[str]
-    """Keys of what is active."""
+    """The keys of the active faults."""
 
 
 class News(Message, frozen=True):
-    """What a process reports about itself; each cell and line is sent once."""
+    """The result of `cells`: traffic statistics and log lines. Each bucket and each line is sent only once."""
 
     cells: list[bytes]
-    """Of seconds that are over, oldest first."""
+    """The encoded traffic buckets of completed seconds, oldest first."""
     dropped: int
-    """How many cells were lost."""
+    """The number of buckets that were dropped because they were not fetched in time."""
     said: list[tuple[int, str]]
-    """Level and text of its lines."""
+    """The level and the text of each log line."""
     traffic: dict[str, Any]
-    """What it has relayed since its start: `core.measures.traffic.Traffic`, packed."""
+    """The packed totals since the process started (`raftchaos.core.measures.traffic`)."""

@@ -1,8 +1,4 @@
-"""What the clients of one proxy got in the present second: how many requests, how they ended, how long they took.
-
-A request counts in the second in which the last byte of its response is sent to the client, after any faults. Its
-latency is the time from its complete head until then. Of protocols that nobody reads the exchanges count (`turns`).
-"""
+"""Outcomes are counted in plain dictionaries with integer keys, because this runs once for every request."""
 
 from __future__ import annotations
 
@@ -19,132 +15,142 @@ from raftchaos.proxy.heads import RequestHead
 from raftchaos.proxy.matching import path_of
 
 STATUS: Final = 2048
-"""Ends are counted by status * STATUS + bucket of the latency; the status 0 is a failure without an answer."""
-ANSWERED: Final = 1
-"""In place of a status: an answer in a protocol that nobody reads."""
-Ends = defaultdict[int, int]
+"""The factor that packs a status and a latency bucket into one key: `status * STATUS_STRIDE + bucket`.
 
-_ENDPOINTS: Final = 1_000  # of a second among which the busiest are looked for
-_TARGETS: Final = 10_000  # of a second of which it is remembered to which endpoint they belong
-_SHIFT: Final = -log(LOWEST / 1e3) * SCALE  # for seconds
+The status 0 stands for a failure without a response.
+"""
+ANSWERED: Final = 1
+"""The pseudo-status of a successful response in a protocol other than HTTP."""
+Ends = defaultdict[int, int]
+"""The number of requests for each packed pair of status and latency bucket."""
+
+_ENDPOINTS: Final = 1_000  # The busiest endpoints are chosen among these.
+_TARGETS: Final = 10_000  # The cache maps request targets to endpoints for one second.
+# The methods below inline `bucket_of`, for seconds instead of milliseconds.
+_SHIFT: Final = -log(LOWEST / 1e3) * SCALE
 _FAILED: Final = 500
 _UNSEEN: Final = RequestHead("", b"", "1.1", (), False, False, True, 0)
-"""Of a request that nobody has seen."""
+"""The placeholder for a request that the client never got to send."""
 _ID: Final = re.compile(r"\d+|[0-9a-fA-F-]{8,}|(?=[^/]*\d)[\w.~+=-]{16,}|[^/]{33,}")
 
 
 class Counts:
-    """What has ended on one proxy since the last second was closed."""
+    """The requests that have ended on one proxy during the current second."""
 
     def __init__(self) -> None:
         self.answers = False
-        """Whether the service has ever answered in a protocol that nobody reads: some only listen."""
+        """Whether the service has ever responded in an opaque protocol. Some services only receive."""
         self.greets = False
-        """Whether the service speaks first."""
+        """Whether the service sends a greeting before the client sends anything."""
         self.clear()
 
     def clear(self) -> None:
-        """A new second begins."""
-        self._by_target: dict[tuple[str, bytes] | bytes, Ends] = {}  # by method and target
+        """Reset the counters for a new second."""
+        self._by_target: dict[tuple[str, bytes] | bytes, Ends] = {}  # The key is the method and the target.
         self.by_endpoint: dict[str, Ends] = {}
-        """Requests of HTTP."""
+        """The outcomes of HTTP requests, by endpoint."""
         self.plain: dict[str, Ends] = {"tcp": defaultdict(int), "tls": defaultdict(int)}
-        """Exchanges in protocols that nobody reads."""
+        """The outcomes of exchanges in opaque protocols."""
         self.operations: dict[str, Ends] = {}
-        """Commands and queries of the protocols that are followed, by name."""
+        """The outcomes of database commands and queries, by name."""
         self.groups: dict[bool, Ends] = {}
-        """Requests by whether they were in a fault's sample."""
+        """The outcomes of requests, by whether they were in a fault's sample or in its control group."""
         self.calls = [0, 0]
-        """Requests over HTTP/2, and those of them that failed."""
+        """The number of HTTP/2 requests, and the number of those that failed."""
         self.upgraded: dict[str, int] = {}
-        """Connections that speak HTTP/2, or became WebSockets."""
+        """The number of connections that turned out to be HTTP/2 or became WebSockets, by protocol."""
         self.touched: defaultdict[str, int] = defaultdict(int)
-        """Requests that a fault has touched, by endpoint."""
+        """The number of requests that a fault affected, by endpoint."""
         self.samples: list[dict[str, Any]] = []
 
     def ended(self, head: RequestHead, status: int, seconds: float) -> None:
-        """A request was answered with this status; 0: its connection broke first."""
+        """Record a finished request. `status` is 0 if the connection broke before the response."""
         target = (head.method, head.target)
-        counts = self._by_target.get(target)
-        if counts is None:
-            counts = self._first(target, head, status, seconds)
+        outcomes = self._by_target.get(target)
+        if outcomes is None:
+            outcomes = self._first(target, head, status, seconds)
         bucket = ceil(log(seconds) * SCALE + _SHIFT) if 1e-6 < seconds < 1e6 else bucket_of(seconds * 1e3)
-        counts[status * STATUS + bucket] += 1
+        outcomes[status * STATUS + bucket] += 1
         if head.version == "2":
             self.calls[0] += 1
             self.calls[1] += failed(status)
 
     def answered(self, line: bytes, status: int, seconds: float, *, touched: bool = False) -> None:
-        """The same for HTTP/1.1; `line` is the method and target as received. `touched`: by a fault."""
+        """Record a finished HTTP/1.1 request without a parsed head.
+
+        `line` is the method and the target as received, and `touched` says whether a fault affected the request.
+        """
         if touched:
             self.touched[_endpoint_of_line(line)] += 1
-        counts = self._by_target.get(line)
-        if counts is None:
-            counts = self._first(line, _head_of(line), status, seconds)
+        outcomes = self._by_target.get(line)
+        if outcomes is None:
+            outcomes = self._first(line, _head_of(line), status, seconds)
         bucket = ceil(log(seconds) * SCALE + _SHIFT) if 1e-6 < seconds < 1e6 else bucket_of(seconds * 1e3)
-        counts[status * STATUS + bucket] += 1
+        outcomes[status * STATUS + bucket] += 1
 
     def exchanged(self, protocol: str, seconds: float, *, failed: bool) -> None:
-        """The service has answered in this protocol, `tcp` or `tls`; `failed`: that it cannot serve."""
+        """Record a response in the opaque protocol `tcp` or `tls`. `failed` means that it reports an outage."""
         bucket = ceil(log(seconds) * SCALE + _SHIFT) if 1e-6 < seconds < 1e6 else bucket_of(seconds * 1e3)
         self.plain[protocol][(_FAILED if failed else ANSWERED) * STATUS + bucket] += 1
         self.answers = True
 
     def unanswered(self, protocol: str) -> None:
-        """It never will."""
+        """Record an exchange in an opaque protocol that will never get its response."""
         self.plain[protocol][0] += 1
 
     def operated(self, name: str, seconds: float, *, failed: bool) -> None:
-        """A command or a query of this name was answered; `failed`: with an error."""
+        """Record the response to a command or query. `failed` means that the response was an error."""
         bucket = ceil(log(seconds) * SCALE + _SHIFT) if 1e-6 < seconds < 1e6 else bucket_of(seconds * 1e3)
         (self.operations.get(name) or self._operation(name))[(_FAILED if failed else ANSWERED) * STATUS + bucket] += 1
 
     def abandoned(self, name: str, count: int) -> None:
-        """This many of them never will be."""
+        """Record commands or queries that will never get their responses."""
         self._operation(name)[0] += count
 
     def _operation(self, name: str) -> Ends:
-        known = name in self.operations or len(self.operations) < _ENDPOINTS
-        return self.operations.setdefault(name if known else OTHER, defaultdict(int))
+        has_own_entry = name in self.operations or len(self.operations) < _ENDPOINTS
+        return self.operations.setdefault(name if has_own_entry else OTHER, defaultdict(int))
 
     def unserved(self, *, http: bool) -> None:
-        """A connection ended before its client had sent anything, as the service was not reached. `http`: others have
-        made requests, so this one would have too."""
+        """Record a failure for a connection that was ended before its client had sent anything.
+
+        If `http` is true, the proxy has seen HTTP requests before, so the failure counts as one.
+        """
         if http:
             self.ended(_UNSEEN, 0, 0.0)
         else:
             self.unanswered("tcp")
 
     def grouped(self, sampled: bool, status: int, seconds: float) -> None:
-        """A request with this end was, or was not, in the sample of a fault."""
-        counts = self.groups.setdefault(sampled, defaultdict(int))
-        counts[status * STATUS + bucket_of(seconds * 1e3)] += 1
+        """Record a finished request in the sample of a fault or in its control group."""
+        outcomes = self.groups.setdefault(sampled, defaultdict(int))
+        outcomes[status * STATUS + bucket_of(seconds * 1e3)] += 1
 
     def upgrade(self, protocol: str) -> None:
-        """A connection turned out to speak `http2` or `websocket`."""
+        """Record a connection that turned out to speak `http2` or `websocket`."""
         self.upgraded[protocol] = self.upgraded.get(protocol, 0) + 1
 
     def touch(self, head: RequestHead) -> None:
-        """A fault has touched a request that ends now."""
+        """Record that a fault affected a request that is ending now."""
         self.touched[endpoint_of(head.method, path_of(head))] += 1
 
     def _first(self, key: tuple[str, bytes] | bytes, head: RequestHead, status: int, seconds: float) -> Ends:
-        """The counts for a target that is new in this second."""
+        """Return the outcome counts for a target that is new in this second, and keep its request as an example."""
         endpoint = OTHER if head is _UNSEEN else endpoint_of(head.method, path_of(head))
         if len(self.samples) < limits.CELL_SAMPLES:
             protocol = "http2" if head.version == "2" else "http"
-            told = {"status": status, "latency_ms": seconds * 1e3} if status else {"error": True}
-            self.samples.append({"type": REQUEST, "endpoint": endpoint, "protocol": protocol, **told})
+            outcome_fields = {"status": status, "latency_ms": seconds * 1e3} if status else {"error": True}
+            self.samples.append({"type": REQUEST, "endpoint": endpoint, "protocol": protocol, **outcome_fields})
         if endpoint not in self.by_endpoint and len(self.by_endpoint) >= _ENDPOINTS:
             endpoint = OTHER
-        counts = self.by_endpoint.setdefault(endpoint, defaultdict(int))
+        outcomes = self.by_endpoint.setdefault(endpoint, defaultdict(int))
         if len(self._by_target) < _TARGETS:
-            self._by_target[key] = counts
-        return counts
+            self._by_target[key] = outcomes
+        return outcomes
 
 
 def failed(status: int) -> bool:
-    """Whether who gets this status, or 0 for none, was not served."""
+    """Return whether a status means that the client was not served: a server error, or 0 for no response."""
     return status >= _FAILED or not status
 
 
@@ -161,11 +167,13 @@ def _endpoint_of_line(line: bytes) -> str:
 
 @lru_cache(maxsize=4096)
 def endpoint_of(method: str, path: str) -> str:
-    """Method and path, with `{id}` for each segment that looks like an identifier: digits, a UUID or other hexadecimal
-    number, a long token. What is left is one name for all requests of one kind.
+    """Return the endpoint name that groups similar requests, such as `GET /orders/{id}`.
+
+    Each path segment that looks like an identifier (digits, a UUID or other hexadecimal number, or a long token) is
+    replaced by `{id}`.
     """
     segments = ["{id}" if _ID.fullmatch(segment) else segment for segment in path.split("/")]
-    text = f"{method} {'/'.join(segments)}".replace('"', "'")  # names stand between quotes in the labels of metrics
+    text = f"{method} {'/'.join(segments)}".replace('"', "'")  # Metric labels put the name in double quotes.
     if not text.isprintable():
         text = "".join(character if character.isprintable() else "?" for character in text)
     return text[: limits.ENDPOINT]

@@ -1,4 +1,4 @@
-"""Bytes that wait until they are due, in order."""
+"""A first-in, first-out queue that holds each chunk of bytes until its due time."""
 
 from __future__ import annotations
 
@@ -9,10 +9,11 @@ from raftchaos import limits
 from raftchaos.proxy.http1_messages import Exchange
 
 NEVER: Final = float("inf")
+"""The time of an event that is not scheduled."""
 
 
 class Budget:
-    """How many bytes all connections of the process hold for faults."""
+    """The number of bytes in all delay queues of the process, which share one memory limit."""
 
     __slots__ = ("held",)
 
@@ -21,55 +22,59 @@ class Budget:
 
 
 class DelayLine:
-    """The data that waits in one direction of a connection. It stays in order, whatever instants are asked for."""
+    """The delayed data of one direction of a connection. A chunk never overtakes an earlier one."""
 
     __slots__ = ("_budget", "_newest", "chunks", "held")
 
     def __init__(self, budget: Budget) -> None:
         self._budget = budget
         self.chunks: deque[tuple[float, bytes, Exchange | None]] = deque()
-        """What waits, oldest first, each with its instant and what it belongs to; empty: nothing does."""
+        """The queued chunks, oldest first, each as its due time, its bytes and its HTTP exchange."""
         self._newest = 0.0
         self.held = 0
 
     def push(self, at: float, data: bytes, exchange: Exchange | None = None) -> None:
-        """Hold `data` until `at`, or until all earlier data is due, if that is later."""
+        """Queue `data` until `at`, or until all earlier data is due if that is later."""
         self._newest = max(self._newest, at)
         self.chunks.append((self._newest, data, exchange))
         self._hold(len(data))
 
     def due(self, now: float) -> list[tuple[float, bytes, Exchange | None]]:
-        """Take out what is due."""
-        ready = []
+        """Remove and return the chunks that are due."""
+        due_chunks = []
         size = 0
         while self.chunks and self.chunks[0][0] <= now:
             chunk = self.chunks.popleft()
             size += len(chunk[1])
-            ready.append(chunk)
+            due_chunks.append(chunk)
         self._hold(-size)
-        return ready
+        return due_chunks
 
-    def change(self, place: int, data: bytes) -> None:
-        """Let this wait instead of the chunk at that place."""
-        at, before, exchange = self.chunks[place]
-        self.chunks[place] = at, data, exchange
-        self._hold(len(data) - len(before))
+    def change(self, index: int, data: bytes) -> None:
+        """Replace the bytes of the chunk at `index`, keeping its due time."""
+        at, old_data, exchange = self.chunks[index]
+        self.chunks[index] = at, data, exchange
+        self._hold(len(data) - len(old_data))
 
     def flush(self) -> list[tuple[float, bytes, Exchange | None]]:
-        """Take out everything."""
+        """Remove and return all chunks."""
         self._newest = 0.0
         return self.due(NEVER)
 
     def next(self) -> float:
-        """When the oldest is due; NEVER if nothing waits."""
+        """Return the due time of the oldest chunk, or NEVER if the queue is empty."""
         return self.chunks[0][0] if self.chunks else NEVER
 
-    def full(self, window: int) -> bool:
-        """Whether reading should pause: more than `window` bytes wait here, or too many on all connections together."""
-        if self.held <= min(window, limits.PROXY_BUFFER):
-            return False
-        return self.held > window or self._budget.held > limits.PROXY_DELAYED_TOTAL
+    def full(self, limit: int) -> bool:
+        """Return whether reading should pause.
 
-    def _hold(self, amount: int) -> None:
-        self.held += amount
-        self._budget.held += amount
+        That is the case if this queue holds more than `limit` bytes, or if it holds more than `limits.PROXY_BUFFER`
+        while the budget of the process is exhausted.
+        """
+        if self.held <= min(limit, limits.PROXY_BUFFER):
+            return False
+        return self.held > limit or self._budget.held > limits.PROXY_DELAYED_TOTAL
+
+    def _hold(self, byte_count: int) -> None:
+        self.held += byte_count
+        self._budget.held += byte_count

@@ -1,14 +1,18 @@
-"""What faults have done, as counts by name, and sums of those. Main needs these, but nothing else of the engine."""
+"""The effects of faults: named counters of what a fault has done.
+
+This module is separate so that the main process can add up effects without importing the engine.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
 Effects = dict[str, int]
+"""The counters of one fault by name, such as `touched` or `delayedMs`."""
 
 
 def merged(effects: Iterable[Mapping[str, int]]) -> Effects:
-    """The sum of several effects."""
+    """Return the sum of several effects, counter by counter."""
     total: Effects = {}
     for effect in effects:
         for name, amount in effect.items():

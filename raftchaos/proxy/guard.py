@@ -1,4 +1,8 @@
-"""While faults are active, a reaper must run: if none does, and main does not start one, the proxy process does."""
+"""Makes sure that a reaper is running while faults are active.
+
+The reaper is the watchdog process that reverts all faults when the main process dies. The main process normally starts
+it. If no process holds the reaper's lock file, the proxy process starts a reaper itself.
+"""
 
 from __future__ import annotations
 
@@ -13,37 +17,40 @@ from raftchaos.files import is_locked
 from raftchaos.proxy.table import FaultTable
 from raftchaos.subprocesses import starting
 
-_REAPER_AGAIN: Final = 2.0  # and starts one no more often than this
+_REAPER_AGAIN: Final = 2.0  # This is the minimum time between two attempts to start a reaper.
 
 log = logging.getLogger("raftchaos.proxy")
 
 
 def reaper_runs(lock: Path) -> bool:
-    """Whether a process holds the reaper's lock. May block on a disk."""
+    """Return whether a process holds the reaper's lock. This may block on disk I/O."""
     try:
         return is_locked(lock) or not lock.parent.is_dir()
     except OSError:
-        return True  # the data directory is gone or unreadable: a reaper could do nothing either
+        return True  # The data directory is missing or unreadable, so a new reaper could not work either.
 
 
-async def guard_reaper(table: FaultTable, command: Sequence[str], lock: Path, faulty: asyncio.Event) -> None:
-    """Check repeatedly while `faulty` is set, until cancelled. Starting a reaper is always safe: a second one ends by
-    itself at once."""
-    started: starting.Process | None = None
-    pause = limits.REAPER_LOOK
-    while started is not None or await faulty.wait():
-        await asyncio.sleep(pause)
-        pause = limits.REAPER_LOOK
-        if started is not None and started.poll() is not None:
-            started = None
-        if started is not None or not table.keys() or await asyncio.to_thread(reaper_runs, lock):
-            continue  # in a thread: relayed traffic must not wait for the disk of the data directory
+async def guard_reaper(table: FaultTable, command: Sequence[str], lock: Path, has_faults: asyncio.Event) -> None:
+    """Check for a reaper periodically while `has_faults` is set, and start one if needed. Runs until canceled.
+
+    Starting a reaper is always safe, because a second one exits immediately.
+    """
+    reaper: starting.Process | None = None
+    delay = limits.REAPER_LOOK
+    while reaper is not None or await has_faults.wait():
+        await asyncio.sleep(delay)
+        delay = limits.REAPER_LOOK
+        if reaper is not None and reaper.poll() is not None:
+            reaper = None
+        # The lock is checked in a thread, because relayed traffic must not wait for the disk.
+        if reaper is not None or not table.keys() or await asyncio.to_thread(reaper_runs, lock):
+            continue
         log.warning("no reaper runs while faults are active; one is started")
         try:
-            started = await asyncio.to_thread(_start, [*command, "--lease-end", str(table.lease_end)])
+            reaper = await asyncio.to_thread(_start, [*command, "--lease-end", str(table.lease_end)])
         except OSError as error:
             log.error("the reaper cannot be started: %s", error)
-        pause = _REAPER_AGAIN
+        delay = _REAPER_AGAIN
 
 
 def _start(command: Sequence[str]) -> starting.Process:

@@ -1,9 +1,14 @@
-"""The fast path: requests alone on their connection that arrive whole in one read, as do their responses.
+"""The fast paths, which relay small messages without calling the engine for each of them.
 
-While no fault is on a connection, its bytes are relayed whatever they mean. So data that comes in turns, first from the
-client, then from the service, is sent on at once and only noted. Many such pairs are parsed in a row, which takes half
-the time of parsing each between calls of the kernel. A pair other than one usual request with its one response is
-passed to the engine, in order; so is all that was noted, before anything that the engine must see.
+A *simple exchange* is a single HTTP/1.1 request that arrives complete in one read, followed by its response in one
+read. Nearly all traffic consists of these. A connection is *opaque* if its bytes are not parsed at all.
+
+Without faults, `FastPath` forwards data at once and only notes each pair of a client read and a service read.
+`ExchangeBatch` later parses many pairs in a row, which takes half as long as parsing each between system calls. Simple
+exchanges are only counted, and other pairs are replayed to the engine in order.
+
+Before any other event, the fast path *catches up*: it replays everything that it has noted. The engine has no clock, so
+it ends up in the same state as if it had seen the data on arrival.
 """
 
 from __future__ import annotations
@@ -20,44 +25,44 @@ from raftchaos.proxy.stats import Stats
 from raftchaos.proxy.turns import Turns
 
 log = logging.getLogger("raftchaos.proxy")
-MANY: Final = 32  # pairs parsed in a row: a tenth of a millisecond
+MANY: Final = 32  # Parsing a batch of this size takes about 0.1 ms.
 
 
 class Owner(shaping.Owner, Protocol):
-    """The owner of the sockets of a connection."""
+    """The interface that `FastPath` needs from its connection."""
 
     def abort(self) -> None:
-        """End the connection."""
+        """Close the connection immediately."""
         ...
 
 
 class Passed:
-    """The pairs of all connections of a process that are not parsed yet."""
+    """The forwarded but unparsed pairs of reads from all connections of the process."""
 
     __slots__ = ("pairs",)
 
     def __init__(self) -> None:
         self.pairs: list[tuple[Passing, bytes, float, bytes, float]] = []
-        """In their order: request and response, each with the instant at which it came."""
+        """The pairs in order of arrival: the fast path, the request and its time, and the response and its time."""
 
     def look(self) -> None:
-        """Parse and count them, and pass unusual ones to their engines."""
+        """Count the simple exchanges, and replay the other pairs to their engines."""
         pairs = self.pairs[:]
         self.pairs.clear()
-        for passing, request, began, response, at in pairs:
-            if passing.rests and (line := whole_request(request)) and (status := whole_response(response)):
-                passing.count += 1
-                stats = passing.stats
+        for fast_path, request, requested_at, response, responded_at in pairs:
+            if fast_path.rests and (line := whole_request(request)) and (status := whole_response(response)):
+                fast_path.count += 1
+                stats = fast_path.stats
                 stats.requests += 1
                 stats.bytes_up += len(request)
                 stats.bytes_down += len(response)
-                stats.counts.answered(line, status, at - began)
+                stats.counts.answered(line, status, responded_at - requested_at)
             else:
-                passing.tell((UPSTREAM, request, began), (DOWNSTREAM, response, at))
+                fast_path.tell((UPSTREAM, request, requested_at), (DOWNSTREAM, response, responded_at))
 
 
 class Passing:
-    """What passes on one connection."""
+    """The fast path of one connection while it has no faults."""
 
     __slots__ = (
         "_began",
@@ -73,25 +78,25 @@ class Passing:
         "stats",
     )
 
-    def __init__(self, owner: Owner, engine: Engine, stats: Stats, passed: Passed) -> None:
+    def __init__(self, owner: Owner, engine: Engine, stats: Stats, batch: Passed) -> None:
         self._owner = owner
         self._engine = engine
-        self._passed = passed
-        self._request: bytes | None = None  # it was sent on; its response has not come
+        self._passed = batch
+        self._request: bytes | None = None  # It was forwarded, and its response has not arrived.
         self._began = 0.0
         self._turns: Turns | None = None
         self.stats = stats
         self.shaping = Shaping(owner, engine, stats)
-        """What passes while a fault is active."""
+        """The fast path that takes over while faults only delay data."""
         self.count = 0
-        """Requests that were answered and that the engine does not know of."""
+        """The number of completed exchanges that the engine has not been informed of."""
         self.rests = False
-        """Nothing is under way, as far as the engine knows, and the next byte begins a request."""
+        """Whether the engine is between exchanges, so that the client's next byte starts a request."""
         self.plain = False
-        """Nothing is looked for in these bytes any more."""
+        """Whether the bytes of the connection are no longer parsed."""
 
     def request(self, data: bytes, now: float) -> bool:
-        """Data from the client. True: it is noted, send it on; False: the engine must see it."""
+        """Note data from the client and return True to have it forwarded, or False if the engine must see it."""
         if len(data) >= SMALL:
             return False
         if self.rests and self._request is None:
@@ -105,7 +110,7 @@ class Passing:
         return self.plain
 
     def response(self, data: bytes, now: float) -> bool:
-        """The same from the service."""
+        """Note data from the service and return True to have it forwarded, or False if the engine must see it."""
         if len(data) >= SMALL:
             return False
         request = self._request
@@ -123,24 +128,26 @@ class Passing:
         return self.plain
 
     def catch_up(self) -> None:
-        """Pass all that is noted to the engine. It must see everything from now on, until `settle`."""
+        """Replay all noted data to the engine, and disable the fast path until the next `refresh`."""
         if self._passed.pairs:
             self._passed.look()
         if self._request is not None:
-            request, self._request = self._request, None
+            request = self._request
+            self._request = None
             self.tell((UPSTREAM, request, self._began))
         elif self.count:
             self.tell()
         elif self.shaping.shapes is not None:
             self.shaping.hand_over()
-        self.rests = self.plain = False
+        self.rests = False
+        self.plain = False
 
     def settle(self) -> None:
-        """The engine has seen everything: find out whether the next data may pass."""
+        """Ask the engine, which must be up to date, whether the next data may take the fast path."""
         self.rests, self.plain, self._turns = self._engine.rests()
 
     def tell(self, *reads: tuple[int, bytes, float]) -> None:
-        """Let the engine track data that was sent on, each part with its direction and instant."""
+        """Show already forwarded reads to the engine. Each is a direction, the data and its arrival time."""
         self._engine.skip(self.count)
         self.count = 0
         try:
@@ -151,6 +158,6 @@ class Passing:
                     self.stats.bytes_down += len(data)
                 self._owner.run(self._engine.relayed(direction, data, at))
             self.settle()
-        except Exception:  # a defect on one connection: continue with the others
+        except Exception:  # A bug on one connection must not stop the rest of the batch.
             log.exception("a connection could not be followed")
             self._owner.abort()

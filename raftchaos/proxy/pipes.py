@@ -1,8 +1,11 @@
-"""The two directions of one connection below the messages: shaping, delaying, half-closing and back-pressure.
+"""The byte pipeline of one connection: delays, half-closes and backpressure in both directions.
 
-Each toxic that shapes is a stage with its own queue, in the order in which the faults began. So when one ends, its data
-moves to the next stage, and the others keep theirs. The end of a direction takes the same way, after the data, as a
-chunk without bytes.
+Each toxic that *shapes* a direction, meaning that it decides when bytes are sent, is a stage with its own delay queue.
+Data passes through the stages in the order of their faults. When a fault is reverted, the data of its stage moves on to
+the next stage, and the other stages keep theirs.
+
+The end of a stream (EOF) travels through the same stages after the data, as an empty chunk. Methods append the
+resulting commands to the list `out`.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ _END = b""
 
 
 class Stage:
-    """One toxic in one direction, and what waits for it."""
+    """A shaping toxic in one direction, with the data that it is delaying."""
 
     __slots__ = ("line", "over", "toxic", "window")
 
@@ -30,11 +33,11 @@ class Stage:
         self.window = toxic.window(direction)
         self.line = DelayLine(budget)
         self.over = False
-        """The end has come here: nothing follows it."""
+        """Whether the end of the stream has reached this stage. Any later data is discarded."""
 
 
 class Pipes:
-    """What has been sent, what waits, and what has ended, in both directions."""
+    """The stages and the end-of-stream state of both directions. All two-element lists are indexed by direction."""
 
     __slots__ = (
         "_cuts",
@@ -54,30 +57,30 @@ class Pipes:
     def __init__(self, budget: Budget) -> None:
         self.budget = budget
         self._paused = [False, False]
-        self._entered = [False, False]  # by direction: its end is on its way through the stages
-        self._cuts: list[Ending | None] = [None, None]  # by direction: how it ends, if a toxic ended it
-        self._stages: list[list[Stage]] = [[], []]  # by direction
+        self._entered = [False, False]  # The end of the stream has entered the stages.
+        self._cuts: list[Ending | None] = [None, None]  # This is set when a toxic has cut the stream.
+        self._stages: list[list[Stage]] = [[], []]
         self.ended = [False, False]
-        """By direction: nothing more is sent but what waits."""
+        """Whether a direction accepts no more data. Queued data is still sent."""
         self.broken = False
-        """The client's connection is reset, after what waits for it, as the service's is."""
+        """Whether the client's connection is reset, like the service's, once its queued data has been sent."""
         self.shut = [False, False]
-        """By direction: its end has been passed on."""
+        """Whether the end of a direction has left the pipeline."""
         self.over: Ending | None = None
-        """The end that a toxic has made of a direction has come out: the connection ends so."""
+        """The way to close the connection, set once the end from a toxic's cut has left the pipeline."""
         self.decided: Chunks | None = None
-        """What is left to send of the data that comes next, if its toxic has been asked already (`shaping`)."""
+        """The chunks to use for the next `emit`, if the fast path has already called the toxic for that data."""
         self.turns: Turns | None = None
-        """The exchanges, if nobody reads this protocol and they count."""
+        """The tracker that times the exchanges of a protocol that is not parsed, while they are being counted."""
         self.timed: Timed | None = None
-        """The commands or queries, if their protocol is followed."""
+        """The timer of commands and queries, if a protocol filter parses them."""
 
     def idle(self) -> bool:
-        """Whether no data waits, and no direction has ended or is paused."""
+        """Return whether no data is queued and no direction has ended or is paused."""
         return not (self.waits(UPSTREAM) or self.waits(DOWNSTREAM) or True in self.ended or True in self._paused)
 
     def strained(self) -> bool:
-        """Whether there is something to settle though no data is due: an end, a pause, or too much that waits."""
+        """Return whether `advance` has work even if no data is due: an end, a pause or a full queue."""
         if True in self.ended or True in self._paused:
             return True
         for stages in self._stages:
@@ -87,38 +90,43 @@ class Pipes:
         return False
 
     def waits(self, direction: int) -> bool:
-        """Whether data waits in this direction."""
-        for stage in self._stages[direction]:  # noqa: SIM110 - half the time of any(): this is done for each chunk
+        """Return whether data is queued in this direction."""
+        for stage in self._stages[direction]:  # noqa: SIM110 - runs for each chunk, and is twice as fast as any()
             if stage.line.chunks:
                 return True
         return False
 
     def oldest(self, direction: int) -> Exchange | None:
-        """The exchange of the data that has waited longest in this direction; None if nothing waits."""
+        """Return the exchange of the oldest queued data in this direction, or None if nothing is queued."""
         for stage in reversed(self._stages[direction]):
             if stage.line.chunks:
                 return stage.line.chunks[0][2]
         return None
 
     def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
-        """Use these toxics from now on, in this order. Data that an ended one held moves to the stages behind it."""
+        """Rebuild the stages for these toxics. The data of a removed stage moves on to the stages that follow it."""
         for direction in DIRECTIONS:
-            before = self._stages[direction]
-            known = [stage.toxic for stage in before]
-            # those that stay keep their order, or later data would overtake what they hold
-            kept = iter([stage for stage in before if stage.toxic in toxics])
-            shaping = [toxic for toxic in toxics if toxic.shapes(direction)]
-            stages = [next(kept) if toxic in known else Stage(toxic, direction, self.budget) for toxic in shaping]
+            old_stages = self._stages[direction]
+            old_toxics = [stage.toxic for stage in old_stages]
+            # The remaining stages keep their order, or later data would overtake the data that they hold.
+            kept_stages = iter([stage for stage in old_stages if stage.toxic in toxics])
+            shaping_toxics = [toxic for toxic in toxics if toxic.shapes(direction)]
+            stages = [
+                next(kept_stages) if toxic in old_toxics else Stage(toxic, direction, self.budget)
+                for toxic in shaping_toxics
+            ]
             self._stages[direction] = stages
-            for place, stage in reversed(list(enumerate(before))):
+            for old_index, stage in reversed(list(enumerate(old_stages))):
                 if stage not in stages:
-                    last = next((one for one in reversed(before[:place]) if one in stages), None)
-                    index = 0 if last is None else stages.index(last) + 1
+                    preceding_stage = next(
+                        (earlier for earlier in reversed(old_stages[:old_index]) if earlier in stages), None
+                    )
+                    index = 0 if preceding_stage is None else stages.index(preceding_stage) + 1
                     for _, data, exchange in stage.line.flush():
                         self._through(index, direction, exchange, now, data, now, out)
 
     def emit(self, direction: int, exchange: Exchange | None, data: bytes, now: float, out: list[Command]) -> None:
-        """Send data, now or when the stages let it go. Nothing follows an end."""
+        """Feed data into the pipeline, which sends it now or later. Data after the end of a direction is discarded."""
         if not data or self.ended[direction]:
             return
         if self.decided is not None:
@@ -133,22 +141,27 @@ class Pipes:
     def _take(
         self, direction: int, exchange: Exchange | None, at: float, chunk: bytes, now: float, out: list[Command]
     ) -> None:
-        """A chunk of the only stage of a direction."""
-        line = self._stages[direction][0].line
-        if at <= now and not line.chunks:
+        """Send a chunk that the only stage has already shaped, or queue it if it is not due."""
+        queue = self._stages[direction][0].line
+        if at <= now and not queue.chunks:
             self._send(direction, chunk, now, out)
         else:
-            line.push(at, chunk, exchange)
+            queue.push(at, chunk, exchange)
 
     def shapes(self) -> tuple[Shape | None, Shape | None] | None:
-        """By direction, what says when data continues. None unless that is all there is to do: nothing waits or has
-        ended, and at most one toxic shapes, which does not end the connection."""
-        up, down = self._stages
-        if len(up) > 1 or len(down) > 1 or not self.idle():
+        """Return the shape function of each direction (None if it has no stage), for use by the fast path.
+
+        Return None instead unless the pipeline is idle, each direction has at most one stage, and no stage can close
+        the connection.
+        """
+        upstream_stages, downstream_stages = self._stages
+        if len(upstream_stages) > 1 or len(downstream_stages) > 1 or not self.idle():
             return None
-        if any(stage.over or stage.toxic.ends for stage in up + down):
+        if any(stage.over or stage.toxic.ends for stage in upstream_stages + downstream_stages):
             return None
-        return up[0].toxic.shape if up else None, down[0].toxic.shape if down else None
+        return upstream_stages[0].toxic.shape if upstream_stages else None, downstream_stages[
+            0
+        ].toxic.shape if downstream_stages else None
 
     def _send(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
         if direction == DOWNSTREAM and self.turns is not None:
@@ -158,7 +171,7 @@ class Pipes:
         out.append(Send(direction, data))
 
     def answered(self, data: bytes, now: float) -> None:
-        """The client gets bytes from the service."""
+        """Tell the opaque tracker that the client receives data, and drop the tracker once it stops counting."""
         if self.turns is not None and not self.turns.answers(data, now):
             self.turns = None
 
@@ -172,7 +185,7 @@ class Pipes:
         now: float,
         out: list[Command],
     ) -> None:
-        """Bytes, or an end, reach stage `index`; they left the one before at the instant `at`."""
+        """Pass data, or an end, through the stages from `index` on. It left the previous stage at time `at`."""
         if not data:
             self._end_through(index, direction, at, now, out)
             return
@@ -182,22 +195,22 @@ class Pipes:
             if stage.over:
                 return
             index += 1
-            line = stage.line
+            queue = stage.line
             chunks = stage.toxic.shape(direction, exchange, at, data)
-            if len(chunks) == 1 and chunks[0][0] <= now and not line.chunks:
+            if len(chunks) == 1 and chunks[0][0] <= now and not queue.chunks:
                 at, data = chunks[0]
                 continue
             for chunk_at, chunk in chunks:
-                if chunk_at <= now and not line.chunks:
+                if chunk_at <= now and not queue.chunks:
                     self._through(index, direction, exchange, chunk_at, chunk, now, out)
                 else:
-                    line.push(chunk_at, chunk, exchange)
+                    queue.push(chunk_at, chunk, exchange)
             return
         if not self.shut[direction]:
             self._send(direction, data, now, out)
 
     def _end_through(self, index: int, direction: int, at: float, now: float, out: list[Command]) -> None:
-        """The end of a direction reaches stage `index`. Only the first end counts."""
+        """Pass the end of a direction through the stages from `index` on. Each stage accepts only one end."""
         for stage in self._stages[direction][index:]:
             if stage.over:
                 return
@@ -215,47 +228,53 @@ class Pipes:
         if not (self.broken and direction == DOWNSTREAM) and self.over is not Ending.RESET:
             out.append(Shutdown(direction))
 
-    def cut(self, toxic: Toxic, how: Ending, now: float, out: list[Command]) -> None:
-        """A toxic ends its stream. The stages behind it get that end after the data it let through; once it is out, the
-        connection is over. Data that the toxic holds is lost."""
+    def cut(self, toxic: Toxic, close_mode: Ending, now: float, out: list[Command]) -> None:
+        """End the streams at the stages of `toxic`, and discard the data that they hold.
+
+        Later stages receive the end after the data that the toxic has let through. When the end leaves the pipeline,
+        the connection closes as `close_mode` says.
+        """
         for direction in DIRECTIONS:
             stages = self._stages[direction]
             for index, stage in enumerate(stages, 1):
                 if stage.toxic is toxic:
                     stage.over = True
                     stage.line.flush()
-                    self._cuts[direction] = how
+                    self._cuts[direction] = close_mode
                     self._end_through(index, direction, now, now, out)
 
-    def settle(self, direction: int, now: float, full: bool, out: list[Command]) -> None:
-        """Send what is due and pass on an end. `full`: reading should pause for other reasons too."""
+    def settle(self, direction: int, now: float, should_pause: bool, out: list[Command]) -> None:
+        """Send due data, forward an end, and pause or resume reading.
+
+        `should_pause` is true if the caller has its own reason to pause.
+        """
         if self.ended[direction] and not self._entered[direction]:
             self._entered[direction] = True
             self._end_through(0, direction, now, now, out)
-        slack = True  # reading may resume after a pause
+        may_resume = True  # As hysteresis, reading resumes only when every queue is at most half full.
         for index, stage in enumerate(self._stages[direction]):
-            line = stage.line
-            if line.chunks and line.chunks[0][0] <= now:
-                for at, data, exchange in line.due(now):
+            queue = stage.line
+            if queue.chunks and queue.chunks[0][0] <= now:
+                for at, data, exchange in queue.due(now):
                     self._through(index + 1, direction, exchange, at, data, now, out)
-            if line.held:
-                full = full or line.full(stage.window)
-                slack = slack and line.held <= stage.window // 2
-        if self._paused[direction] is full or (self._paused[direction] and not slack):
+            if queue.held:
+                should_pause = should_pause or queue.full(stage.window)
+                may_resume = may_resume and queue.held <= stage.window // 2
+        if self._paused[direction] is should_pause or (self._paused[direction] and not may_resume):
             return
-        self._paused[direction] = full
-        out.append(Pause(direction) if full else Resume(direction))
+        self._paused[direction] = should_pause
+        out.append(Pause(direction) if should_pause else Resume(direction))
 
     def unsettled(self) -> bool:
-        """Whether a direction has ended since `settle`."""
+        """Return whether a direction has ended since the last `advance`."""
         return self.ended != self._entered
 
     def full(self, direction: int) -> bool:
-        """Whether too much waits in this direction."""
+        """Return whether a queue of this direction is full."""
         return any(stage.line.full(stage.window) for stage in self._stages[direction])
 
     def next(self) -> float:
-        """When the next data is due."""
+        """Return the time at which the next chunk is due, or NEVER."""
         earliest = NEVER
         for stages in self._stages:
             for stage in stages:
@@ -264,7 +283,7 @@ class Pipes:
         return earliest
 
     def drop(self) -> None:
-        """Forget what waits."""
+        """Discard all stages and their data."""
         for stages in self._stages:
             for stage in stages:
                 stage.line.flush()

@@ -1,7 +1,7 @@
-"""Tells the kubelet from the clients of a pod, by what it says first.
+"""Distinguishes the kubelet's health probes from the clients of a pod by the first bytes of a connection.
 
-Its address says nothing: clients that come through the port of a node have the same one. But it opens a connection for
-each probe, and sends its request at once and in one piece.
+The source address does not help, because clients that arrive through a node port have the kubelet's address. However,
+the kubelet opens a new connection for each probe and immediately sends its request in one piece.
 """
 
 from __future__ import annotations
@@ -15,44 +15,47 @@ from raftchaos.proxy import http2
 from raftchaos.proxy.heads import HEAD_END, NotHttp, parse_request
 
 SILENT: Final = 1.0
-"""Seconds after which a client that says nothing is not the kubelet, which would only see that it can connect."""
+"""The time after which a silent connection counts as a client's. The kubelet sends its request at once."""
 
 
 class FirstWords:
-    """What a new client says, until it is known whether it is the kubelet."""
+    """Inspects the first bytes of one connection until it is clear whether they are a kubelet probe."""
 
     __slots__ = ("_probes", "_way")
 
     def __init__(self, probes: Sequence[PodProbe]) -> None:
-        self._probes = [(unquote_to_bytes(one.path), one.agent.encode()) for one in probes if one.path]
-        self._way: http2.Way | None = None  # of a client that speaks HTTP/2
+        self._probes = [(unquote_to_bytes(probe.path), probe.agent.encode()) for probe in probes if probe.path]
+        self._way: http2.Way | None = None  # This is set if the client speaks HTTP/2.
 
     def of_kubelet(self, data: bytes) -> bool | None:
-        """Whether these words of it are a probe; None: the next ones will tell."""
+        """Return whether the client's next bytes are a kubelet probe, or None if more data is needed."""
         if self._way is None and http2.PREFACE.startswith(data[: len(http2.PREFACE)]):
             self._way = http2.Way(http2.PREFACE)
         if self._way is not None:
             return self._calls(self._way, data)
         try:
-            head = parse_request(data[: end.end()]) if (end := HEAD_END.search(data)) else None
+            head = parse_request(data[: head_end.end()]) if (head_end := HEAD_END.search(data)) else None
         except NotHttp:
             return False
         if head is None:
             return False
-        agents = [value for name, value in head.headers if name.lower() == b"user-agent"]
-        return self._asked(head.target, *agents)
+        user_agents = [value for name, value in head.headers if name.lower() == b"user-agent"]
+        return self._asked(head.target, *user_agents)
 
-    def _calls(self, way: http2.Way, data: bytes) -> bool | None:
+    def _calls(self, stream: http2.Way, data: bytes) -> bool | None:
         if GRPC.encode() not in dict(self._probes):
             return False
         try:
-            for frame in way.reader.feed(data):
+            for frame in stream.reader.feed(data):
                 if frame.kind == http2.HEADERS:
-                    fields = dict(way.blocks.fields(frame.payload))
+                    fields = dict(stream.blocks.fields(frame.payload))
                     return self._asked(fields.get(b":path", b""), fields.get(b"user-agent", b""))
         except http2.NotHttp2:
             return False
         return None
 
-    def _asked(self, target: bytes, agent: bytes = b"", *_: bytes) -> bool:
-        return any(path == unquote_to_bytes(target) and agent.startswith(begins) for path, begins in self._probes)
+    def _asked(self, target: bytes, user_agent: bytes = b"", *_: bytes) -> bool:
+        return any(
+            path == unquote_to_bytes(target) and user_agent.startswith(agent_prefix)
+            for path, agent_prefix in self._probes
+        )

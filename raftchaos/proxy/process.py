@@ -1,4 +1,9 @@
-"""Main's side of the proxy process: starts or adopts it, knows the wanted faults, and restarts it when it is gone."""
+"""Supervises the proxy process from within the main process.
+
+The supervisor starts the proxy process, or *adopts* one that has outlived the previous main process. It keeps the
+*desired state*: the listening sockets, the leases and the faults. If the proxy process exits or hangs, the supervisor
+starts another and restores that state.
+"""
 
 from __future__ import annotations
 
@@ -26,8 +31,8 @@ from raftchaos.proxy.client import ProxyClient
 from raftchaos.proxy.effects import Effects, merged
 from raftchaos.subprocesses.shielded import shielded
 
-_CONTROL_START: Final = 30.0  # a started proxy process answers by then, also on a machine that is starved
-_CONTROL_BACKOFF: Final = 2.0  # at most between two starts of a proxy process that does not stay
+_CONTROL_START: Final = 30.0  # This is long enough even for an overloaded machine.
+_CONTROL_BACKOFF: Final = 2.0  # This caps the pause between restarts of a process that keeps failing.
 
 T = TypeVar("T")
 
@@ -35,12 +40,11 @@ log = logging.getLogger("raftchaos.proxy")
 
 
 class ProxyProcess:
-    """`core.interfaces.ProxyControl` over a real process.
+    """Implements `raftchaos.core.interfaces.ProxyControl` with a real proxy process.
 
-    It is pinged; if it ends or hangs it is killed, and another is started with the same listening sockets, the present
-    lease and the wanted faults. One that is busy and only answers late is left alone, since customers' connections
-    depend on it. What a lost process had counted is kept up to its last ping. `on_ready(bool)` is called when `ready`
-    changes.
+    The process is pinged regularly. One that hangs is killed and replaced. One that is merely busy is left alone,
+    because a restart would break the connections of real clients. The effects that a lost process had reported up to
+    its last ping are kept. `on_ready` is called with the new value whenever `ready` changes.
     """
 
     def __init__(
@@ -61,44 +65,51 @@ class ProxyProcess:
         self._client: ProxyClient | None = None
         self._proxies: dict[str, tuple[ProxySpec, HasFileno]] = {}
         self._wanted: dict[str, FaultSpec] = {}
-        self._seen: dict[str, Effects] = {}  # of the present process, at its last ping
-        self._before: dict[str, Effects] = {}  # of processes that are gone
-        self._inherited: dict[str, HasFileno] = {}  # sockets of a process of another release
+        self._seen: dict[str, Effects] = {}  # The running process reported these at its last ping.
+        self._before: dict[str, Effects] = {}
+        self._inherited: dict[str, HasFileno] = {}  # These come from a process of another release.
         self._lease_ends = dict.fromkeys(LEASES, 0.0)
         self._lease_news = asyncio.Event()
         self._injecting = 0
         self._bringing_up = asyncio.Lock()
         self._task: asyncio.Task[None] | None = None
         self._asked: dict[str, asyncio.Future[Any]] = {}
-        self._ending: dict[str, None] = {}  # keys of faults to be reverted that the process was not told yet
-        self._ended: dict[str, Effects] = {}  # what the ended ones did, until they are forgotten
+        self._ending: dict[str, None] = {}  # This ordered set has the keys whose revert was not sent yet.
+        self._ended: dict[str, Effects] = {}  # These are kept until `forget` is called.
         self._end_turn = asyncio.Lock()
         self._cells: deque[bytes] = deque(maxlen=limits.CELLS_WAITING)
         self.cells_dropped = 0
-        """Cells that were dropped because nobody took them."""
+        """The number of traffic buckets that were dropped because they were not fetched in time."""
         self.traffic = Traffic()
-        """What the process had relayed at its last ping. That of one that is gone stays until the next one tells: a
-        counter that fell to 0 and came back would look like new traffic."""
-        self.restarts = 0
-        """How often a process that was gone was replaced."""
+        """The traffic totals of the process at its last ping.
 
-    # ---- its life
+        The totals of a lost process remain until its successor reports, because a counter that fell to 0 and came back
+        would look like new traffic.
+        """
+        self.restarts = 0
+        """The number of times that a lost process was replaced."""
+
+    # ---- Lifecycle
 
     async def start(self) -> None:
-        """Adopt the process that answers at the socket, or start one; then watch it. Raises MachineUnusable or
-        ProxyUnavailable if that cannot be done.
+        """Adopt the process that answers on the control socket, or start one, and then supervise it.
+
+        Raises:
+            HostEnvironmentError: The process cannot be started.
+            ProxyUnavailable: The process does not respond.
         """
         if not await self._adopt():
             await self._bring_up()
         self._task = asyncio.get_running_loop().create_task(self._run())
 
     async def stop(self, *, shutdown: bool = True) -> None:
-        """Stop watching. With `shutdown` the process and its connections end; else it continues, to be adopted."""
+        """Stop supervising, and end the process unless `shutdown` is false. It is then left for adoption."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
             self._task = None
-        client, child = self._client, self._child
+        client = self._client
+        child = self._child
         try:
             if shutdown and client is not None:
                 with contextlib.suppress(RaftchaosError):
@@ -113,7 +124,7 @@ class ProxyProcess:
 
     @property
     def ready(self) -> bool:
-        """The process runs, answers, and has the whole wanted table."""
+        """Whether the process is running, responds, and has received the desired state."""
         return self._client is not None
 
     @property
@@ -123,7 +134,7 @@ class ProxyProcess:
 
     @property
     def pid(self) -> int | None:
-        """Process id of the present process."""
+        """The ID of the current proxy process, or None if there is none."""
         return None if self._child is None else self._child.pid
 
     async def _run(self) -> None:
@@ -147,34 +158,36 @@ class ProxyProcess:
                 await asyncio.sleep(backoff.next())
 
     async def _watch(self) -> str:
-        """Return, with the reason, once the process has ended or does not answer."""
+        """Ping the process until it exits or hangs, and return the reason."""
         child = self._child
         assert child is not None
-        used, answered = child.used(), self._clock.boot()
+        cpu_ticks = child.used()
+        answered_at = self._clock.boot()
         while True:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(limits.CONTROL_PING):
                     await child.ended()
                 return "it has ended"
             try:
-                if self._client is None or self._client.is_closed:  # a call timed out
+                if self._client is None or self._client.is_closed:  # A call has timed out.
                     self._client = await self._connected()
                 if self._wanted or self._seen:
                     self._seen = await self._client.effects()
-                news = await self._client.cells()
-                self._keep_cells(news.cells, news.dropped)
-                self.traffic = Traffic.unpacked(news.traffic)
-                for level, text in news.said:
+                telemetry = await self._client.cells()
+                self._keep_cells(telemetry.cells, telemetry.dropped)
+                self.traffic = Traffic.unpacked(telemetry.traffic)
+                for level, text in telemetry.said:
                     log.log(level, "%s", text, extra={"component": "proxy"})
-                used, answered = child.used(), self._clock.boot()
+                cpu_ticks = child.used()
+                answered_at = self._clock.boot()
             except RaftchaosError as error:
-                silent = self._clock.boot() - answered
-                if child.alive and (child.hangs(used) or silent > limits.CONTROL_BUSY):
+                silent_seconds = self._clock.boot() - answered_at
+                if child.alive and (child.hangs(cpu_ticks) or silent_seconds > limits.CONTROL_BUSY):
                     return str(error)
-                log.warning("the proxy process is busy: it has not answered for %.0f s", silent)
+                log.warning("the proxy process is busy: it has not answered for %.0f s", silent_seconds)
 
     async def _lose(self) -> None:
-        """Keep the counts of a lost process, and end it if it still runs."""
+        """Save the effects of a lost process, and kill it if it is still running."""
         self._set_client(None)
         for key, effect in self._seen.items():
             self._before[key] = merged([self._before.pop(key, {}), effect])
@@ -182,10 +195,15 @@ class ProxyProcess:
             del self._before[next(iter(self._before))]
         self._seen = {}
         if self._child is not None:
-            child, self._child = self._child, None
+            child = self._child
+            self._child = None
             await child.end(0.0)
 
     async def _adopt(self) -> bool:
+        """Take over a running proxy process, and return whether that succeeded.
+
+        A process of another release is shut down instead, after its listening sockets have been taken.
+        """
         try:
             client = await ProxyClient.connect(self._path)
             hello = await client.hello()
@@ -197,24 +215,26 @@ class ProxyProcess:
             self._inherited = dict(await client.take_sockets())
             await client.shutdown()
             client.close()
-            child, self._child = self._child, None
+            child = self._child
+            self._child = None
             await child.end(limits.CONTROL_CALL)
             return False
         log.info("the proxy process %d outlived its main and continues under this one", self._child.pid)
         self._seen = await client.effects()
-        await client.set_faults(())  # its faults belong to an earlier main
+        await client.set_faults(())  # Its faults belong to the previous main process.
         self._set_client(client)
         return True
 
     async def _bring_up(self) -> None:
-        """Start a process and give it the wanted table."""
+        """Start a process and send it the desired state."""
         async with self._bringing_up:
             self._child = Child.start(self._path, self._log_path, self._arguments)
             try:
                 client = await self._answering(self._child)
                 await self._hand_over(client)
             except BaseException:
-                child, self._child = self._child, None
+                child = self._child
+                self._child = None
                 await child.end(0.0)
                 raise
             self._set_client(client)
@@ -246,10 +266,11 @@ class ProxyProcess:
             self._wanted.pop(key, None)
 
     def _set_client(self, client: ProxyClient | None) -> None:
-        before, self._client = self._client, client
-        if before is not None and before is not client:
-            before.close()
-        if (before is None) != (client is None):
+        previous = self._client
+        self._client = client
+        if previous is not None and previous is not client:
+            previous.close()
+        if (previous is None) != (client is None):
             self._on_ready(client is not None)
 
     def _present(self) -> ProxyClient:
@@ -257,14 +278,14 @@ class ProxyProcess:
             raise ProxyUnavailable("the proxy process is being started again")
         return self._client
 
-    # ---- the lease
+    # ---- Leases
 
     def set_lease(self, end: float, lease: str = NODE_LEASE) -> None:
-        """Tell the process the end of a lease, without waiting; one without faults is not woken for it."""
+        """Extend a lease without waiting for the process. A process without faults is not woken for this."""
         self._expire()
         if end > self._lease_ends[lease]:
             self._lease_ends[lease] = end
-            if self._wanted or self._injecting:  # an injection brings its lease along
+            if self._wanted or self._injecting:  # Otherwise, the next injection carries the lease.
                 self._lease_news.set()
 
     def _expire(self) -> None:
@@ -283,17 +304,21 @@ class ProxyProcess:
         while True:
             await self._lease_news.wait()
             self._lease_news.clear()
-            with contextlib.suppress(RaftchaosError):  # the next process is told as well
+            with contextlib.suppress(RaftchaosError):  # A restarted process receives the leases as well.
                 if self._client is not None:
                     await self._tell_leases(self._client)
 
-    # ---- faults
+    # ---- Faults
 
     async def inject(self, wanted: FaultSpec) -> None:
-        """Inject a fault into a proxy, or change its values; returns once that is done. Idempotent. Raises FaultRefused
-        or ProxyUnavailable."""
-        known = self._wanted.get(wanted.key)
-        spec = structs.replace(wanted, began=(known or wanted).began or self._clock.boot())
+        """Inject a fault or change its parameters, and return once it is active. Idempotent.
+
+        Raises:
+            FaultRefused: The proxy process rejects the fault.
+            ProxyUnavailable: The proxy process does not respond.
+        """
+        existing = self._wanted.get(wanted.key)
+        spec = structs.replace(wanted, began=(existing or wanted).began or self._clock.boot())
         self.set_lease(wanted.lease_end, wanted.lease)
         client = self._present()
         if wanted.lease_end < self._lease_ends[wanted.lease]:
@@ -304,12 +329,15 @@ class ProxyProcess:
         finally:
             self._injecting -= 1
         self._wanted[wanted.key] = spec
-        if self._client is not client:  # it was lost after its answer
+        if self._client is not client:  # The process was lost after it had responded.
             raise ProxyUnavailable("the proxy process went while the fault began")
 
     async def revert(self, key: str) -> Effects:
-        """Revert a fault, and remove it from the wanted ones; returns what it did. Idempotent. Raises ProxyUnavailable
-        only if a process runs but does not answer; a lost one has no faults.
+        """Revert a fault, remove it from the desired state, and return its effect. Idempotent.
+
+        Raises:
+            ProxyUnavailable: A process is running but does not respond. A lost process has no faults, so that is not an
+                error.
         """
         self._wanted.pop(key, None)
         effect: Effects = {}
@@ -326,24 +354,25 @@ class ProxyProcess:
         except ProxyUnavailable:
             if self._child is not None and self._child.alive:
                 raise
-        self._wanted.pop(key, None)  # an injection under way may have added it again
+        self._wanted.pop(key, None)  # A concurrent injection may have added it again.
         return merged([self._before.get(key, {}), effect or self._seen.get(key, {})])
 
     async def _end(self, client: ProxyClient, key: str) -> Effects:
-        """Revert a fault, together with all that were requested while the previous call was under way."""
+        """Revert a fault in one call with all others that were requested while the previous call was in progress."""
         self._ending[key] = None
         async with self._end_turn:
             if key in self._ending:
-                keys, self._ending = self._ending, {}
+                keys = self._ending
+                self._ending = {}
                 try:
                     self._ended |= await client.revert(*keys)
                 except BaseException:
-                    self._ending = {**keys, **self._ending}  # the next call includes them again
+                    self._ending = {**keys, **self._ending}  # The next call includes them again.
                     raise
         return self._ended.get(key, {})
 
     async def effects(self) -> dict[str, Effects]:
-        """What each fault has done that is active, or was reverted and is not forgotten."""
+        """Return the effects of the active faults and of the reverted ones that were not forgotten, by key."""
         if self._client is not None:
             self._seen = await self._shared("effects", self._client.effects)
         return {
@@ -351,67 +380,68 @@ class ProxyProcess:
         }
 
     async def active(self) -> dict[str, tuple[str, str]]:
-        """What is active, as the process itself says. Raises ProxyUnavailable."""
+        """Return the type and proxy of each active fault, as the process reports them. Raises ProxyUnavailable."""
         return await self._shared("active", self._present().active)
 
-    async def _shared(self, name: str, ask: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Share one answer among all who ask the same at the same time, as each fault does."""
-        asked = self._asked.get(name)
-        if asked is None:
-            asked = self._asked[name] = asyncio.ensure_future(ask())
-            asked.add_done_callback(lambda _: self._asked.pop(name))
-        return cast(T, await shielded(asked))
+    async def _shared(self, name: str, call: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        """Share one call among all concurrent callers with the same `name`, because every fault polls the same data."""
+        future = self._asked.get(name)
+        if future is None:
+            future = self._asked[name] = asyncio.ensure_future(call())
+            future.add_done_callback(lambda _: self._asked.pop(name))
+        return cast(T, await shielded(future))
 
     async def forget(self, key: str) -> None:
-        """Drop the counters of a reverted fault. Idempotent."""
-        for kept in (self._before, self._seen, self._ended):
-            kept.pop(key, None)
+        """Discard the effect of a reverted fault. Idempotent."""
+        for effects_by_key in (self._before, self._seen, self._ended):
+            effects_by_key.pop(key, None)
         if self._client is not None:
             await self._client.forget(key)
 
     async def exchange(self, key_prefix: str, deal: Deal | None) -> Seen:
-        """Give a deal to the faults of a search and return what they have seen. Raises ProxyUnavailable."""
+        """Send an assignment to the `explore` faults of a run, and return their report. Raises ProxyUnavailable."""
         return await self._present().exchange(key_prefix, deal, self._clock.boot())
 
-    # ---- proxies
+    # ---- Proxies
 
     async def add_proxy(self, proxy: ProxySpec, sock: HasFileno) -> None:
-        """Relay from this listening socket, which stays the caller's. Idempotent. Raises Refused."""
+        """Start a proxy on a listening socket, which the caller continues to own. Idempotent. Raises Refused."""
         if self._client is not None:
             try:
                 await self._client.add_proxy(proxy, sock)
             except ProxyUnavailable:
-                self._proxies[proxy.name] = proxy, sock  # the next process will serve it
+                self._proxies[proxy.name] = proxy, sock  # The next process will serve it.
                 raise
         self._proxies[proxy.name] = proxy, sock
 
     async def remove_proxy(self, name: str) -> None:
-        """Stop relaying and close the process's copy of the socket. Idempotent."""
+        """Stop a proxy, and close the process's copy of its socket. Idempotent."""
         self._proxies.pop(name, None)
         self._wanted = {key: spec for key, spec in self._wanted.items() if spec.proxy != name}
         if self._client is not None:
             await self._client.remove_proxy(name)
 
     async def take_sockets(self) -> dict[str, HasFileno]:
-        """Copies of the listening sockets that the process has, by the name of the proxy; the caller's to close."""
-        inherited, self._inherited = self._inherited, {}
+        """Return copies of the process's listening sockets by proxy name. The caller must close them."""
+        inherited = self._inherited
+        self._inherited = {}
         return {**await self._present().take_sockets(), **inherited}
 
     async def proxies(self) -> dict[str, ProxySpec]:
-        """The proxies that the process has; after an adoption, those of the previous main."""
+        """Return the proxies that the process is running. After an adoption, the previous main process created them."""
         return {spec.name: spec for spec in (await self._present().hello()).proxies}
 
     async def stats(self) -> dict[str, ProxyStatistics]:
-        """Counters of the traffic of each proxy by name; empty while there is no process."""
+        """Return the traffic counters of each proxy by name, or nothing while there is no process."""
         return {} if self._client is None else await self._client.stats()
 
     def take_cells(self) -> list[bytes]:
-        """Cells for `core.measures.cells.Cell.decode`, one for each second and not taken before, oldest first."""
-        cells = list(self._cells)
+        """Remove and return the encoded traffic buckets, one for each second, oldest first."""
+        buckets = list(self._cells)
         self._cells.clear()
-        return cells
+        return buckets
 
-    def _keep_cells(self, cells: Sequence[bytes], dropped: int) -> None:
-        room = limits.CELLS_WAITING - len(self._cells)
-        self.cells_dropped += dropped + max(0, len(cells) - room)
-        self._cells.extend(cells)
+    def _keep_cells(self, buckets: Sequence[bytes], dropped: int) -> None:
+        free_slots = limits.CELLS_WAITING - len(self._cells)
+        self.cells_dropped += dropped + max(0, len(buckets) - free_slots)
+        self._cells.extend(buckets)

@@ -1,4 +1,4 @@
-"""The socket to a server of a cluster, as the relay sees it: a server that announces proxies in place of servers."""
+"""`AddressRewritingLayer` wraps the socket to a server, and replaces the addresses in its responses."""
 
 from __future__ import annotations
 
@@ -20,10 +20,11 @@ _SEALED: Final = (
 
 
 class _Overheard:
-    """A transport that tells somebody what is written."""
+    """A transport wrapper that passes all written data to a callback as well."""
 
-    def __init__(self, transport: asyncio.Transport, hear: Callable[[bytes], None]) -> None:
-        self._transport, self._hear = transport, hear
+    def __init__(self, transport: asyncio.Transport, on_write: Callable[[bytes], None]) -> None:
+        self._transport = transport
+        self._hear = on_write
 
     def write(self, data: bytes) -> None:
         self._hear(data)
@@ -37,29 +38,32 @@ class _Overheard:
 
 
 class Readdressed(asyncio.Protocol):
-    """A layer between the event loop and the relay, as TLS is."""
+    """A protocol layer between the event loop and a connection's endpoint, in the same position as TLS."""
 
-    def __init__(self, side: Side, cluster: Cluster, host: str) -> None:
-        """`side` is that of the server, which has this `host`."""
-        self._side, self._cluster, self._host = side, cluster, host
-        client = side.other.transport
-        reached = None if client is None else client.get_extra_info("sockname")
-        self._reached = str(reached[0]).removeprefix("::ffff:") if reached else ""
+    def __init__(self, endpoint: Side, cluster: Cluster, host: str) -> None:
+        """Wrap the endpoint of the socket that leads to the server at `host`."""
+        self._side = endpoint
+        self._cluster = cluster
+        self._host = host
+        client = endpoint.other.transport
+        local_address = None if client is None else client.get_extra_info("sockname")
+        self._reached = str(local_address[0]).removeprefix("::ffff:") if local_address else ""
         self._rewriter: Rewriter | None = None
-        self._silent = True  # the client has said nothing yet
+        self._silent = True
 
     def _move(self, server: Place) -> Place:
         return self._cluster.address((server[0] or self._host, server[1]), self._reached)
 
     def _asked(self, data: bytes) -> None:
-        """The server gets this. The first byte tells the protocol."""
+        """Show the rewriter the data that is sent to the server. The first byte identifies the protocol."""
         if self._silent and data:
             self._silent = False
             if data.startswith(_TLS):
                 self._cluster.complain(_SEALED)
             else:
-                kind = KafkaRewriter if data[0] == 0 else RedisRewriter  # a length, or text
-                self._rewriter = kind(self._move, self._cluster.complain)
+                # A Kafka request starts with the high byte of its length, and a Redis command with text.
+                rewriter_class = KafkaRewriter if data[0] == 0 else RedisRewriter
+                self._rewriter = rewriter_class(self._move, self._cluster.complain)
         if self._rewriter is not None:
             self._rewriter.asked(data)
 
@@ -74,8 +78,8 @@ class Readdressed(asyncio.Protocol):
             self._side.data_received(data)
 
     def eof_received(self) -> bool:
-        if self._rewriter is not None and (rest := self._rewriter.release()):
-            self._side.data_received(rest)
+        if self._rewriter is not None and (buffered := self._rewriter.release()):
+            self._side.data_received(buffered)
         self._side.eof_received()
         return is_plain(self._transport)
 

@@ -1,6 +1,4 @@
-"""How many clients a proxy refuses. While nothing listens the kernel does it, and tells nobody whom: as many are taken
-to have failed as usually come, else an outage would look like a quiet time. But they are no more than the resets that
-the kernel has sent: who gives up is not refused any more."""
+"""The kernel does not report the clients that it refuses at a closed port, so `RefusalEstimator` estimates them."""
 
 from __future__ import annotations
 
@@ -8,24 +6,26 @@ from collections import deque
 from pathlib import Path
 from typing import Final
 
-_USUAL: Final = 10  # seconds that say how many come; where one comes every few seconds, the last one says nothing
+_USUAL: Final = 10  # The average covers services that get only one client every few seconds.
 _SNMP: Final = Path("/proc/net/snmp")
+_ROUNDING_TOLERANCE: Final = 1e-9  # Fractions that add up to a whole client must count as one.
 
 
 class Resets:
-    """The TCP resets that this machine (or its network namespace) sends. Nobody is refused without one."""
+    """Counts the TCP resets that this network namespace sends. Every refused connection causes one."""
 
     def __init__(self) -> None:
         self._known = _sent()
 
     def made(self, count: int) -> None:
-        """So many of them were ours, for connections that are counted already."""
+        """Exclude resets that the proxy sent itself, for connections that it has already counted."""
         self._known += count
 
     def more(self) -> int:
-        """How many others there were since the last call."""
-        before, self._known = self._known, _sent()
-        return max(0, self._known - before)
+        """Return the number of other resets since the last call."""
+        previous = self._known
+        self._known = _sent()
+        return max(0, self._known - previous)
 
 
 def _sent() -> int:
@@ -34,22 +34,33 @@ def _sent() -> int:
 
 
 class Refused:
-    """Of one proxy. It is told of each second."""
+    """Estimates how many clients the closed port of one proxy refuses in each second.
+
+    Without an estimate, an outage would look like a period without traffic. Clients are assumed to keep arriving at
+    their recent rate. The estimate never exceeds the number of resets that the kernel sent, so clients that have given
+    up are not counted.
+    """
 
     def __init__(self) -> None:
         self._came: deque[int] = deque(maxlen=_USUAL)
         self._due = 0.0
 
-    def listened(self, came: int) -> None:
-        """This many connections came in a second in which it listened."""
-        self._came.append(came)
+    def listened(self, arrivals: int) -> None:
+        """Record the number of connections that arrived in a second in which the port was open."""
+        self._came.append(arrivals)
         self._due = 0.0
 
-    def refused(self, came: int, most: int) -> int:
-        """How many were refused in the next second, at most `most`; `came` are those that came before it refused."""
+    def refused(self, arrivals: int, resets: int) -> int:
+        """Return the estimated number of clients that were refused in a second in which the port was closed.
+
+        Args:
+            arrivals: The connections that arrived in this second before the port closed.
+            resets: The TCP resets that the kernel sent in this second.
+        """
         if not self._came:
             return 0
-        self._due += max(0.0, max(self._came[-1], sum(self._came) / len(self._came)) - came)
-        whole = int(self._due + 1e-9)
-        self._due -= whole
-        return min(whole, most)
+        expected = max(self._came[-1], sum(self._came) / len(self._came))
+        self._due += max(0.0, expected - arrivals)
+        refused = int(self._due + _ROUNDING_TOLERANCE)
+        self._due -= refused
+        return min(refused, resets)

@@ -1,4 +1,4 @@
-"""The instants at which a pulse goes on and off. Pure."""
+"""`PulseSchedule` computes the times at which a pulse switches."""
 
 from __future__ import annotations
 
@@ -9,37 +9,37 @@ from raftchaos.model.parameters import Pulse
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """On for `active` seconds, off for `dormant` seconds, repeatedly, from `first` on (CLOCK_BOOTTIME seconds)."""
+    """A cycle of `active` seconds on and `dormant` seconds off, from `starts_at` (CLOCK_BOOTTIME seconds)."""
 
     first: float
     active: float
     dormant: float
 
     def on(self, now: float) -> bool:
-        """Whether it is active at this instant. The instant of a switch belongs to the new state."""
+        """Return whether the pulse is on at this time. The moment of a switch belongs to the new state."""
         return now >= self.first and self._round(now)[1] < self.active
 
     def next_switch(self, now: float) -> float:
-        """When it switches next, always later than `now`."""
+        """Return the time of the next switch, which is always later than `now`."""
         if now < self.first:
             return self.first
-        begun, into = self._round(now)
-        if into < self.active:
-            return max(begun + self.active, now + _LEAST)
-        return max(begun + self.active + self.dormant, now + _LEAST)
+        cycle_start, elapsed = self._round(now)
+        if elapsed < self.active:
+            return max(cycle_start + self.active, now + _LEAST)
+        return max(cycle_start + self.active + self.dormant, now + _LEAST)
 
     def _round(self, now: float) -> tuple[float, float]:
-        """When the present round began, and how long ago."""
-        whole = self.active + self.dormant
-        into = (now - self.first) % whole
-        return now - into, into
+        """Return the start of the current cycle, and the seconds that have elapsed since."""
+        period = self.active + self.dormant
+        elapsed = (now - self.first) % period
+        return now - elapsed, elapsed
 
 
-_LEAST = 0.001  # so that rounding cannot make a timer fire again and again
+_LEAST = 0.001  # This keeps rounding errors from making a timer fire repeatedly.
 
 
-def schedule_of(pulse: Pulse | None, began: float) -> Schedule | None:
-    """The schedule of a fault that began at `began`; None without a pulse."""
+def schedule_of(pulse: Pulse | None, injected_at: float) -> Schedule | None:
+    """Return the schedule of a fault that was injected at `injected_at`, or None if it has no pulse."""
     if pulse is None:
         return None
-    return Schedule(began + pulse.initial_delay_seconds, pulse.active_seconds, pulse.dormant_seconds)
+    return Schedule(injected_at + pulse.initial_delay_seconds, pulse.active_seconds, pulse.dormant_seconds)

@@ -1,4 +1,8 @@
-"""The control server of the proxy process: several clients at a time, each with one request at a time."""
+"""The control server of the proxy process, which executes the requests that arrive on its Unix socket.
+
+It serves several clients concurrently, each with one request at a time. The process is *orphaned* while no main process
+is connected, and exits if that lasts too long.
+"""
 
 from __future__ import annotations
 
@@ -26,23 +30,25 @@ from raftchaos.proxy.dataplane import DataPlane
 from raftchaos.records.record import from_plain
 from raftchaos.records.wire import BadFrame
 
-_CONTROL_CLIENTS: Final = 16  # connections to a control socket
+_CONTROL_CLIENTS: Final = 16
 
 log = logging.getLogger("raftchaos.proxy")
 Told = tuple[Any, list[int]]
-"""An answer, and file descriptors to send with it."""
+"""The result of an operation, and the file descriptors to send with it."""
 _PEER = struct.Struct("3i")
 
 
 class ControlServer:
-    """Answers requests over the control socket until told to shut down, or without a main for `orphan` seconds."""
+    """Serves the control socket until it is stopped, or has been orphaned for `orphan_timeout` seconds."""
 
-    def __init__(self, plane: DataPlane, path: Path, *, said: logs.Kept, orphan: float = limits.PROXY_ORPHAN) -> None:
-        """`said` has the log lines of this process, for its main."""
-        self._plane = plane
-        self._said = said
+    def __init__(
+        self, data_plane: DataPlane, path: Path, *, log_buffer: logs.Kept, orphan_timeout: float = limits.PROXY_ORPHAN
+    ) -> None:
+        """`log_buffer` holds the log lines of this process until the main process fetches them."""
+        self._plane = data_plane
+        self._said = log_buffer
         self._path = path
-        self._orphan = orphan
+        self._orphan = orphan_timeout
         self._mains: set[Channel] = set()
         self._orphan_timer: asyncio.TimerHandle | None = None
         self._done = asyncio.Event()
@@ -53,15 +59,19 @@ class ControlServer:
         }
 
     async def run(self) -> None:
-        """Serve. Raises MachineUnusable if the socket cannot be opened or another process answers on it."""
+        """Serve requests until stopped, and then stop the data plane.
+
+        Raises:
+            HostEnvironmentError: The socket cannot be opened, or another process is listening on it.
+        """
         listener = open_control_socket(self._path)
-        identity = os.stat(self._path)
+        socket_stat = os.stat(self._path)
         self._watch_orphan()
         try:
             async with asyncio.TaskGroup() as group:
-                accepting = group.create_task(self._accept(listener, group))
+                accept_task = group.create_task(self._accept(listener, group))
                 await self._done.wait()
-                accepting.cancel()
+                accept_task.cancel()
                 for channel in list(self._mains):
                     channel.close()
                 raise _Stop
@@ -70,7 +80,7 @@ class ControlServer:
         finally:
             listener.close()
             with contextlib.suppress(OSError):
-                if os.stat(self._path).st_ino == identity.st_ino:
+                if os.stat(self._path).st_ino == socket_stat.st_ino:
                     os.unlink(self._path)
             await self._plane.stop()
 
@@ -78,7 +88,7 @@ class ControlServer:
         """Make `run` return."""
         self._done.set()
 
-    # ---- clients
+    # ---- Clients
 
     async def _accept(self, listener: socket.socket, group: asyncio.TaskGroup) -> None:
         loop = asyncio.get_running_loop()
@@ -86,7 +96,7 @@ class ControlServer:
             await self._slots.acquire()
             try:
                 sock, _ = await loop.sock_accept(listener)
-            except OSError as error:  # too many open files: try again when some may be closed
+            except OSError as error:  # There are too many open files. Retry when some may have been closed.
                 log.warning("a control connection could not be accepted: %s", error)
                 self._slots.release()
                 await asyncio.sleep(limits.CONTROL_RETRY)
@@ -96,14 +106,14 @@ class ControlServer:
                 raise
             group.create_task(self._serve(Channel(sock), may_ask(sock)))
 
-    async def _serve(self, channel: Channel, allowed: bool) -> None:
+    async def _serve(self, channel: Channel, is_allowed: bool) -> None:
         try:
-            while allowed:
+            while is_allowed:
                 received = await channel.receive(Request)
                 if received is None:
                     return
-                answer, fds = await self._answer(channel, *received)
-                await channel.send(answer, fds, timeout=limits.CONTROL_CALL)
+                response, fds = await self._answer(channel, *received)
+                await channel.send(response, fds, timeout=limits.CONTROL_CALL)
         except (OSError, TimeoutError, BadFrame) as error:
             log.warning("a control connection was closed: %s", str(error) or type(error).__name__)
         finally:
@@ -120,12 +130,12 @@ class ControlServer:
         try:
             if request.do not in self._handlers:
                 raise UsageError(f"{request.do!r} is nothing that a proxy process does")
-            handler, kind = self._handlers[request.do]
-            answer, out = await handler(from_plain(request.what, kind), fds)
-            return Answer(request.id, answer=answer), out
+            handler, argument_type = self._handlers[request.do]
+            result, response_fds = await handler(from_plain(request.what, argument_type), fds)
+            return Answer(request.id, answer=result), response_fds
         except (RaftchaosError, ValidationError) as error:
             return Answer(request.id, str(error)), []
-        except Exception:  # a defect: one request fails, the connections through the proxies continue
+        except Exception:  # A bug fails this request, but must not stop the relayed traffic.
             log.exception("the request %r failed", request.do)
             return Answer(request.id, "the request failed; the proxy's log says why"), []
         finally:
@@ -138,11 +148,13 @@ class ControlServer:
         if not self._mains:
             self._orphan_timer = asyncio.get_running_loop().call_later(self._orphan, self.stop)
 
-    # ---- requests (see "The control protocol" in DESIGN.md). Each says the type of `what`, takes what it keeps from
-    # `fds`, and returns its answer with file descriptors to send.
+    # ---- Operations (see "The control protocol" in DESIGN.md). `_do_NAME` handles the operation NAME, and the
+    # annotation of `what` is the type to which the argument is decoded. Descriptors that a handler leaves in `fds` are
+    # closed.
 
     async def _do_hello(self, what: str | None, fds: list[int]) -> Told:
-        table, proxies = self._plane.table, [proxy.spec for proxy in self._plane.proxies.values()]
+        table = self._plane.table
+        proxies = [proxy.spec for proxy in self._plane.proxies.values()]
         return Greeting(os.getpid(), VERSION, proxies, table.lease_end, table.keys()), []
 
     async def _do_lease(self, what: Lease, fds: list[int]) -> Told:
@@ -194,28 +206,30 @@ class ControlServer:
         return self._plane.stats(), []
 
     async def _do_shutdown(self, what: None, fds: list[int]) -> Told:
-        asyncio.get_running_loop().call_later(limits.CONTROL_RETRY, self.stop)  # the answer goes out first
+        # The delay lets the response go out.
+        asyncio.get_running_loop().call_later(limits.CONTROL_RETRY, self.stop)
         return None, []
 
 
 class _Stop(Exception):
-    """Ends the task group."""
+    """Raised to cancel all tasks of the server's task group."""
 
 
 def listening_socket(fd: int) -> socket.socket:
-    """The TCP socket behind a file descriptor, which it takes over: one that listens, or did before a fault.
+    """Take ownership of a descriptor, and return it as a TCP socket that listens, or did so before a fault.
 
-    Raises UsageError for any other, and closes it.
+    Raises:
+        UsageError: The descriptor is anything else. It is then closed.
     """
     sock = None
     try:
         sock = socket.socket(fileno=fd)
-        tcp = sock.family in (socket.AF_INET, socket.AF_INET6) and sock.type == socket.SOCK_STREAM
-        if tcp and sock.getsockname()[1] and not _connected(sock):
+        is_tcp = sock.family in (socket.AF_INET, socket.AF_INET6) and sock.type == socket.SOCK_STREAM
+        if is_tcp and sock.getsockname()[1] and not _connected(sock):
             sock.setblocking(False)
             return sock
     except OSError:
-        pass  # no socket at all: reported below
+        pass  # The descriptor is not a socket, which is reported below.
     if sock is None:
         close_all([fd])
     else:
@@ -232,13 +246,17 @@ def _connected(sock: socket.socket) -> bool:
 
 
 def may_ask(sock: socket.socket) -> bool:
-    """Whether the process at the other end belongs to our user or to root."""
-    _, user, _ = _PEER.unpack(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size))
-    return user in (0, os.getuid())
+    """Return whether the process at the other end belongs to this process's user or to root."""
+    _, uid, _ = _PEER.unpack(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size))
+    return uid in (0, os.getuid())
 
 
 def open_control_socket(path: Path) -> socket.socket:
-    """Listen at `path`, for our user alone. The file of a process that is gone is replaced. Raises MachineUnusable."""
+    """Listen at `path`, accessible only to this user. A socket file that a dead process left behind is replaced.
+
+    Raises:
+        HostEnvironmentError: The socket cannot be opened, or the path is in use.
+    """
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         if path.exists():

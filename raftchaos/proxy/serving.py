@@ -1,4 +1,11 @@
-"""One proxy of a process: its listener, its connections, and the faults on them."""
+"""A proxy with its listener, its open connections, and the faults that apply to them.
+
+Most faults act through the engine of each connection. The proxy itself implements those that act earlier:
+`connection_refused` closes the port, and `tls_handshake` delays handshakes or presents a bad certificate.
+
+A proxy that terminates TLS may also read the ClientHello first. It uses the server name to choose among the proxies for
+a pod's outbound calls, and it *passes through*, without decryption, the clients that pin the service's certificate.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +57,7 @@ log = logging.getLogger("raftchaos.proxy")
 
 
 class Plane(Protocol):
-    """What the proxies of a process share."""
+    """The resources that all proxies of the process share."""
 
     clock: Clock
     budget: Budget
@@ -65,58 +72,65 @@ class Plane(Protocol):
 
 
 class Proxy:
-    """One proxy: an acceptor, an upstream, and the connections between them."""
+    """Accepts clients on one port and relays their connections to the upstream service."""
 
-    def __init__(self, spec: ProxySpec, sock: socket.socket, plane: Plane, cluster: Cluster | None) -> None:
+    def __init__(self, spec: ProxySpec, sock: socket.socket, shared: Plane, cluster: Cluster | None) -> None:
         self.spec = spec
         self.cluster = cluster
         self.sock = sock
-        self.stats = Stats(plane.folding.proxy(spec.name))
+        self.stats = Stats(shared.folding.proxy(spec.name))
         host, port, https = parse_service(spec.upstream)
         self._service = host, port
         self.upstream = None if spec.through else (host, port)
         self._check: Check | None = partial(cluster.check, host) if cluster and spec.number else None
         self.tls = ServiceTls(spec.ca, spec.client_certificate) if https else None
-        plain = https and not spec.certificate  # clients that speak TLS name the service themselves
-        self._named = [_called(host if port == _HTTPS else format_address(host, port))] if plain else []
+        rewrites_host = https and not spec.certificate  # Clients that speak TLS already use the service's name.
+        self._named = [_called(host if port == _HTTPS else format_address(host, port))] if rewrites_host else []
         self.faults: list[Fault] = [*self._named]
-        self.now = plane.clock.boot
-        self.timers = plane.timers
-        self.splices = plane.splices
-        self.passed = plane.passed
-        self._plane = plane
-        self._relays: dict[Relay, bool] = {}  # oldest first, and whether each was there when the last second was over
+        self.now = shared.clock.boot
+        self.timers = shared.timers
+        self.splices = shared.splices
+        self.passed = shared.passed
+        self._plane = shared
+        # The connections are ordered oldest first. The value says whether one was open at the last `poll_second`.
+        self._relays: dict[Relay, bool] = {}
         self.kept = 0
-        """Connections that were open for all of the last second: mostly those of pools."""
-        self._trouble = ""  # why the service was not reached last
-        self._closed = False  # nothing listens: the kernel refuses who comes
-        self._known, self._refused = 0, Refused()  # connections up to the last second
-        self._begun = (0, 0, 0)  # requests, connections, and bytes from clients up to the last second
+        """The number of connections that were open for the entire last second. Most belong to connection pools."""
+        self._trouble = ""
+        self._closed = False  # While the port is closed, the kernel refuses all clients.
+        self._known = 0
+        self._refused = Refused()
+        self._begun = (0, 0, 0)  # The totals are requests, connections and bytes from clients.
         tls = Termination(spec.certificate, spec.key, self._distrusted) if spec.certificate else None
         self._inner = tls if spec.tls else None
         self._pinned = Pinned() if spec.learns_pinning else None
-        self._unread: set[asyncio.Task[None]] = set()  # the connections of those who refuse our certificate
+        self._unread: set[asyncio.Task[None]] = set()  # These relay the clients that reject the certificate.
         self._sorts = bool(spec.calls_of or self._pinned)
-        come = self._greet if self._sorts else None
-        self._acceptor = Acceptor(sock, self._accept, None if spec.tls else tls, come)
+        on_pending = self._greet if self._sorts else None
+        self._acceptor = Acceptor(sock, self._accept, None if spec.tls else tls, on_pending)
         self._greetings: dict[TlsHandshake, Greeting] = {}
 
     async def start(self) -> None:
-        """Accept connections."""
+        """Start accepting connections."""
         await self._acceptor.start()
 
     async def stop(self) -> None:
-        """Accept nothing more and close all connections."""
+        """Stop accepting, and close the open connections.
+
+        A transparent proxy leaves its connections open, because its clients do not know that there is a proxy.
+        """
         await self._acceptor.stop()
-        for relay in [] if self.spec.through else list(self._relays):  # whose clients know of no proxy
-            relay.abort()
-        for task in () if self.spec.through else self._unread:
-            task.cancel()
+        if not self.spec.through:
+            for connection in list(self._relays):
+                connection.abort()
+            for task in self._unread:
+                task.cancel()
         self.sock.close()
         if self.cluster is not None:
             await self.cluster.written()
 
-    def _accept(self, caller: Caller | None = None) -> asyncio.Protocol:
+    def _accept(self, fingerprint: Caller | None = None) -> asyncio.Protocol:
+        """Return the asyncio protocol for a newly accepted client."""
         if self.cluster is not None and self.spec.number:
             self.upstream = self.cluster.server(self.spec.number)
             if self.upstream is None:
@@ -126,120 +140,147 @@ class Proxy:
             self.passed.look()
             self.stats.counts.unserved(http=self.stats.requests > 0)
             return _Refused()
-        relay = Relay(self, Engine(self.stats, self._plane.budget))
-        relay.caller = caller
+        connection = Relay(self, Engine(self.stats, self._plane.budget))
+        connection.caller = fingerprint
         if not self.spec.tls:
-            return relay.client
+            return connection.client
         if self._inner is not None:
             self._inner.refresh()
         context = None if self._inner is None else self._inner.context
-        return Layer(relay.client, InnerTls(context, relay.engine.remark))
+        return Layer(connection.client, InnerTls(context, connection.engine.remark))
 
     @property
     def given(self) -> list[Fault]:
-        """The faults of the last `set_faults`."""
+        """The faults that were last passed to `set_faults`."""
         return self.faults[len(self._named) :]
 
     def set_faults(self, faults: list[Fault]) -> None:
-        """Apply these faults from now on, to open connections too."""
-        new = [fault for fault in faults if fault not in self.faults]
-        self._count_unread(new, len(self._unread))
+        """Replace the active faults, also on the connections that are already open."""
+        new_faults = [fault for fault in faults if fault not in self.faults]
+        self._count_unread(new_faults, len(self._unread))
         self.faults = faults = [*self._named, *faults]
         now = self.now()
-        ends_tls = bool(self.spec.certificate) and not self.spec.tls
-        handshakes = [one for one in faults if isinstance(one, TlsHandshake) and (ends_tls or not one.certificate)]
-        if any(fault not in handshakes for fault in self._greetings):
+        terminates_tls = bool(self.spec.certificate) and not self.spec.tls
+        handshake_faults = [
+            fault for fault in faults if isinstance(fault, TlsHandshake) and (terminates_tls or not fault.certificate)
+        ]
+        if any(fault not in handshake_faults for fault in self._greetings):
             self._acceptor.hurry()
-        self._greetings = {fault: self._greetings.get(fault) or self._greeting(fault) for fault in handshakes}
+        self._greetings = {fault: self._greetings.get(fault) or self._greeting(fault) for fault in handshake_faults}
         self._set_door()
-        for relay in list(self._relays):
+        for connection in list(self._relays):
             try:
-                relay.set_faults(faults, now)
-            except Exception:  # a defect on one connection: the change must reach all others
+                connection.set_faults(faults, now)
+            except Exception:  # A bug on one connection must not keep the change from the others.
                 log.exception("the faults on a connection could not be changed, it is closed")
-                relay.abort()
+                connection.abort()
 
     def _set_door(self) -> None:
-        """Close the port if a fault refuses all who come, as soon as each such fault has met somebody."""
+        """Set the mode of the listener. The port closes once each fault that refuses all clients has met one."""
         refusing = self._refusing()
         self._closed = bool(refusing) and all(fault.met for fault in refusing)
-        come = self._refuse_first if refusing else self._greet if self._greetings or self._sorts else None
-        self._acceptor.set_open(not self._closed, None if self._closed else come)
+        on_pending: Callable[[], None] | None
+        if self._closed:
+            on_pending = None
+        elif refusing:
+            on_pending = self._refuse_first
+        elif self._greetings or self._sorts:
+            on_pending = self._greet
+        else:
+            on_pending = None
+        self._acceptor.set_open(not self._closed, on_pending)
 
     def _distrusted(self) -> None:
-        """A client has refused our certificate."""
+        """Count a client that has rejected the proxy's certificate."""
         self.stats.distrusted += 1
-        for effect in {fault.effect for fault in self.faults}:  # the parts of a fault share one
+        # The parts of a composite fault share their counters.
+        for effect in {fault.effect for fault in self.faults}:
             effect.add("distrusted")
 
     def _greeting(self, fault: TlsHandshake) -> Greeting:
-        """What a fault does to the clients that it picks."""
+        """Return the delay or the bad certificate that a fault applies to the clients that it selects."""
 
-        def refused() -> None:
+        def on_rejected() -> None:
             fault.effect.add("refused")
             self._unserved(1)
 
         if not fault.certificate:
             return fault.delay, None
-        file = str(wrong(self.spec.certificate, fault.certificate))
-        return 0.0, Termination(file, file, refused)
+        certificate_path = str(wrong(self.spec.certificate, fault.certificate))
+        return 0.0, Termination(certificate_path, certificate_path, on_rejected)
 
     def _greet(self) -> None:
-        """Accept waiting connections by hand: a fault is on handshakes, or the handshake tells which proxy is meant."""
+        """Accept the waiting connections one by one, for a handshake fault or to read their ClientHello."""
         self.check_lease(self.now())
         self._acceptor.greet(self._sort if self._sorts else self._admit)
 
     async def _sort(self, accepted: socket.socket, address: str) -> None:
+        """Read the ClientHello, and hand the connection to the proxy of the service that it names."""
         hello = await greeting_of(accepted)
-        all_ = self._plane.proxies.values()
-        beside = [one for one in all_ if one.spec.calls_of == self.spec.calls_of] if self.spec.calls_of else [self]
-        if meant := next((one for one in beside if one._service[0].lower() == hello.host), None):
-            await meant._admit(accepted, address, (address, hello.shape) if meant._pinned else None)
+        candidates = [self]
+        if self.spec.calls_of:
+            candidates = [proxy for proxy in self._plane.proxies.values() if proxy.spec.calls_of == self.spec.calls_of]
+        if target := next((proxy for proxy in candidates if proxy._service[0].lower() == hello.host), None):
+            await target._admit(accepted, address, (address, hello.shape) if target._pinned else None)
         elif self.spec.calls_of:
             for fault in self.faults:
                 fault.effect.add("unmatched")
             self._pass_unread(accepted)
-        else:  # it calls us by another name, for which the service has no certificate
+        else:  # The client uses a name for the proxy, so it cannot expect the service's certificate.
             await self._admit(accepted, address)
 
-    async def _admit(self, accepted: socket.socket, address: str, caller: Caller | None = None) -> None:
-        wrong_one = any(tls for _, tls in self._greetings.values())  # that is for those who pin, too
-        if caller and self._pinned and not wrong_one and self._pinned.passes(caller, self.now(), bool(self.faults)):
+    async def _admit(self, accepted: socket.socket, address: str, fingerprint: Caller | None = None) -> None:
+        """Serve an accepted connection: pass it through, apply a handshake fault, or do the normal handshake."""
+        # A bad certificate is shown to all clients, including those that pin.
+        shows_bad_certificate = any(tls for _, tls in self._greetings.values())
+        if (
+            fingerprint
+            and self._pinned
+            and not shows_bad_certificate
+            and self._pinned.passes(fingerprint, self.now(), bool(self.faults))
+        ):
             self.stats.unread += 1
             self._count_unread(self.faults, 1)
             if task := self._pass_unread(accepted):
                 self._unread.add(task)
                 task.add_done_callback(self._unread.discard)
-        elif how := next((how for fault, how in self._greetings.items() if fault.greets(address)), None):
-            await self._acceptor.admit(accepted, how)  # who leaves now does so for the fault
-        elif not await self._acceptor.admit(accepted, (0.0, None), partial(self._accept, caller)) and caller:
-            self._learn(caller, trusts=False)
+        elif override := next((override for fault, override in self._greetings.items() if fault.greets(address)), None):
+            # A client that leaves now does so because of the fault, which says nothing about pinning.
+            await self._acceptor.admit(accepted, override)
+        elif not await self._acceptor.admit(accepted, (0.0, None), partial(self._accept, fingerprint)) and fingerprint:
+            self._learn(fingerprint, trusts=False)
 
     def _pass_unread(self, accepted: socket.socket) -> asyncio.Task[None] | None:
-        in_pod = partial(onward, accepted, self._service[1], outgoing=True)
-        return self._plane.unread.relay(accepted, partial(socket_to, *self.upstream) if self.upstream else in_pod)
+        to_original_destination = partial(onward, accepted, self._service[1], outgoing=True)
+        return self._plane.unread.relay(
+            accepted, partial(socket_to, *self.upstream) if self.upstream else to_original_destination
+        )
 
-    def _learn(self, caller: Caller, *, trusts: bool) -> None:
-        """A client has left. Pools also close connections that they have never used, but then they have others."""
+    def _learn(self, fingerprint: Caller, *, trusts: bool) -> None:
+        """Record whether a departed client trusted the proxy's certificate.
+
+        Pools also close connections that they never used. That is not a rejection if the client has another in use.
+        """
         if self._pinned is None:
             return
-        if trusts or any(relay.spoke and relay.caller == caller for relay in self._relays):
-            self._pinned.trusted(caller)
-        elif self._pinned.refused(caller, self.now()):
+        if trusts or any(connection.spoke and connection.caller == fingerprint for connection in self._relays):
+            self._pinned.trusted(fingerprint)
+        elif self._pinned.refused(fingerprint, self.now()):
             self._count_unread(self.faults, 1)
 
     def _count_unread(self, faults: list[Fault], connections: int) -> None:
-        for fault in faults if connections else []:
-            fault.effect.add("unread_pinned", connections)
+        if connections:
+            for fault in faults:
+                fault.effect.add("unread_pinned", connections)
 
     def _refusing(self) -> list[ConnectionRefused]:
         return [fault for fault in self.faults if isinstance(fault, ConnectionRefused) and fault.refuses]
 
     def _refuse_first(self) -> None:
-        """Somebody comes."""
+        """Reset and count the clients that are waiting, which then allows the port to close."""
         self.check_lease(self.now())
         refusing = self._refusing()
-        count, turned = self._acceptor.turn_away() if refusing else (0, [])
+        count, refused_sockets = self._acceptor.turn_away() if refusing else (0, [])
         if count:
             self._plane.resets.made(count)
             self.stats.connections += count
@@ -247,70 +288,83 @@ class Proxy:
             for fault in refusing:
                 fault.meet(count)
             self._set_door()
-        for one in turned:  # last: who is told of it finds the port closed
-            one.close()
+        for sock in refused_sockets:  # This comes last, so that a client that retries finds the port closed.
+            sock.close()
 
     def _unserved(self, count: int) -> None:
         for _ in range(count):
             self.stats.counts.unserved(http=self.stats.requests > 0)
 
     def look(self, now: float, resets: int) -> list[float]:
-        """A second is over, in which the kernel has sent this many TCP resets. For how many seconds the oldest request
-        has had no answer, for each connection where one waits."""
+        """Do the bookkeeping at the end of a second in which the kernel sent `resets` TCP resets.
+
+        Return the age in seconds of the oldest unanswered request of each connection that has one.
+        """
         self._count_refused(resets)
         self.kept = sum(self._relays.values())
         self._relays = dict.fromkeys(self._relays, True)
-        return [waited for relay in self._relays if (waited := relay.look(now))]
+        return [waited for connection in self._relays if (waited := connection.look(now))]
 
     def _count_refused(self, resets: int) -> None:
-        came = self.stats.connections - self._known
+        new_connections = self.stats.connections - self._known
         self._known = self.stats.connections
         if self._closed:
-            self._unserved(self._refused.refused(came, resets))
+            self._unserved(self._refused.refused(new_connections, resets))
         else:
-            self._refused.listened(came)
+            self._refused.listened(new_connections)
 
     def arrived(self) -> tuple[int, int] | None:
-        """What clients began since the last call, see `core.measures.cells`; None while its port is closed."""
-        stats, before = self.stats, self._begun
+        """Return the numbers of new requests and connections since the last call, or None while the port is closed.
+
+        If there was no new connection, data from clients on existing ones counts as one.
+        """
+        stats = self.stats
+        previous_totals = self._begun
         self._begun = (stats.requests, stats.connections, stats.bytes_up)
-        requests, connections, sent = (now - then for now, then in zip(self._begun, before, strict=True))
-        return None if self._closed else (requests, connections or min(sent, 1))
+        requests, connections, bytes_from_clients = (
+            total - previous for total, previous in zip(self._begun, previous_totals, strict=True)
+        )
+        return None if self._closed else (requests, connections or min(bytes_from_clients, 1))
 
     def report(self) -> ProxyStatistics:
         """Return a snapshot of the counters."""
-        for relay in self._relays:
-            relay.catch_up()
+        for connection in self._relays:
+            connection.catch_up()
         return self.stats.report()
 
-    # ---- as the owner of relays
+    # ---- The ProxyConnectionOwner protocol
 
     def check_lease(self, now: float) -> None:
         if now >= self._plane.table.next_end and self.faults:
             self._plane.table.expire(now)
 
-    def opened(self, relay: Relay) -> list[Command]:
+    def opened(self, connection: Relay) -> list[Command]:
         now = self.now()
         self.check_lease(now)
-        self._relays[relay] = False
+        self._relays[connection] = False
         self.stats.connections += 1
         self.stats.active += 1
-        return relay.engine.open(self.faults, now, relay.client.address, relay.client.host)
+        return connection.engine.open(self.faults, now, connection.client.address, connection.client.host)
 
-    def closed(self, relay: Relay) -> None:
-        if relay in self._relays:
-            del self._relays[relay]
+    def closed(self, connection: Relay) -> None:
+        if connection in self._relays:
+            del self._relays[connection]
             self.stats.active -= 1
-            if relay.caller and relay.spoke is not None:
-                self._learn(relay.caller, trusts=relay.spoke)
+            if connection.caller and connection.spoke is not None:
+                self._learn(connection.caller, trusts=connection.spoke)
 
-    async def connect(self, side: Side, protocol: str) -> bool:
-        open_, speaker = partial(self._open, side.other), partial(self._to_service, side)
+    async def connect(self, endpoint: Side, protocol: str) -> bool:
+        open_upstream = partial(self._open, endpoint.other)
+        protocol_factory = partial(self._to_service, endpoint)
         try:
-            await (open_(speaker, None) if self.tls is None else over_tls(open_, self.tls, protocol, speaker))
+            await (
+                open_upstream(protocol_factory, None)
+                if self.tls is None
+                else over_tls(open_upstream, self.tls, protocol, protocol_factory)
+            )
         except (OSError, TimeoutError, RaftchaosError) as error:
             self.stats.upstream_errors += 1
-            if self.tls is not None and str(error) != self._trouble:  # not once for each of thousands of clients
+            if self.tls is not None and str(error) != self._trouble:  # Log it once, not for every client.
                 self._trouble = str(error)
                 log.warning(
                     "the proxy %s cannot reach %s: %s", self.spec.name, self.spec.upstream, error or "no answer"
@@ -318,25 +372,28 @@ class Proxy:
             return False
         return True
 
-    async def _open(self, client: Side, speaker: Callable[[], asyncio.Protocol], tls: ssl.SSLContext | None) -> None:
+    async def _open(
+        self, client: Side, protocol_factory: Callable[[], asyncio.Protocol], tls: ssl.SSLContext | None
+    ) -> None:
         if self.upstream is not None:
-            await reach(speaker, *self.upstream, tls, self._check)
-        elif client.transport is not None:  # to where the client wanted to go
-            await pass_on(speaker, client.transport.get_extra_info("socket"), self.spec, tls)
+            await reach(protocol_factory, *self.upstream, tls, self._check)
+        # A transparent proxy connects to the client's original destination.
+        elif client.transport is not None:
+            await pass_on(protocol_factory, client.transport.get_extra_info("socket"), self.spec, tls)
 
-    def _to_service(self, side: Side) -> asyncio.Protocol:
+    def _to_service(self, endpoint: Side) -> asyncio.Protocol:
         if self.cluster is None or self.upstream is None:
-            return side
-        return Readdressed(side, self.cluster, self.upstream[0])
+            return endpoint
+        return Readdressed(endpoint, self.cluster, self.upstream[0])
 
 
-def _called(name: str) -> Fault:
-    """Clients of the proxy name it as the `Host` of their requests, but the service expects its own name."""
-    return HttpModify(HttpModifyParameters(direction="upstream", set_headers={"Host": name}), 0)
+def _called(host: str) -> Fault:
+    """Return a fault that sets the `Host` header to the service's name, because clients send the proxy's name."""
+    return HttpModify(HttpModifyParameters(direction="upstream", set_headers={"Host": host}), 0)
 
 
 class _Refused(asyncio.Protocol):
-    """A connection above the limit, or to a port that no server of a cluster has yet."""
+    """Resets a connection that exceeds the limit, or that arrives at a spare cluster port without a server."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         accepted = cast(asyncio.Transport, transport)

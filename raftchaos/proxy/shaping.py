@@ -1,10 +1,4 @@
-"""The fast path under faults that only decide when bytes continue, such as `latency` and `bandwidth`.
-
-A usual request alone on its connection, and its usual response, need no queue and no following: the toxic is asked when
-the message continues, and the message waits here until then. Before anything else happens on the connection the engine
-gets what is under way, with what the toxic has said, and so knows exactly what it would have known. So it is
-with small reads of a protocol that nobody follows, one at a time.
-"""
+"""`DelayFastPath` is the counterpart for faults that only delay bytes, such as `latency` and `bandwidth`."""
 
 from __future__ import annotations
 
@@ -18,29 +12,36 @@ from raftchaos.proxy.http1_messages import Exchange
 from raftchaos.proxy.stats import Stats
 from raftchaos.proxy.toxic import Chunks, Shape
 
-SMALL: Final = 16 * 1024  # bytes; larger reads take no fast path. No toxic has a smaller window.
+SMALL: Final = 16 * 1024
+"""Only reads below this size take a fast path. No toxic has a smaller buffer limit."""
 _UNREAD: Final = RequestHead("", b"", "1.1", (), False, False, False, 0)
 _SENT: Final[Chunks] = []
+"""The marker for a message of which nothing is left to send. It is compared by identity."""
 
 
 class Owner(Protocol):
-    """The owner of the sockets of a connection."""
+    """The interface that `DelayFastPath` needs from its connection."""
 
     def run(self, commands: Sequence[Command]) -> None:
-        """Carry out commands of the engine."""
+        """Execute commands of the engine."""
         ...
 
     def send(self, direction: int, data: bytes) -> None:
-        """Write data to where `direction` leads, if that is still there."""
+        """Write data to the destination of `direction`, if that socket is still open."""
         ...
 
-    def remind(self, at: float, wake: Callable[[float], None]) -> None:
-        """Call `wake` at this instant or a little later, with the time, instead of an earlier reminder."""
+    def remind(self, at: float, callback: Callable[[float], None]) -> None:
+        """Call `callback` with the current time at `at` or slightly later. This replaces the previous timer."""
         ...
 
 
 class Shaping:
-    """The one exchange of a connection that is under way without the engine."""
+    """Delays one simple exchange at a time, or one small read of an opaque connection, without the engine.
+
+    It asks the toxic when to send the message, and holds the message until then. If anything else happens on the
+    connection, `hand_over` replays the exchange to the engine together with the toxic's decision, so that the toxic is
+    not asked twice.
+    """
 
     __slots__ = (
         "_began",
@@ -63,49 +64,61 @@ class Shaping:
         self._owner = owner
         self._engine = engine
         self._stats = stats
-        self._exchange = Exchange(0, _UNREAD)  # for all of them: toxics that act on bytes know one only by its number
-        self._count = 0  # exchanges that are over, and that the engine does not know of
-        self._request = self._response = self._line = b""
-        self._began = self._responded = 0.0
+        # One object serves all exchanges, because toxics that act on bytes look only at its number.
+        self._exchange = Exchange(0, _UNREAD)
+        self._count = 0  # The engine has not been informed of these completed exchanges.
+        self._request = b""
+        self._response = b""
+        self._line = b""
+        self._began = 0.0
+        self._responded = 0.0
         self._status = 0
-        self._plain = False  # the bytes are no HTTP: each read is on its own
-        self._held = _SENT  # what the toxic made of the newest message, until that is sent
+        self._plain = False  # On an opaque connection, each read is handled on its own.
+        self._held = _SENT  # This is the toxic's output for the latest message, until it is sent.
         self.shapes: tuple[Shape | None, Shape | None] | None = None
-        """By direction; None while the engine sees everything."""
+        """The shape function of each direction, or None while the engine sees all data."""
 
     def request(self, data: bytes, now: float) -> bool:
-        """Data from the client. True: it is sent or held here; False: the engine must see it, after `hand_over`."""
+        """Send or hold data from the client and return True, or return False if the engine must see it.
+
+        After False, call `hand_over` before passing the data to the engine.
+        """
         if self._request or self._response or len(data) >= SMALL:
             return False
-        shapes = self.shapes
-        if shapes is None:
-            shapes = self.shapes = self._engine.shapes()
-            if shapes is None:
+        shapers = self.shapes
+        if shapers is None:
+            shapers = self.shapes = self._engine.shapes()
+            if shapers is None:
                 return False
-            self._exchange.number, self._plain = self._engine.requests, self._engine.plain
+            self._exchange.number = self._engine.requests
+            self._plain = self._engine.plain
         if self._plain:
-            self._request, self._began = data, now
+            self._request = data
+            self._began = now
             self._hold(UPSTREAM, None, data, now)
             return True
         line = whole_request(data)
         if line is None:
             return False
-        self._request, self._line, self._began = data, line, now
-        if shapes[UPSTREAM] is None:
+        self._request = data
+        self._line = line
+        self._began = now
+        if shapers[UPSTREAM] is None:
             self._owner.send(UPSTREAM, data)
         else:
             self._hold(UPSTREAM, self._exchange, data, now)
         return True
 
     def response(self, data: bytes, now: float) -> bool:
-        """The same from the service."""
+        """Send or hold data from the service and return True, or return False if the engine must see it."""
         if self.shapes is None or self._held or len(data) >= SMALL:
             return False
         if not self._plain:
             self._status = whole_response(data) if self._request else 0
             if not self._status:
                 return False
-        self._response, self._responded = data, now
+        self._response = data
+        self._responded = now
         self._hold(DOWNSTREAM, None if self._plain else self._exchange, data, now)
         return True
 
@@ -114,21 +127,27 @@ class Shaping:
         shape = self.shapes[direction]
         self._held = chunks = [(now, data)] if shape is None else shape(direction, exchange, now, data)
         if len(chunks) != 1 or len(chunks[0][1]) != len(data):
-            self.hand_over()
-        elif chunks[0][0] <= now:
+            self.hand_over()  # The toxic has split or shortened the message, which needs the engine's queues.
+            return
+        due_at = chunks[0][0]
+        if due_at <= now:
             self._release(now)
         else:
-            self._owner.remind(chunks[0][0], self._release)
+            self._owner.remind(due_at, self._release)
 
     def _release(self, now: float) -> None:
-        """Send what is held, unless the engine has taken it over."""
-        held, self._held = self._held, _SENT
+        """Send the held message, unless it was handed over to the engine."""
+        held = self._held
+        self._held = _SENT
         if not held:
             return
-        request, response, stats = self._request, self._response, self._stats
-        self._owner.send(DOWNSTREAM if response else UPSTREAM, held[0][1])
+        request = self._request
+        response = self._response
+        stats = self._stats
+        data = held[0][1]
+        self._owner.send(DOWNSTREAM if response else UPSTREAM, data)
         if self._plain:
-            self._engine.turn(held[0][1], now if response else self._began, answer=bool(response))
+            self._engine.turn(data, now if response else self._began, is_response=bool(response))
         elif response:
             stats.requests += 1
             stats.counts.answered(self._line, self._status, now - self._began, touched=True)
@@ -141,10 +160,14 @@ class Shaping:
         self._request = self._response = b""
 
     def hand_over(self) -> None:
-        """Tell the engine all that it has not seen. It sees everything from now on, until the next usual request."""
-        request, response, held, stats = self._request, self._response, self._held, self._stats
+        """Replay everything that the engine has not seen. It then sees all data until the next simple request."""
+        request = self._request
+        response = self._response
+        held = self._held
+        stats = self._stats
         self._request = self._response = b""
-        self._held, self.shapes = _SENT, None
+        self._held = _SENT
+        self.shapes = None
         self._engine.skip(self._count)
         self._count = 0
         if request:

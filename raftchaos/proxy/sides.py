@@ -1,4 +1,9 @@
-"""The two sockets of one connection, as protocols of the event loop."""
+"""The two endpoints of a proxied connection: asyncio protocols for the client's socket and the service's socket.
+
+An endpoint forwards data directly to the opposite socket when the fast path accepts it, and reports everything else to
+its connection. It also applies backpressure: reading is paused while at least one *pause reason*, a bit in a mask, is
+set.
+"""
 
 from __future__ import annotations
 
@@ -14,80 +19,83 @@ from raftchaos import limits
 from raftchaos.identity.tls_termination import Watched
 from raftchaos.subprocesses.sandbox import USER
 
-WRITE: Final = 1  # reasons to pause reading from one side: the other side cannot be written to
-ANSWERS: Final = 8  # the client does not read the answers that a fault gives it
+WRITE: Final = 1
+"""The pause reason for a full write buffer at the opposite socket."""
+ANSWERS: Final = 8
+"""The pause reason for a client that does not read the responses that a fault sends it."""
 RESET: Final = struct.pack("ii", 1, 0)
-"""As SO_LINGER: closing the socket sends RST."""
+"""The SO_LINGER value that makes closing a socket send a TCP reset."""
 
 
 class Between(Protocol):
-    """What connects the two sides; each `direction` names the side that it comes from."""
+    """The receiver of both endpoints' events. `direction` is the direction that comes from the endpoint."""
 
     @property
     def ended(self) -> bool:
-        """Whether the connection ends by our own will."""
+        """Whether the proxy itself is ending the connection."""
         ...
 
     def made(self, direction: int) -> None:
-        """A socket is connected."""
+        """Handle a connected socket."""
         ...
 
     def data(self, direction: int, data: bytes, now: float) -> None:
-        """Data that came from there at this instant, and may not take the fast path."""
+        """Handle data that arrived at time `now` and that the fast path did not accept."""
         ...
 
     def eof(self, direction: int) -> None:
-        """Nothing more comes from there."""
+        """Handle the end of the stream."""
         ...
 
     def lost(self, direction: int) -> None:
-        """The socket is closed."""
+        """Handle a closed socket."""
         ...
 
 
 class Side(asyncio.Protocol):
-    """The socket from which one direction comes."""
+    """The asyncio protocol of one socket, which is the source of one direction."""
 
     __slots__ = ("_direction", "_now", "_passes", "_relay", "held", "other", "transport", "write")
 
     def __init__(
-        self, relay: Between, direction: int, passes: Callable[[bytes, float], bool], now: Callable[[], float]
+        self, handler: Between, direction: int, try_fast_path: Callable[[bytes, float], bool], now: Callable[[], float]
     ) -> None:
-        """`passes` says, for data and the instant at which it came, whether it may be written on at once."""
-        self._relay = relay
+        """`try_fast_path` takes data and its arrival time, and returns whether the data may be forwarded at once."""
+        self._relay = handler
         self._direction = direction
-        self._passes = passes
+        self._passes = try_fast_path
         self._now = now
         self.other = self
-        """The side to which it leads, once that was made."""
+        """The other endpoint of the connection. The connection sets it after creating both."""
         self.held = 0
-        """The reasons for which nothing is read from here."""
+        """The bit mask of the reasons for which reading is paused."""
         self.transport: asyncio.Transport | None = None
         self.write: Callable[[bytes], None] | None = None
-        """To the other side; None as long as that is not there, or if it is gone."""
+        """The write method of the opposite transport, or None while that is not connected."""
 
     @property
     def address(self) -> str:
-        """IP address of the other end; empty if it is gone already."""
+        """The IP address of the remote end, or an empty string if it has already disconnected."""
         peer = None if self.transport is None else self.transport.get_extra_info("peername")
         if not peer:
             return ""
-        address = str(peer[0])  # a socket of both families names IPv4 clients as ::ffff:192.0.2.1
+        address = str(peer[0])  # A dual-stack socket reports IPv4 clients as ::ffff:192.0.2.1.
         return address.removeprefix("::ffff:") if "." in address else address
 
     @property
     def host(self) -> str | None:
-        """What a client named in its TLS handshake with the proxy; None if the proxy does not end TLS."""
+        """The server name (SNI) from the client's handshake, or None if the proxy does not terminate TLS."""
         tls = None if self.transport is None else self.transport.get_extra_info("ssl_object")
         return tls.host if isinstance(tls, Watched) else None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.transport = cast(asyncio.Transport, transport)  # uvloop's has the methods, but another class
+        self.transport = cast(asyncio.Transport, transport)  # uvloop's transports do not inherit from it.
         prepare(self.transport)
         self._relay.made(self._direction)
 
     def data_received(self, data: bytes) -> None:
-        write, now = self.write, self._now()
+        write = self.write
+        now = self._now()
         if write is not None and self._passes(data, now):
             write(data)
         else:
@@ -95,7 +103,8 @@ class Side(asyncio.Protocol):
 
     def eof_received(self) -> bool:
         self._relay.eof(self._direction)
-        return self.transport is not None and is_plain(self.transport)  # keep the other half; TLS has none
+        # True keeps the socket half-open, which TLS cannot do.
+        return self.transport is not None and is_plain(self.transport)
 
     def connection_lost(self, exc: Exception | None) -> None:
         try:
@@ -106,7 +115,7 @@ class Side(asyncio.Protocol):
             self._relay.lost(self._direction)
 
     def _take_rest(self) -> None:
-        """Receive what a broken connection has left: if it broke as we wrote, its last words were not read."""
+        """Read the data left in a broken socket. If a write broke it, the last data received has not been read yet."""
         if self.transport is None or not is_plain(self.transport):
             return
         with contextlib.suppress(OSError):
@@ -121,37 +130,40 @@ class Side(asyncio.Protocol):
         self.free(ANSWERS)
 
     def hold(self, reason: int) -> None:
-        """Pause reading from here, for this reason."""
-        before, self.held = self.held, self.held | reason
-        if not before and self.transport is not None and not self.transport.is_closing():
+        """Add a reason to pause reading."""
+        previous_reasons = self.held
+        self.held = self.held | reason
+        if not previous_reasons and self.transport is not None and not self.transport.is_closing():
             self.transport.pause_reading()
 
     def free(self, reason: int) -> None:
-        """Drop this reason; resume reading if there is no other."""
-        before, self.held = self.held, self.held & ~reason
-        if before and not self.held and self.transport is not None and not self.transport.is_closing():
+        """Remove a reason to pause, and resume reading if no other reason remains."""
+        previous_reasons = self.held
+        self.held = self.held & ~reason
+        if previous_reasons and not self.held and self.transport is not None and not self.transport.is_closing():
             self.transport.resume_reading()
 
 
 def prepare(transport: asyncio.Transport) -> None:
-    """Send small data at once (TCP_NODELAY), and detect a dead machine (keepalive).
+    """Enable TCP_NODELAY and keepalive, limit the write buffer, and give the socket to the unprivileged user.
 
-    Whoever asks the kernel whose a connection is must not hear root, or this machine's user, when strangers talk on it.
+    Some services ask the kernel which user owns a local connection. A connection that carries the traffic of arbitrary
+    clients must not appear to belong to root or to the user who runs raftchaos.
     """
     sock = transport.get_extra_info("socket")
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    with contextlib.suppress(OSError):  # only root can give it away
+    with contextlib.suppress(OSError):  # Only root can change the owner.
         os.fchown(sock.fileno(), USER, USER)
     transport.set_write_buffer_limits(high=limits.PROXY_BUFFER)
 
 
 def is_plain(transport: asyncio.Transport) -> bool:
-    """Whether it delivers the socket's bytes unchanged, without TLS and without other addresses."""
+    """Return whether the transport delivers the socket's bytes unchanged, without TLS or address rewriting."""
     return transport.get_extra_info("sslcontext") is None and not transport.get_extra_info("rewritten")
 
 
 def reset_on_close(transport: asyncio.Transport) -> None:
-    """Make closing this socket send RST."""
+    """Make the socket send a TCP reset when it is closed."""
     with contextlib.suppress(OSError):
         transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)

@@ -1,4 +1,4 @@
-"""Bulk data through the kernel: from one socket to the other through a pipe, never copied to this process."""
+"""`Splice` moves the data of one direction, and `SplicePoller` watches the sockets of all splices."""
 
 from __future__ import annotations
 
@@ -12,116 +12,128 @@ from typing import Final, Protocol
 
 from raftchaos import limits
 
-_PROXY_SPLICE_PIPE: Final = 512 * 1024  # bytes that wait in the kernel for one direction
-_PROXY_SPLICES: Final = 64  # directions at a time: their pipes are half of what the kernel gives to one user
+_PROXY_SPLICE_PIPE: Final = 512 * 1024  # This much data of one direction can wait in the kernel.
+_PROXY_SPLICES: Final = 64  # Their pipes use half of the kernel's allowance for one user.
 
 _FLAGS = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
 _SMALL = limits.PROXY_SPLICE_READ // 8
-_SMALL_IN_A_ROW = 16  # after these it is no bulk data any more
+_SMALL_IN_A_ROW = 16  # After this many small reads, the transfer no longer counts as bulk.
 
 
 class Spliced(Protocol):
-    """The owner of a connection whose bytes are moved."""
+    """The interface that a splice needs from its connection."""
 
     def untouched(self, direction: int) -> int:
-        """How many bytes from the source of `direction` may pass unseen; 0 or less: none."""
+        """Return how many bytes of `direction` may be forwarded without inspection. The result may be negative."""
         ...
 
     def spliced(self, direction: int, count: int) -> None:
-        """`count` of them have been taken from the source."""
+        """Account for `count` bytes that were read from the source of `direction`."""
         ...
 
-    def unsplice(self, direction: int, broken: int | None = None) -> None:
-        """End the splice. `broken`: the direction whose source has broken its connection."""
+    def unsplice(self, direction: int, broken_direction: int | None = None) -> None:
+        """Stop the splice. `broken_direction` is the direction whose source socket has failed, if any."""
         ...
 
 
 class Splices:
-    """All splices of a process, and one epoll for them: the loop's own drops a socket that has failed, though it may
-    still have data to read.
+    """Creates the splices of the process, and watches their sockets with its own epoll instance.
+
+    The event loop's poller is not suitable, because it drops a failed socket that may still have data to read.
     """
 
     def __init__(self) -> None:
-        """Raises OSError without a free file descriptor."""
+        """Create the epoll instance. Raises OSError if there is no free file descriptor."""
         self._epoll = select.epoll()
         self._ready: dict[int, Callable[[], None]] = {}
         self._loop = asyncio.get_running_loop()
         self._loop.add_reader(self._epoll.fileno(), self._look)
 
     def close(self) -> None:
-        """Close the epoll; no splice may be left."""
+        """Close the epoll instance. All splices must have ended."""
         self._loop.remove_reader(self._epoll.fileno())
         self._epoll.close()
 
     def begin(self, owner: Spliced, direction: int, source: int, sink: int, data: bytes) -> Splice:
-        """Move what comes from `source`, after `data`. Raises OSError if there are too many, or no pipe is left."""
+        """Start a splice that writes `data` to the socket `sink`, followed by whatever arrives at `source`.
+
+        Raises:
+            OSError: There are too many splices, or no suitable pipe is available.
+        """
         if len(self._ready) >= _PROXY_SPLICES:
             raise OSError("as many streams are spliced as may be")
-        with contextlib.ExitStack() as undo:
-            out_of, into = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
-            undo.callback(os.close, out_of)
-            undo.callback(os.close, into)
-            if fcntl.fcntl(into, fcntl.F_SETPIPE_SZ, _PROXY_SPLICE_PIPE) < len(data):
+        with contextlib.ExitStack() as cleanup:
+            pipe_read_fd, pipe_write_fd = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+            cleanup.callback(os.close, pipe_read_fd)
+            cleanup.callback(os.close, pipe_write_fd)
+            if fcntl.fcntl(pipe_write_fd, fcntl.F_SETPIPE_SZ, _PROXY_SPLICE_PIPE) < len(data):
                 raise OSError("the pipe is too small")
-            # transports close their sockets by themselves, and the number may then be another file's
-            ours = os.dup(source)
-            undo.callback(os.close, ours)
-            fds = (ours, os.dup(sink), out_of, into)
-            undo.pop_all()
+            # The splice uses duplicates, because a transport may close its descriptor and the number may be reused.
+            source_copy = os.dup(source)
+            cleanup.callback(os.close, source_copy)
+            fds = (source_copy, os.dup(sink), pipe_read_fd, pipe_write_fd)
+            cleanup.pop_all()
         return Splice(self, owner, direction, fds, data)
 
-    def watch(self, fd: int, events: int, ready: Callable[[], None]) -> None:
-        """Call `ready` whenever there is one of these events."""
-        self._ready[fd] = ready
+    def watch(self, fd: int, events: int, callback: Callable[[], None]) -> None:
+        """Call `callback` whenever one of the epoll `events` occurs on the descriptor."""
+        self._ready[fd] = callback
         self._epoll.register(fd, events)
 
     def unwatch(self, fd: int) -> None:
-        """Stop watching. Idempotent."""
+        """Stop watching a descriptor. Idempotent."""
         if self._ready.pop(fd, None) is not None:
             self._epoll.unregister(fd)
 
     def _look(self) -> None:
         for fd, _ in self._epoll.poll(0):
-            ready = self._ready.get(fd)  # an earlier event may have ended this one
-            if ready is not None:
-                ready()
+            callback = self._ready.get(fd)  # An earlier event may have ended this splice.
+            if callback is not None:
+                callback()
 
 
 class Splice:
-    """One direction of one connection, while the kernel moves it. The owner does not read its source meanwhile."""
+    """A direction of a connection whose data the kernel is moving. The owner must not read the source meanwhile.
+
+    The splice watches the sink while the pipe holds data, and the source while the pipe is empty.
+    """
 
     __slots__ = ("_direction", "_held", "_into", "_out_of", "_owner", "_sink", "_small", "_source", "_splices")
 
     def __init__(
-        self, splices: Splices, owner: Spliced, direction: int, fds: tuple[int, int, int, int], data: bytes
+        self, poller: Splices, owner: Spliced, direction: int, fds: tuple[int, int, int, int], data: bytes
     ) -> None:
-        """`fds`: source, sink, and the pipe's two ends; they are closed with it."""
-        self._splices, self._owner, self._direction = splices, owner, direction
+        """Take ownership of `fds`: the source, the sink, and the read and write ends of the pipe."""
+        self._splices = poller
+        self._owner = owner
+        self._direction = direction
         self._source, self._sink, self._out_of, self._into = fds
-        self._small = 0  # reads in a row that were small
-        self._held = os.write(self._into, data)  # bytes in the pipe; watch the source if none, else the sink
-        splices.watch(self._sink, select.EPOLLOUT, self._writable)
+        self._small = 0
+        self._held = os.write(self._into, data)
+        poller.watch(self._sink, select.EPOLLOUT, self._writable)
 
     def end(self) -> bytes:
-        """End; returns data taken from the source and not yet written to the sink."""
+        """End the splice, and return the data that was read from the source but not yet written to the sink."""
         for fd in (self._source, self._sink):
-            self._splices.unwatch(fd)  # before it is closed: the kernel reports it as long as its socket lives
-        held = os.read(self._out_of, self._held) if self._held else b""
+            # Unwatch first: epoll reports a closed descriptor while its socket exists.
+            self._splices.unwatch(fd)
+        unwritten = os.read(self._out_of, self._held) if self._held else b""
         for fd in (self._out_of, self._into, self._source, self._sink):
             os.close(fd)
-        return held
+        return unwritten
 
     def _readable(self) -> None:
-        owner, direction = self._owner, self._direction
-        most = min(owner.untouched(direction), _PROXY_SPLICE_PIPE)
+        owner = self._owner
+        direction = self._direction
+        max_bytes = min(owner.untouched(direction), _PROXY_SPLICE_PIPE)
         try:
-            count = os.splice(self._source, self._into, most, flags=_FLAGS) if most > 0 else 0
+            count = os.splice(self._source, self._into, max_bytes, flags=_FLAGS) if max_bytes > 0 else 0
         except BlockingIOError:
             return
         except OSError:
-            owner.unsplice(direction, broken=direction)
+            owner.unsplice(direction, broken_direction=direction)
             return
-        if not count:  # the usual way will read the end again
+        if not count:  # If this is the end of the stream, the transport will read it again.
             owner.unsplice(direction)
             return
         owner.spliced(direction, count)
@@ -141,12 +153,12 @@ class Splice:
             self._splices.watch(self._source, select.EPOLLIN, self._readable)
 
     def _give(self) -> bool:
-        """Write what the sink accepts now. False: the splice has ended."""
+        """Write as much as the sink accepts. Return False if the sink failed and the splice has ended."""
         try:
             self._held -= os.splice(self._out_of, self._sink, self._held, flags=_FLAGS)
         except BlockingIOError:
             return True
         except OSError:
-            self._owner.unsplice(self._direction, broken=1 - self._direction)
+            self._owner.unsplice(self._direction, broken_direction=1 - self._direction)
             return False
         return True

@@ -1,4 +1,12 @@
-"""Counters of one proxy."""
+"""The traffic counters of one proxy.
+
+`ProxyCounters` holds the totals since the process started. `SecondCounters` holds the outcomes and latencies of the
+requests that ended in the current second, and is cleared when that second is aggregated.
+
+A request counts in the second in which the last byte of its response is sent to the client, after any faults. Its
+latency runs from its complete head until then. For *opaque* protocols, which the proxy does not parse, each alternation
+of client data and server data counts as one exchange.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +15,7 @@ from raftchaos.proxy.counts import Counts
 
 
 class Stats:
-    """Counters of one proxy since its process started; `active` is how many connections are open."""
+    """The totals of one proxy since the process started. Only `active`, the number of open connections, is a gauge."""
 
     __slots__ = (
         "active",
@@ -26,22 +34,22 @@ class Stats:
 
     def __init__(self, counts: Counts | None = None) -> None:
         self.counts = counts or Counts()
-        """How requests ended."""
+        """The outcomes of the requests that ended in the current second."""
         self.connections = 0
         self.active = 0
         self.refused = 0
         self.requests = 0
         self.tls = 0
-        """Connections whose client speaks TLS with the service, so that nobody sees requests in them."""
+        """The number of connections with end-to-end TLS, whose requests the proxy cannot see."""
         self.distrusted = 0
-        """Handshakes that a client ended since it refused the proxy's certificate."""
+        """The number of handshakes that a client aborted because it rejected the proxy's certificate."""
         self.unread = 0
-        """Connections of such clients that were passed on unread."""
+        """The number of connections from such clients that were passed through without decryption."""
         self.bytes_up = 0
         self.bytes_down = 0
         self.upstream_errors = 0
         self.unsent = [0, 0]
-        """By direction: what of its bytes a fault holds or has dropped."""
+        """The number of bytes that faults are holding or have dropped, by direction."""
 
     def report(self) -> ProxyStatistics:
         """Return a snapshot of the counters."""

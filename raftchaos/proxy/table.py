@@ -1,9 +1,11 @@
-"""Which faults are active, under which lease, and what they did. Pure: callers pass the time.
+"""The table of the active faults of all proxies, with their leases and their effects.
 
-A fault with a pulse is always in the table; its schedule says when it is active at its proxy.
+Each fault has a unique *key* and depends on one of two *leases*, which are deadlines that the main process keeps
+extending. When a lease expires, its faults end permanently, even if the lease is renewed afterward. Every method that
+changes the table and takes `now` checks the leases first.
 
-Each fault depends on one of two leases. A lease that has ended is not extended: its faults are over for good. Every
-method that takes `now` (CLOCK_BOOTTIME seconds) first checks both leases.
+A fault with a *pulse* stays in the table while its schedule switches it on and off. The table has no clock: callers
+pass the time in CLOCK_BOOTTIME seconds.
 """
 
 from __future__ import annotations
@@ -21,151 +23,163 @@ from raftchaos.proxy.effects import Effects, merged
 from raftchaos.proxy.schedule import Schedule, schedule_of
 from raftchaos.proxy.toxic import Fault
 
-_PROXY_RUNS_REMEMBERED: Final = 10_000  # ended runs that are refused when they are asked for again
+_PROXY_RUNS_REMEMBERED: Final = 10_000  # A late request cannot inject one of these ended faults again.
 
 _LEAVING: Final = ""
-"""The key of what another one takes the place of, while that begins."""
+"""The temporary key of a fault that is being replaced, while its successor starts."""
 
 
 @dataclass(frozen=True, slots=True)
 class ActiveFault:
-    """A fault that is active."""
+    """An entry of the fault table."""
 
     spec: FaultSpec
     fault: Fault
     schedule: Schedule | None = None
-    """When it comes and goes; None if it is active all the time."""
+    """The schedule of the fault's pulse, or None if the fault is always on."""
 
     def on(self, now: float) -> bool:
-        """Whether it touches anything now."""
+        """Return whether the fault is switched on at this time."""
         return self.schedule is None or self.schedule.on(now)
 
 
 class FaultTable:
-    """The faults of all proxies. `on_change(proxy)` is called whenever the answer of `faults(proxy)` changes."""
+    """The faults of all proxies of the process."""
 
     def __init__(
         self,
-        catalogue: Mapping[str, type[Fault]],
+        fault_classes: Mapping[str, type[Fault]],
         on_change: Callable[[str], None],
         delays: LogHistogram | None = None,
-        place: Callable[[Fault, str], None] = lambda fault, proxy: None,
+        bind_to_proxy: Callable[[Fault, str], None] = lambda fault, proxy: None,
     ) -> None:
-        """`delays` records the delays made by all faults, in milliseconds. `place` tells a new fault of its proxy."""
-        self._place = place
-        self._delays = delays or LogHistogram()
-        self._catalogue = catalogue
-        self._on_change = on_change
-        self._active: dict[str, ActiveFault] = {}  # by key
-        self._over: dict[str, None] = {}  # keys of those that have ended, oldest first
-        self._effects: dict[str, Effects] = {}  # of those that have ended, oldest first
-        self._lease_ends = dict.fromkeys(LEASES, 0.0)  # 0: there was no such lease yet
-        self.next_end = math.inf
-        """When something that is on ends by itself, unless its lease is renewed."""
+        """Create an empty table.
 
-    # ---- looking
+        Args:
+            fault_classes: The fault classes, by type.
+            on_change: Called with the name of a proxy whenever the table adds or removes one of its faults.
+            delays: The histogram in which all faults record their delays, in milliseconds.
+            bind_to_proxy: Called with each new fault and the name of its proxy. It may raise ValueError.
+        """
+        self._place = bind_to_proxy
+        self._delays = delays or LogHistogram()
+        self._catalogue = fault_classes
+        self._on_change = on_change
+        self._active: dict[str, ActiveFault] = {}
+        self._over: dict[str, None] = {}  # This is an ordered set, oldest first.
+        self._effects: dict[str, Effects] = {}  # The oldest entry comes first.
+        self._lease_ends = dict.fromkeys(LEASES, 0.0)  # A lease that was never granted ends at 0.
+        self.next_end = math.inf
+        """The earliest end of a lease on which an active fault depends."""
+
+    # ---- Queries
 
     def faults(self, proxy: str, now: float) -> list[Fault]:
-        """The faults on at one proxy now: by their `order`, then by when they began."""
-        found = [active.fault for active in self._active.values() if active.spec.proxy == proxy and active.on(now)]
-        return [part for fault in sorted(found, key=lambda fault: fault.order) for part in fault.parts(now)]
+        """Return the faults that are switched on at a proxy, sorted by `order` and then by time of injection."""
+        faults = [active.fault for active in self._active.values() if active.spec.proxy == proxy and active.on(now)]
+        return [part for fault in sorted(faults, key=lambda fault: fault.order) for part in fault.parts(now)]
 
     def of_run(self, key_prefix: str) -> list[ActiveFault]:
-        """The active faults whose keys are `<key_prefix>@<proxy>`."""
+        """Return the active faults whose keys are `<key_prefix>@<proxy>`."""
         return [active for key, active in self._active.items() if key == f"{key_prefix}@{active.spec.proxy}"]
 
     def switches(self, now: float) -> dict[str, float]:
-        """When the next pulse switches or turn ends, by proxy; only proxies that have one."""
-        found: dict[str, float] = {}
+        """Return, by proxy, the next time at which a pulse switches or a global fault of an exploration ends."""
+        switch_times: dict[str, float] = {}
         for active in self._active.values():
-            proxy, instant = active.spec.proxy, (active.schedule or active.fault).next_switch(now)
-            if instant != math.inf:
-                found[proxy] = min(instant, found.get(proxy, instant))
-        return found
+            proxy = active.spec.proxy
+            switch_at = (active.schedule or active.fault).next_switch(now)
+            if switch_at != math.inf:
+                switch_times[proxy] = min(switch_at, switch_times.get(proxy, switch_at))
+        return switch_times
 
     def keys(self) -> list[str]:
-        """The keys of what is active, sorted."""
+        """Return the sorted keys of the active faults."""
         return sorted(self._active)
 
     def active(self) -> dict[str, tuple[str, str]]:
-        """Type and proxy of each fault, by key; pulses that are off now included."""
+        """Return the type and the proxy of each fault by key, including pulses that are currently off."""
         return {key: (active.spec.fault, active.spec.proxy) for key, active in self._active.items()}
 
     def effects(self) -> dict[str, Effects]:
-        """What every known fault did, the ended ones included."""
+        """Return the effects of all active and ended faults, by key."""
         return {key: self.effect(key) for key in {**self._effects, **self._active}}
 
     def effect(self, key: str) -> Effects:
-        """What one fault did; empty if it is not known."""
+        """Return the effect of one fault, which is empty if the key is unknown."""
         active = self._active.get(key)
         return merged([self._effects.get(key, {}), active.fault.effect.report() if active else {}])
 
-    # ---- the lease
+    # ---- Leases
 
     @property
     def lease_end(self) -> float:
-        """When the node's lease ends; 0: there was none yet."""
+        """The end of the node's lease, or 0 if none was granted yet."""
         return self._lease_ends[NODE_LEASE]
 
     def expire(self, now: float) -> bool:
-        """End everything whose lease has ended; True if something was active."""
+        """End the faults whose lease has expired, and return whether there were any."""
         if now < self.next_end:
             return False
         self._end([key for key, active in self._active.items() if self._lease_ends[active.spec.lease] <= now])
         return True
 
     def take_lease(self, end: float, now: float, lease: str = NODE_LEASE) -> None:
-        """Extend a lease. If it has ended already, all its faults end first."""
+        """Extend a lease. If it has already expired, its faults end first."""
         self.expire(now)
         self._lease_ends[lease] = max(self._lease_ends[lease], end)
         self._find_next_end()
 
-    # ---- changing
+    # ---- Changes
 
     def inject(self, spec: FaultSpec, proxies: Iterable[str], now: float) -> None:
-        """Begin a fault, or replace the one with its key if the values differ.
+        """Inject a fault, or replace the one with the same key if its parameters differ.
 
-        Raises FaultRefused; then the old one stays.
+        Args:
+            proxies: The names of the existing proxies.
+
+        Raises:
+            FaultRefused: The fault cannot be injected. An existing fault with its key then stays active.
         """
         self._check_lease(spec, now)
         self.take_lease(spec.lease_end, now, spec.lease)
         self._begin(spec, set(proxies), now)
 
-    def replace(self, wanted: Sequence[FaultSpec], proxies: Iterable[str], now: float) -> dict[str, str]:
-        """Make these the only faults; those that are active already continue unchanged.
+    def replace(self, specs: Sequence[FaultSpec], proxies: Iterable[str], now: float) -> dict[str, str]:
+        """Make these the only active faults. Those that are already active continue unchanged.
 
-        Returns the keys of those that cannot begin, each with the reason.
+        Return the reason for each fault that could not be injected, by key.
         """
-        keys = {spec.key for spec in wanted}
+        keys = {spec.key for spec in specs}
         self.expire(now)
         self._end([key for key in self._active if key not in keys])
         refused: dict[str, str] = {}
-        present = set(proxies)
-        for spec in wanted:
+        proxy_names = set(proxies)
+        for spec in specs:
             try:
                 self._check_lease(spec, now)
                 self.take_lease(spec.lease_end, now, spec.lease)
-                self._begin(spec, present, now)
+                self._begin(spec, proxy_names, now)
             except FaultRefused as error:
                 refused[spec.key] = str(error)
         return refused
 
     def revert(self, *keys: str) -> dict[str, Effects]:
-        """End faults for good: even a late request cannot begin them again. Returns what each did."""
+        """End faults permanently, so that a late request cannot inject them again. Return their effects."""
         self._end(self._active.keys() & set(keys))
         for key in keys:
             self._remember(key)
         return {key: self._effects.get(key, {}) for key in keys}
 
     def forget(self, key: str) -> None:
-        """Drop the effect of an ended fault."""
+        """Discard the effect of an ended fault."""
         self._effects.pop(key, None)
 
     def proxy_removed(self, proxy: str) -> None:
         """End the faults of a removed proxy."""
-        self._end([key for key, active in self._active.items() if active.spec.proxy == proxy], over=False)
+        self._end([key for key, active in self._active.items() if active.spec.proxy == proxy], permanently=False)
 
-    # ---- inside
+    # ---- Internals
 
     def _check_lease(self, spec: FaultSpec, now: float) -> None:
         if spec.lease_end <= now:
@@ -173,43 +187,46 @@ class FaultTable:
 
     def _begin(self, spec: FaultSpec, proxies: set[str], now: float) -> None:
         key = spec.key
-        before = self._active.get(key)
-        if before is not None and before.spec.same_fault(spec):
+        previous = self._active.get(key)
+        if previous is not None and previous.spec.same_fault(spec):
             return
         if spec.key in self._over:
             raise FaultRefused(f"{spec.key} is over; a fault does not begin twice")
         if spec.proxy not in proxies:
             raise FaultRefused(f"there is no proxy {spec.proxy!r} on this node")
-        kind = self._catalogue.get(spec.fault)
-        if kind is None:
-            known = ", ".join(sorted(self._catalogue))
-            raise FaultRefused(f"{spec.fault!r} is no fault of the proxy, expected one of {known}")
+        fault_class = self._catalogue.get(spec.fault)
+        if fault_class is None:
+            known_types = ", ".join(sorted(self._catalogue))
+            raise FaultRefused(f"{spec.fault!r} is no fault of the proxy, expected one of {known_types}")
         try:
-            fault = kind.read(spec.parameters, spec.seed)
+            fault = fault_class.read(spec.parameters, spec.seed)
             self._place(fault, spec.proxy)
         except ValueError as error:
             raise FaultRefused(f"{spec.fault}: {error}") from None
-        fault.effect.delays, fault.spares = self._delays, spec.spares
-        if before is not None:  # it ends after the new one has begun behind it, so that its held data moves there
-            before.fault.replaced()
+        fault.effect.delays = self._delays
+        fault.spares = spec.spares
+        # The old fault ends after the new one has started, and hands it its queued data.
+        if previous is not None:
+            previous.fault.replaced()
             self._active[_LEAVING] = self._active.pop(key)
         self._active[key] = ActiveFault(spec, fault, schedule_of(fault.pulse, spec.began or now))
         self._find_next_end()
         try:
             self._on_change(spec.proxy)
         finally:
-            if before is not None:
-                self._end([_LEAVING], over=False)
+            if previous is not None:
+                self._end([_LEAVING], permanently=False)
 
-    def _end(self, keys: Collection[str], *, over: bool = True) -> None:
+    def _end(self, keys: Collection[str], *, permanently: bool = True) -> None:
         ended = [self._active.pop(key) for key in keys]
         self._find_next_end()
         for proxy in sorted({active.spec.proxy for active in ended}):
-            self._on_change(proxy)  # before the effects are read below: what is released now still counts
+            # This precedes reading the effects, so that data released now still counts.
+            self._on_change(proxy)
         for active in ended:
             key = active.spec.key
             self._effects[key] = merged([self._effects.pop(key, {}), active.fault.effect.report()])
-            if over:
+            if permanently:
                 self._remember(key)
         while len(self._effects) > limits.PROXY_EFFECTS:
             del self._effects[next(iter(self._effects))]

@@ -1,4 +1,4 @@
-"""Times the commands or queries of one connection by their names, for a protocol whose answers come in order."""
+"""Measures the latency of database commands and queries by name, for protocols that respond in request order."""
 
 from __future__ import annotations
 
@@ -10,55 +10,66 @@ from raftchaos.proxy.counts import Counts
 
 
 class Timed:
-    """A follower says `asked` for each request that will be answered, and `answered` when the answer is complete,
-    before it is sent on. It counts when the client gets it, so delays of faults are part of its time."""
+    """Matches the responses of one connection to its requests, and records their latencies.
+
+    The protocol filter calls `on_request` for each request that will get a response, and `on_response` when that
+    response is complete. The latency is recorded only in `on_sent`, so that it includes the delays of faults.
+    """
 
     __slots__ = ("_leaving", "counts", "now", "open")
 
     def __init__(self) -> None:
         self.counts: Counts | None = None
-        """Those of its proxy."""
+        """The counters of the connection's proxy."""
         self.now = 0.0
-        """When the data came that the follower reads."""
+        """The arrival time of the data that the protocol filter is parsing."""
         self.open: deque[tuple[str, float, int]] = deque()
-        """Requests without an answer, oldest first: their name, when they came, and how many they are."""
-        self._leaving: deque[tuple[str, float, bool, float]] = deque()  # name, when asked, failed, when answered
+        """The requests without a response, oldest first, each as its name, its arrival time and a repeat count."""
+        # Each entry is the name, the time of the request, whether it failed, and the time of the response.
+        self._leaving: deque[tuple[str, float, bool, float]] = deque()
 
     def asked(self, name: str) -> None:
-        """The client has sent a request. `name` must hold no value; "" is one that has an answer, but does not count.
-        Beyond `limits.PROXY_PIPELINE` open ones, requests share the time of the last, and lose a name that differs."""
+        """Record a request from the client.
+
+        `name` must not contain any values from the request. An empty name marks a request that gets a response but is
+        not counted. Beyond `limits.PROXY_PIPELINE` pending requests, new ones are merged into the last entry: they
+        share its time, and the entry loses its name if theirs differs.
+        """
         if len(self.open) < limits.PROXY_PIPELINE:
             self.open.append((name, self.now, 1))
         else:
-            last, began, count = self.open.pop()
-            self.open.append((name if name == last else REST, began, count + 1))
+            last_name, requested_at, count = self.open.pop()
+            self.open.append((name if name == last_name else REST, requested_at, count + 1))
 
     def answered(self, *, failed: bool) -> None:
-        """The oldest open request has its answer; `failed`: that is an error. Harmless if none is open."""
+        """Record the response to the oldest pending request, if there is one. `failed` means that it is an error."""
         if not self.open:
             return
-        name, began, count = self.open.popleft()
+        name, requested_at, count = self.open.popleft()
         if count > 1:
-            self.open.appendleft((name, began, count - 1))
+            self.open.appendleft((name, requested_at, count - 1))
         if name:
             if len(self._leaving) >= limits.PROXY_PIPELINE:
                 self.sent(self.now, everything=False)
-            self._leaving.append((name, began, failed, self.now))
+            self._leaving.append((name, requested_at, failed, self.now))
 
     def sent(self, now: float, *, everything: bool) -> None:
-        """The client gets bytes: `everything` that the server has said so far, or else the answers that came first."""
-        leaving = self._leaving
-        first = leaving[0][3] if leaving else 0.0
-        while leaving and (everything or leaving[0][3] == first):
-            name, began, failed, _ = leaving.popleft()
+        """Record the latencies of the responses that are being sent to the client.
+
+        These are all responses so far if `everything` is true, and otherwise the oldest ones that arrived together.
+        """
+        responses = self._leaving
+        oldest_arrival = responses[0][3] if responses else 0.0
+        while responses and (everything or responses[0][3] == oldest_arrival):
+            name, requested_at, failed, _ = responses.popleft()
             if self.counts is not None:
-                self.counts.operated(name, now - began, failed=failed)
+                self.counts.operated(name, now - requested_at, failed=failed)
 
     def drop(self) -> None:
-        """The connection is over: what the client still waits for has failed."""
-        lost = [(name, 1) for name, *_ in self._leaving] + [(name, count) for name, _, count in self.open]
+        """Count all requests whose response has not reached the client as failed. The connection has closed."""
+        unanswered = [(name, 1) for name, *_ in self._leaving] + [(name, count) for name, _, count in self.open]
         self._leaving.clear()
         self.open.clear()
-        for name, count in lost:
+        for name, count in unanswered:
             if name and self.counts is not None:
                 self.counts.abandoned(name, count)

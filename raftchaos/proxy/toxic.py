@@ -1,8 +1,11 @@
-"""A fault in the data plane: one `Fault` for each run and proxy, one `Toxic` for each connection that it touches.
+"""The base classes of all proxy faults: `TrafficFault` and `Toxic`.
 
-Both get events and return decisions; they have no clock, no socket and no random generator. `now` and all other
-instants are CLOCK_BOOTTIME seconds. Chance is a keyed hash of the run's seed and of the position of the connection (and
-of the request or burst on it) since the fault began, so that the same seed touches the same ones.
+A `TrafficFault` is one fault on one proxy. It selects connections and creates a `Toxic` for each of them. The toxic
+holds the state of the fault on that connection, and the engine calls its hooks as traffic passes.
+
+Both are sans-I/O: they receive events and return decisions. All times are CLOCK_BOOTTIME seconds. Random decisions are
+hashes of the run's seed and of the *position* of the connection (and of the request or burst on it), counted from the
+injection. The same seed therefore selects the same connections and requests.
 """
 
 from __future__ import annotations
@@ -30,199 +33,217 @@ from raftchaos.proxy.http1_messages import Exchange
 from raftchaos.proxy.matching import Match, Sample
 
 Directed = list[tuple[int, bytes]]
-"""Bytes with the direction in which they continue."""
+"""Pieces of data, each with the direction in which to send it."""
 
 Chunks = list[tuple[float, bytes]]
-"""Bytes with the instants at which they may continue."""
+"""Pieces of data, each with the earliest time at which it may be sent."""
 
 Shape = Callable[[int, Exchange | None, float, bytes], Chunks]
-"""See `Toxic.shape`."""
+"""The signature of `Toxic.shape`."""
 
 
 class Client(NamedTuple):
-    """The client of a connection."""
+    """The properties of a connection by which a fault selects it."""
 
     address: str
-    """IP address."""
+    """The IP address of the client."""
     fresh: bool = True
-    """The connection opens now; else it was open when the fault came."""
+    """Whether the connection is just opening, rather than having been open when the fault was injected."""
     host: str = ""
-    """The name of the service that it gave in its TLS handshake."""
+    """The server name that the client sent in its TLS handshake (SNI)."""
     sampled: dict[Fault, bool] | None = None
-    """Faults that take samples of connections write here whether they have taken this one in."""
+    """An output: each fault that samples connections records here whether this one is in its sample."""
 
 
 class Answer(NamedTuple):
-    """What a fault answers in place of the service."""
+    """A response that a fault sends in place of the service."""
 
     data: bytes
     at: float = 0.0
-    """Not before this instant; 0: at once. Requests that follow wait, too."""
+    """The earliest time to send it, or 0 for immediately. Later requests on the connection wait as well."""
 
 
 class Effect:
-    """What a fault did, counted where it happened. Every fault has `touched`: how much it really changed."""
+    """The counters of what a fault has done. Every fault has `touched`, the amount that it actually changed."""
 
     __slots__ = ("_counts", "delays", "seen")
 
     def __init__(self) -> None:
         self._counts: defaultdict[str, float] = defaultdict(int, touched=0)
         self.seen = 0
-        """How many connections there were. Reported where nothing else was counted: else they seem to be missing."""
+        """The number of connections. It is reported only if all counters are 0, to show that there was traffic."""
         self.delays = LogHistogram()
-        """The delays that were given, in milliseconds; whoever exports them gives one for all faults."""
+        """The injected delays in milliseconds. The fault table replaces this with a histogram that all faults share."""
 
-    def delay(self, seconds: float, what: str = "") -> None:
-        """Count a delay, and that it touches one more of `what`, if that is given."""
+    def delay(self, seconds: float, counter: str = "") -> None:
+        """Record a delay. If `counter` is given, also increment that counter and `touched`."""
         counts = self._counts
         counts["delayedMs"] += seconds * 1000
         self.delays.add(seconds * 1000)
-        if what:
+        if counter:
             counts["touched"] += 1
-            counts[what] += 1
+            counts[counter] += 1
 
     def add(self, name: str, amount: float = 1) -> None:
-        """Count `amount` more of `name`."""
+        """Add `amount` to a counter."""
         self._counts[name] += amount
 
     def touch(self, name: str, amount: float = 1) -> None:
-        """Count `amount` more of `name`, which is what this fault changes."""
+        """Add `amount` to a counter and to `touched`. Use this for the things that the fault changes."""
         self._counts["touched"] += amount
         self._counts[name] += amount
 
     def report(self) -> dict[str, int]:
-        """All counts, rounded to whole numbers."""
+        """Return all counters, rounded to integers."""
         counts = {name: round(amount) for name, amount in self._counts.items()}
         return {**counts, "connections": self.seen} if self.seen and not any(counts.values()) else counts
 
 
 class Toxic:
-    """One fault on one connection. Subclasses override what they need; every hook does nothing here."""
+    """The state and behavior of one fault on one connection.
+
+    The default hooks leave the traffic unchanged. A subclass overrides the hooks that it needs, and sets the class
+    attributes that make the engine call them.
+    """
 
     __slots__ = ("cut", "ending", "gone", "wake_at")
 
     frames: ClassVar[bool] = False
-    """It has a `frame`: it acts on WebSocket messages."""
+    """Whether the toxic acts on WebSocket messages, through `on_frame`."""
     calls: ClassVar[bool] = False
-    """It has a `call`: it acts on calls over HTTP/2."""
+    """Whether the toxic acts on HTTP/2 calls, through `on_call`."""
     protocol: str = ""
-    """It has a `refuse`: it acts on the requests of this protocol, such as redis."""
+    """The protocol, such as "redis", on whose requests the toxic acts through `refuse`."""
     ends: ClassVar[bool] = False
-    """It may set `wake_at`, `ending` or `cut`."""
+    """Whether the toxic may set `wake_at`, `close_mode` or `cut_mode`."""
     http: ClassVar[bool] = False
-    """It acts on HTTP requests, so that an incomplete head of one must be held."""
+    """Whether the toxic acts on HTTP requests. If so, the engine buffers a request head until it is complete."""
     responds: ClassVar[bool] = False
-    """It acts on HTTP responses, so that an incomplete head of one must be held."""
+    """Whether the toxic acts on HTTP responses. If so, the engine buffers a response head until it is complete."""
 
     def __init__(self) -> None:
         self.wake_at = NEVER
-        """When it wants `wake` to be called."""
+        """The time at which the engine should call `on_wake`."""
         self.ending: Ending | None = None
-        """Set by any hook: the connection ends."""
+        """Any hook may set this to end the connection."""
         self.cut: Ending | None = None
-        """Set by any hook of a toxic that shapes: its streams end at its place. Those behind it delay that end as
-        any other; when it arrives the connection ends so."""
+        """Any hook of a shaping toxic may set this to end the streams at the toxic's own stage of the pipeline.
+
+        Later stages delay that end like any other. When it leaves the pipeline, the connection ends in this mode.
+        """
         self.gone = False
-        """The fault has ended; what it has begun to edit is edited to its end, but not damaged any more."""
+        """Whether the fault was reverted. A message whose edit has begun is still finished, but no longer damaged."""
 
     @property
     def on_bytes(self) -> bool:
-        """Whether it acts on the bytes of its connection, whatever they mean."""
+        """Whether the toxic treats the connection as a byte stream, regardless of its protocol."""
         return not (self.http or self.responds or self.frames or self.calls or self.protocol)
 
     def request(self, exchange: Exchange, now: float) -> Answer | None:
-        """The head of a request is complete. Returns an answer to give in place of the service, or None. It may
-        replace `exchange.head` by one with other fields, if the request ends where it did."""
+        """Handle a complete request head. Return a response to send in place of the service, or None.
+
+        The toxic may replace `exchange.head`, provided that the request still ends at the same byte.
+        """
         return None
 
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
-        """The edit for a message in this direction whose head is complete: the request, or the final response
-        (`exchange.response`).
+        """Return the edit to apply to an HTTP message whose head is complete, or None.
+
+        The message is the request if `direction` is UPSTREAM, and otherwise the final response, `exchange.response`.
         """
         return None
 
     def upgraded(self, exchange: Exchange) -> None:
-        """The connection became a WebSocket with this request; called once, for a `frames` toxic."""
+        """Handle the request that upgraded the connection to a WebSocket. Called once, if `acts_on_frames` is set."""
 
     def frame(self, direction: int, piece: FramePiece, between: tuple[bool, bool]) -> Directed:
-        """What to send, and in which direction, in place of a piece of a WebSocket frame. `between`: by direction,
-        whether another frame may be inserted here.
+        """Return the data to send in place of a piece of a WebSocket frame.
+
+        `between` says for each direction whether the stream is between two frames, so that another may be inserted.
         """
         return [(direction, piece.data)]
 
     def call(self, call: Call, *, fresh: bool) -> Touch | None:
-        """What it does to a call; called once for each. `fresh`: the service has not seen it yet, so the fault may
-        answer, or replace `call.head` by one with other fields.
+        """Return the action to apply to an HTTP/2 call, or None. Called once for each call.
+
+        If `fresh` is true, the service has not seen the call yet, so the toxic may answer it or replace `call.head`.
         """
         return None
 
     def refuse(self, request: Any) -> bytes | None:
-        """What to answer a request of its protocol in place of the service; None: the service answers."""
+        """Return the reply to send in place of the service for a request in `protocol`, or None to forward it."""
         return None
 
     def amend(self, request: Any) -> Any:
-        """What a client asks about the state of its server has to agree with what `refuse` says. None if the truth
-        does; else what the follower of its protocol needs to give another answer."""
+        """Keep the answer to a query about the server's state consistent with the errors that `refuse` returns.
+
+        Return None if the true answer is consistent. Otherwise, return the data from which the protocol filter builds a
+        different answer.
+        """
         return None
 
     @property
     def midway(self) -> bool:
-        """Whether it is dropping a message that has not ended: a `frames` toxic then gets the rest, even if it is
-        over."""
+        """Whether the toxic is partway through dropping a WebSocket message.
+
+        If so, it receives the rest of that message even after its fault was reverted.
+        """
         return False
 
     def not_http(self, kind: str, count: int = 1) -> None:
-        """An `http` toxic cannot touch the connection, as it carries no HTTP/1.1 (any more), or `count` requests, as
-        they follow a message whose end is uncertain. `kind` is the name of the count that says why.
+        """Handle traffic that an HTTP toxic cannot affect.
+
+        This is either a connection that does not carry HTTP/1.1 (any longer), or `count` requests that follow a message
+        whose end is ambiguous. `kind` is the name of the effect counter that gives the reason.
         """
 
     def shapes(self, direction: int) -> bool:
-        """Whether data of this direction goes through `shape`; always the same answer."""
+        """Return whether data in this direction passes through `shape`. The result must never change."""
         return False
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
-        """What to send for data that came at this instant, and when: in order, at instants that never decrease.
+        """Return the chunks to send for data that arrived at time `at`. Their times must never decrease.
 
-        `exchange` is what the bytes belong to; None if the connection is not HTTP. A toxic that is `on_bytes` may rely
-        on its number alone.
+        `exchange` is the HTTP exchange to which the data belongs, or None for other protocols. A toxic that
+        `acts_on_bytes_only` may rely only on the number of the exchange.
         """
         return [(at, data)]
 
     def window(self, direction: int) -> int:
-        """How many bytes it may hold before reading pauses."""
+        """Return how many bytes the toxic may hold in this direction before reading pauses."""
         return limits.PROXY_DELAYED
 
     def end(self, direction: int, at: float) -> float:
-        """When to send on the end of a direction that it shapes; that end came at this instant, after all data."""
+        """Return when to forward the end of a shaped direction, which arrived at time `at` after all its data."""
         return at
 
     def ends_behind(self, direction: int, line: DelayLine) -> None:
-        """The end of a direction that it shapes has come while this still waits, which it may change."""
+        """Handle the end of a shaped direction while data is still queued. The toxic may change that data."""
 
-    def succeed(self, before: Toxic) -> None:
-        """It replaces this toxic on the same connection, since the fault has new values."""
+    def succeed(self, predecessor: Toxic) -> None:
+        """Take over the state of the toxic that this one replaces because the fault has new parameters."""
 
     def wake(self, now: float) -> None:
-        """`wake_at` has been reached, and must be set again."""
+        """Handle the arrival of `wake_at`. The toxic must set `wake_at` again."""
 
     def closed(self) -> None:
-        """The connection is over, or the fault is off."""
+        """Handle the removal of the toxic, because the connection has closed or the fault is no longer active."""
 
     def leave(self, now: float) -> None:
-        """The fault ends while the connection is open; this may set `ending`."""
+        """Handle the end of the fault while the connection is still open. The toxic may set `close_mode`."""
 
 
 class Fault(ABC):
-    """One run on one proxy."""
+    """A fault on one proxy. It selects connections and requests, and creates the toxics."""
 
     type: ClassVar[str]
-    """As documents name it. A class that says it is registered."""
+    """The name of the fault in documents. A subclass that defines it is registered in `FAULTS`."""
     seen_as: ClassVar[str] = "fault"
-    """The type of what it does to the traffic, among the events of a proxy."""
+    """The event type under which the traffic statistics count the fault's actions."""
     counts: ClassVar[str] = "touched"
-    """Which count of its effect tells how many events there were."""
+    """The effect counter that gives the number of those events."""
     spares: Sequence[PodProbe] = ()
-    """It leaves these probes of the kubelet alone."""
+    """The kubelet probes that the fault must not affect."""
 
     def __init_subclass__(cls) -> None:
         if "type" in vars(cls):
@@ -230,8 +251,12 @@ class Fault(ABC):
 
     @classmethod
     def read(cls, parameters: Mapping[str, Any], seed: int) -> Self:
-        """The fault with these parameters, named as in documents. They were validated before, so a ValueError from the
-        class in `model.proxy_faults` means a defect, or a sender of another release."""
+        """Create the fault from parameters that are named as in documents.
+
+        Raises:
+            ValueError: The parameters are invalid. They were validated earlier, so this indicates a bug or a sender of
+                another release.
+        """
         return cls(convert(parameters, declared(cls.type).parameters), seed)
 
     def __init__(self, parameters: ProxyParameters, seed: int) -> None:
@@ -241,27 +266,33 @@ class Fault(ABC):
         self.pulse = parameters.pulse
         self.probability = parameters.probability
         self.order = parameters.order
-        """Its place among the faults of the proxy; one with other values that takes it over has the same. 0: as it
-        began, before all that have a place."""
+        """The fault's position among the faults of the proxy. A fault that replaces it has the same order.
+
+        Faults with order 0 come first, in the order of their injection.
+        """
         self.match = Match(parameters.match)
         self.sample = None if parameters.sample is None else Sample(parameters.sample, seed)
 
     def place(self, proxy: ProxySpec) -> None:  # noqa: B027 - most faults do not need it
-        """It is about to begin on this proxy. Raises ValueError if it cannot."""
+        """Prepare the fault for the proxy into which it is about to be injected.
+
+        Raises:
+            ValueError: The fault cannot work on this proxy.
+        """
 
     def parts(self, now: float) -> Sequence[Fault]:
-        """What connections get of it now."""
+        """Return the faults to attach to connections now. A composite fault returns its components."""
         return (self,)
 
     def next_switch(self, now: float) -> float:
-        """When its `parts` change by themselves."""
+        """Return the time at which `active_parts` will next change by itself."""
         return NEVER
 
     def replaced(self) -> None:  # noqa: B027 - most faults do not need it
-        """It ends because another replaces it: the connections that it touched must not be cut."""
+        """Handle being replaced by another fault. The affected connections must then stay open."""
 
     def attach(self, client: Client, now: float) -> Toxic | None:
-        """The toxic for one more connection, oldest first; None if it does not touch it."""
+        """Return the toxic for a connection, or None if it is not selected. Connections are attached oldest first."""
         position = self._next_position
         self._next_position += 1
         self.effect.seen += 1
@@ -275,10 +306,10 @@ class Fault(ABC):
 
     @abstractmethod
     def toxic(self, position: int, client: Client, now: float) -> Toxic | None:
-        """The toxic of the connection that is number `position` since the fault began."""
+        """Return the toxic for a matching connection, or None. `position` counts connections since the injection."""
 
     def picks_connection(self, position: int, client: Client) -> bool:
-        """Whether sample and chance pick this connection."""
+        """Return whether the sample and the probability select this connection, and count it if they do not."""
         if self.sample is not None:
             sampled = self.sample.has(client.address, position)
             if client.sampled is not None:
@@ -288,14 +319,17 @@ class Fault(ABC):
                 return False
         return self.hits(position) or self.passed()
 
-    def picks_request(self, position: int, count: int, client: Client, exchange: Exchange | Call) -> bool:
-        """Whether matcher, sample and chance pick this request, number `count` on its connection."""
+    def picks_request(self, position: int, request_number: int, client: Client, exchange: Exchange | Call) -> bool:
+        """Return whether the matcher, the sample and the probability select a request, and count it if they do not.
+
+        `position` is the position of the connection, and `request_number` that of the request on it.
+        """
         if not self.match.request(exchange.head):
             return self.unmatched()
-        return self.takes_in(position, client, exchange) and (self.hits(position, count) or self.passed())
+        return self.takes_in(position, client, exchange) and (self.hits(position, request_number) or self.passed())
 
     def takes_in(self, position: int, client: Client, exchange: Exchange | Call) -> bool:
-        """Whether this request is in the sample; if not, it belongs to the control group."""
+        """Return whether the request is in the sample. If not, count it in the control group."""
         if self.sample is None:
             return True
         sampled = self.sample.has(client.address, position, exchange.head)
@@ -305,23 +339,23 @@ class Fault(ABC):
         return sampled
 
     def passed(self) -> bool:
-        """Count a connection or request that chance let through; returns False."""
+        """Count a connection or request that the probability did not select, and return False."""
         self.effect.add("passed")
         return False
 
     def unmatched(self) -> bool:
-        """Count one that does not match; returns False."""
+        """Count a connection or request that does not match, and return False."""
         self.effect.add("unmatched")
         return False
 
     def hits(self, *position: int | str) -> bool:
-        """Whether chance picks this position; never with probability 0."""
+        """Return whether the fault's probability selects this position."""
         return self.probability == 1 or (self.probability > 0 and draw(self.seed, *position) < self.probability)
 
 
 DIRECTIONS: Final = {"downstream": (DOWNSTREAM,), "upstream": (UPSTREAM,), "both": (UPSTREAM, DOWNSTREAM)}
-"""What the parameter `direction` means."""
+"""The directions that each value of the parameter `direction` stands for."""
 
 
 FAULTS: Final[dict[str, type[Fault]]] = {}
-"""Every fault of the data plane by its type."""
+"""All fault classes of the data plane, by type."""

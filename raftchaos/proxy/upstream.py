@@ -1,4 +1,8 @@
-"""Connects to the service as a direct client would: at the first of its addresses that answers."""
+"""Opens connections to the upstream service.
+
+A normal proxy resolves the service's name and tries its addresses as a direct client would (Happy Eyeballs, RFC 8305).
+A transparent proxy in a pod connects to the client's original destination, from the pod's network namespace.
+"""
 
 from __future__ import annotations
 
@@ -18,66 +22,84 @@ from raftchaos.address import parse_service
 from raftchaos.core.proxied import ProxySpec
 
 _SIOCGSKNS: Final = 0x894C
-"""Of linux/sockios.h: a descriptor of the network namespace of a socket."""
+"""The ioctl that returns a descriptor for the network namespace of a socket (linux/sockios.h)."""
 _CLONE_NEWNET: Final = 0x4000_0000
 _ORIGINAL: Final = 80
-"""SO_ORIGINAL_DST of linux/netfilter_ipv4.h, and the same for IPv6."""
+"""The socket option for the destination before NAT (linux/netfilter_ipv4.h). IPv6 uses the same number."""
+_SOCKADDR_IN_BYTES: Final = 16
+_SOCKADDR_IN6_BYTES: Final = 28
 
 Check = Callable[[Sequence[AddrInfoType]], Awaitable[None]]
-"""Gets the addresses that a name has led to, before any is connected to. Raises OSError if they must not be."""
+"""A function that vets resolved addresses before any is used. It raises OSError to forbid them."""
 
 
 async def reach(
-    protocol: Callable[[], asyncio.Protocol],
+    protocol_factory: Callable[[], asyncio.Protocol],
     host: str,
     port: int,
     tls: ssl.SSLContext | None = None,
     check: Check | None = None,
 ) -> None:
-    """Connect to a service, with TLS it has to prove its name. Raises OSError, or TimeoutError after
-    `limits.PROXY_CONNECT` for all its addresses."""
+    """Resolve a host and connect to it. With `tls`, the service's certificate must match `host`.
+
+    Raises:
+        OSError: The name cannot be resolved, `check` forbids it, or no address is reachable.
+        TimeoutError: All attempts together took longer than `limits.PROXY_CONNECT`.
+    """
     async with asyncio.timeout(limits.PROXY_CONNECT):
-        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        addresses = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
         if check is not None:
-            await check(found)
-        await connect(protocol, found, **({"ssl": tls, "server_hostname": host} if tls else {}))
+            await check(addresses)
+        await connect(protocol_factory, addresses, **({"ssl": tls, "server_hostname": host} if tls else {}))
 
 
 async def socket_to(host: str, port: int) -> socket.socket:
-    """A connection to a service that the loop does not read. Raises as `reach` does."""
+    """Return a connected socket that the event loop does not manage. Raises the same errors as `connect_by_name`."""
     async with asyncio.timeout(limits.PROXY_CONNECT):
-        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
-        return await start_connection(found, happy_eyeballs_delay=limits.PROXY_NEXT_ADDRESS)
+        addresses = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        return await start_connection(addresses, happy_eyeballs_delay=limits.PROXY_NEXT_ADDRESS)
 
 
 async def pass_on(
-    protocol: Callable[[], asyncio.Protocol], client: socket.socket, spec: ProxySpec, tls: ssl.SSLContext | None
+    protocol_factory: Callable[[], asyncio.Protocol], client: socket.socket, spec: ProxySpec, tls: ssl.SSLContext | None
 ) -> None:
-    """Connect to where a client of a proxy in a pod wanted to go; with TLS the service has to prove its name. Raises
-    OSError, or TimeoutError."""
+    """Connect to the original destination of a client in a pod. With `tls`, the certificate must match the upstream.
+
+    Raises OSError or TimeoutError if that fails.
+    """
     host, port, _ = parse_service(spec.upstream)
     sock = await onward(client, port, outgoing=bool(spec.calls_of))
     try:
         async with asyncio.timeout(limits.PROXY_CONNECT):
-            await _over(protocol, sock, **({"ssl": tls, "server_hostname": host} if tls else {}))
+            await _over(protocol_factory, sock, **({"ssl": tls, "server_hostname": host} if tls else {}))
     except BaseException:
         sock.close()
         raise
 
 
 async def onward(client: socket.socket, port: int, *, outgoing: bool) -> socket.socket:
-    """A connection to where a client wanted to go, whose connection to this port was turned here: by NAT if it is
-    `outgoing` from its pod, else our end of it has that address. Raises OSError, or TimeoutError."""
-    wanted = _before_nat(client) if outgoing else client.getsockname()
-    if wanted[1] != port:  # we would connect to ourselves, again and again
+    """Return a socket that is connected to the original destination of a redirected client.
+
+    Args:
+        client: The accepted socket.
+        port: The port whose traffic is redirected to the proxy.
+        outgoing: Whether the connection was leaving the pod and was redirected by NAT. Otherwise, the local address of
+            the accepted socket is the original destination.
+
+    Raises:
+        OSError: The destination is unreachable, or the client connected to the proxy's own port.
+        TimeoutError: Connecting took longer than `limits.PROXY_CONNECT`.
+    """
+    destination = _before_nat(client) if outgoing else client.getsockname()
+    if destination[1] != port:  # The proxy would connect to itself in an endless loop.
         raise ConnectionRefusedError("the client has called the proxy's own port")
     sock = _beside(client)
     try:
         sock.setblocking(False)
-        if outgoing:  # the rules know our connections by the mark of the listening socket
+        if outgoing:  # The redirect rules exempt sockets that have the listening socket's mark.
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, client.getsockopt(socket.SOL_SOCKET, socket.SO_MARK))
         async with asyncio.timeout(limits.PROXY_CONNECT):
-            await asyncio.get_running_loop().sock_connect(sock, wanted)
+            await asyncio.get_running_loop().sock_connect(sock, destination)
     except BaseException:
         sock.close()
         raise
@@ -85,49 +107,53 @@ async def onward(client: socket.socket, port: int, *, outgoing: bool) -> socket.
 
 
 def _before_nat(client: socket.socket) -> tuple[str, int]:
-    """The address that a client has called, in the family of its socket. Raises OSError."""
-    mapped, dot, _ = client.getsockname()[0].partition("127.")
-    if not dot:
-        found = client.getsockopt(socket.IPPROTO_IPV6, _ORIGINAL, 28)
-        return socket.inet_ntop(socket.AF_INET6, found[8:24]), int.from_bytes(found[2:4])
-    found = client.getsockopt(socket.IPPROTO_IP, _ORIGINAL, 16)
-    return mapped + socket.inet_ntoa(found[4:8]), int.from_bytes(found[2:4])
+    """Return the address to which a client connected before NAT, in the family of its socket. Raises OSError."""
+    # NAT redirects IPv4 clients to 127.x.x.x, which a dual-stack socket reports with the prefix "::ffff:".
+    mapped_prefix, ipv4_loopback, _ = client.getsockname()[0].partition("127.")
+    if not ipv4_loopback:
+        sockaddr = client.getsockopt(socket.IPPROTO_IPV6, _ORIGINAL, _SOCKADDR_IN6_BYTES)
+        return socket.inet_ntop(socket.AF_INET6, sockaddr[8:24]), int.from_bytes(sockaddr[2:4])
+    sockaddr = client.getsockopt(socket.IPPROTO_IP, _ORIGINAL, _SOCKADDR_IN_BYTES)
+    return mapped_prefix + socket.inet_ntoa(sockaddr[4:8]), int.from_bytes(sockaddr[2:4])
 
 
 def _beside(other: socket.socket) -> socket.socket:
-    """A new socket in the network namespace of another one: this thread goes there for a moment. Raises OSError."""
+    """Create a socket in the network namespace of another socket, by entering it briefly. Raises OSError."""
     libc = ctypes.CDLL(None, use_errno=True)
-    there = fcntl.ioctl(other.fileno(), _SIOCGSKNS)
-    here = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
+    target_namespace = fcntl.ioctl(other.fileno(), _SIOCGSKNS)
+    own_namespace = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
     try:
-        if libc.setns(there, _CLONE_NEWNET):
+        if libc.setns(target_namespace, _CLONE_NEWNET):
             raise OSError(ctypes.get_errno(), "the network namespace of the pod cannot be entered")
         try:
             return socket.socket(other.family, socket.SOCK_STREAM)
         finally:
-            if libc.setns(here, _CLONE_NEWNET):
-                os._exit(1)  # all other proxies would connect to the wrong network
+            if libc.setns(own_namespace, _CLONE_NEWNET):
+                os._exit(1)  # Otherwise, all other proxies would connect within the wrong namespace.
     finally:
-        os.close(there)
-        os.close(here)
+        os.close(target_namespace)
+        os.close(own_namespace)
 
 
-async def connect(protocol: Callable[[], asyncio.Protocol], addresses: Sequence[AddrInfoType], **tls: Any) -> None:
-    """Connect to the first of these that answers. The next is tried when one refuses, or after
-    `limits.PROXY_NEXT_ADDRESS` without an answer (RFC 8305). `tls` is for the loop. Raises OSError if none can be
-    reached.
+async def connect(
+    protocol_factory: Callable[[], asyncio.Protocol], addresses: Sequence[AddrInfoType], **tls: Any
+) -> None:
+    """Connect to the first address that answers, or raise OSError.
+
+    The next address is tried when one refuses, or after `limits.PROXY_NEXT_ADDRESS` without an answer (RFC 8305). `tls`
+    holds keyword arguments for `loop.create_connection`.
     """
     loop = asyncio.get_running_loop()
     if len(addresses) == 1:
-        await loop.create_connection(protocol, *addresses[0][4][:2], **tls)
+        await loop.create_connection(protocol_factory, *addresses[0][4][:2], **tls)
         return
     sock = await start_connection(addresses, happy_eyeballs_delay=limits.PROXY_NEXT_ADDRESS)
-    await _over(protocol, sock, **tls)
+    await _over(protocol_factory, sock, **tls)
 
 
-async def _over(protocol: Callable[[], asyncio.Protocol], sock: socket.socket, **tls: Any) -> None:
-    """Hand a connected socket to the loop."""
+async def _over(protocol_factory: Callable[[], asyncio.Protocol], sock: socket.socket, **tls: Any) -> None:
+    """Hand a connected socket to the event loop."""
     loop = asyncio.get_running_loop()
-    await loop.create_connection(protocol, sock=sock, **tls)
-    if not isinstance(loop, asyncio.BaseEventLoop):  # uvloop uses only the descriptor
-        sock.detach()  # the transport closes it: closing it twice could close another file with its number
+    await loop.create_connection(protocol_factory, sock=sock, **tls)
+    if not isinstance(loop, asyncio.BaseEventLoop):  # uvloop takes over only the descriptor.
+        sock.detach()  # The transport closes it. A second close could hit another file with that number.

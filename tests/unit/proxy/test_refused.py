@@ -24,13 +24,13 @@ def test_as_many_are_refused_as_usually_come(before: list[int], in_ten_seconds: 
     refused = Refused()
     for came in before:
         refused.listened(came)
-    assert sum(refused.refused(0, most=100) for _ in range(10)) == in_ten_seconds
+    assert sum(refused.refused(0, resets=100) for _ in range(10)) == in_ten_seconds
 
 
 def test_who_came_before_the_port_was_closed_was_not_refused() -> None:
     refused = Refused()
     refused.listened(8)
-    assert [refused.refused(came, most=100) for came in (5, 0)] == [3, 8]
+    assert [refused.refused(came, resets=100) for came in (5, 0)] == [3, 8]
 
 
 def test_who_has_given_up_is_not_refused() -> None:
