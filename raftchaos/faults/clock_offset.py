@@ -1,4 +1,7 @@
-"""The fault clock_offset: a command under a wrong clock. Its parameters are in `model.faults.clock_offset`."""
+"""The `clock_offset` fault, which uses libfaketime to run a command with a shifted clock.
+
+Its parameters are defined in `raftchaos.model.faults.clock_offset`.
+"""
 
 from __future__ import annotations
 
@@ -14,29 +17,31 @@ from raftchaos.subprocesses.plugin_files import program
 
 
 class ClockOffset(HelperFault[ClockOffsetParameters]):
-    """The target is `command:<file name>`."""
+    """A fault that runs a command under libfaketime. Its target is `command:<file name>`."""
 
     def why_not(self) -> str | None:
-        """It needs libfaketime, and a folder of commands that the operator allows."""
-        lacking = super().why_not()
-        folder = None if self._host.plugins is not None else "this peer runs no commands (start it with --plugins DIR)"
-        return "; ".join(problem for problem in (lacking, folder) if problem) or None
+        """Return why the fault is unsupported, if libfaketime or the plug-in directory is missing."""
+        library_problem = super().why_not()
+        plugins_problem = (
+            None if self._host.plugins is not None else "this peer runs no commands (start it with --plugins DIR)"
+        )
+        return "; ".join(problem for problem in (library_problem, plugins_problem) if problem) or None
 
     def resolve(self, parameters: ClockOffsetParameters, node: NodeContext) -> tuple[str, ...]:
-        """The command, if this peer has it and nobody else can change it."""
+        """Return the command as the target, provided that it exists and no other user can modify it."""
         path = program(self._host.plugins, parameters.command[0])
         return (shortened("command", path.name),)
 
-    def order(self, wanted: ClockOffsetParameters, target: str, files: list[str]) -> dict[str, Any]:
-        """The command with its whole path, the offset, and the library that makes it."""
-        path = program(self._host.plugins, wanted.command[0])
+    def order(self, parameters: ClockOffsetParameters, target: str, files: list[str]) -> dict[str, Any]:
+        """Return the command with its full path, the offset, and the path of libfaketime."""
+        path = program(self._host.plugins, parameters.command[0])
         return {
-            "command": [os.fspath(path), *wanted.command[1:]],
-            "offsetSeconds": wanted.offset_seconds,
+            "command": [os.fspath(path), *parameters.command[1:]],
+            "offsetSeconds": parameters.offset_seconds,
             "library": needs.faketime_library(),
         }
 
 
 def make(host: Host) -> ClockOffset:
-    """The fault, done by libfaketime."""
+    """Create the fault."""
     return ClockOffset(FAULT, ClockOffsetParameters, host)

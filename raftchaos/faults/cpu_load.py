@@ -1,4 +1,7 @@
-"""The fault cpu_load: keeps CPUs busy. Its parameters are in `model.faults.cpu_load`."""
+"""The `cpu_load` fault, which keeps CPUs busy.
+
+Its parameters are defined in `raftchaos.model.faults.cpu_load`.
+"""
 
 from __future__ import annotations
 
@@ -14,40 +17,43 @@ from raftchaos.model.resolved import Pod
 
 
 class CpuLoad(HelperFault[CpuLoadParameters]):
-    """The target is `cpu`, or `cpu:pod=<pod>`."""
+    """A fault that consumes CPU time. Its target is `cpu` or `cpu:pod=<pod>`."""
 
     def resolve(self, parameters: CpuLoadParameters, node: NodeContext) -> tuple[str, ...]:
-        """The CPUs of the machine as one, or those of each pod."""
+        """Return one target for all of the machine's CPUs, or one per pod."""
 
-        def look(pod: Pod | None) -> str:
-            host_room.check_processes(_load(parameters)[0])
+        def check_target(pod: Pod | None) -> str:
+            workers, _ = _load(parameters)
+            host_room.check_processes(workers)
             return named("cpu", pod)
 
-        return self.targets(node, look)
+        return self.targets(node, check_target)
 
     def foretell(self, parameters: CpuLoadParameters, target: str) -> str:
-        """How much CPU time."""
+        """Describe how much CPU time the fault would consume."""
         with self.room_of(target):
             workers, percent = _load(parameters)
         return f"keeps {workers} of {os.cpu_count()} CPUs busy for {percent:.3g} % of their time"
 
-    def order(self, wanted: CpuLoadParameters, target: str, files: list[str]) -> dict[str, Any]:
-        """How many workers, and how busy."""
-        workers, percent = _load(wanted)
+    def order(self, parameters: CpuLoadParameters, target: str, files: list[str]) -> dict[str, Any]:
+        """Return the number of busy processes and the percentage of time for which each is busy."""
+        workers, percent = _load(parameters)
         return {"workers": workers, "percent": percent}
 
 
-def _load(wanted: CpuLoadParameters) -> tuple[int, float]:
-    """How many workers, and their percent: one for each CPU that this peer may use, unless the parameters say another
-    number. Where a control group limits the time, no more than the peer can spare."""
-    most, limited = host_room.cpus()
-    workers = wanted.workers or math.ceil(most)
-    if limited:
-        workers = min(workers, math.ceil(most))
-        return workers, min(wanted.percent, 100 * most / workers)
-    return workers, wanted.percent
+def _load(parameters: CpuLoadParameters) -> tuple[int, float]:
+    """Return the number of busy processes and the percentage of time for which each is busy.
+
+    The default is one process per usable CPU. Under a cgroup quota, the load is capped at what the peer can spare.
+    """
+    usable_cpus, has_quota = host_room.cpus()
+    workers = parameters.workers or math.ceil(usable_cpus)
+    if has_quota:
+        workers = min(workers, math.ceil(usable_cpus))
+        return workers, min(parameters.percent, 100 * usable_cpus / workers)
+    return workers, parameters.percent
 
 
 def make(host: Host) -> CpuLoad:
-    """The fault."""
+    """Create the fault."""
     return CpuLoad(FAULT, CpuLoadParameters, host)

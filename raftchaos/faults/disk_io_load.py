@@ -1,4 +1,7 @@
-"""The fault disk_io_load: keeps a disk busy. Its parameters are in `model.faults.disk_io_load`."""
+"""The `disk_io_load` fault, which keeps a disk busy.
+
+Its parameters are defined in `raftchaos.model.faults.disk_io_load`.
+"""
 
 from __future__ import annotations
 
@@ -14,39 +17,40 @@ from raftchaos.model.faults.disk_io_load import FAULT, DiskIoLoadParameters
 
 
 class DiskIoLoad(HelperFault[DiskIoLoadParameters]):
-    """Targets are `path:<folder>`."""
+    """A fault that generates disk I/O. Its targets are `path:<directory>`."""
 
     def resolve(self, parameters: DiskIoLoadParameters, node: NodeContext) -> tuple[str, ...]:
-        """The folder, without symbolic links. Refused where it is on no disk, or there is no room for the files."""
+        """Return the directory as the target. It must be on a disk that has space for the stressor's files."""
         return self.targets(node, lambda pod: self._look(parameters, folders.meant(parameters.path, pod)))
 
-    def _look(self, wanted: DiskIoLoadParameters, path: str) -> str:
+    def _look(self, parameters: DiskIoLoadParameters, path: str) -> str:
         if disks.below(path).in_memory:
             raise Refused(f"{path} is in memory, on no disk", hint="name a folder on the disk that is to be loaded")
-        needed = wanted.workers * limits.FAULT_IO_FILE + 2 * limits.DISK_FREE
+        needed = parameters.workers * limits.FAULT_IO_FILE + 2 * limits.DISK_FREE
         if disks.free(path) < needed:
             raise Refused(
                 f"{words(disks.free(path))} are free on {disks.below(path)}, expected {words(needed)} for the files of "
-                f"{wanted.workers} workers and what stays free",
+                f"{parameters.workers} workers and what stays free",
                 hint="make room, or ask for fewer workers",
             )
-        host_room.check_processes(wanted.workers)
+        host_room.check_processes(parameters.workers)
         return folders.target(path)
 
     def foretell(self, parameters: DiskIoLoadParameters, target: str) -> str:
-        """Which disk, and the room that the files take."""
-        path, size = folders.path_of(target), parameters.workers * limits.FAULT_IO_FILE
+        """Describe which disk would be kept busy and how much space the files would take."""
+        path = folders.path_of(target)
+        size = parameters.workers * limits.FAULT_IO_FILE
         return f"keeps {disks.below(path)} busy, with files of {words(size)}, where {words(disks.free(path))} are free"
 
     def files_of(self, target: str, token: str) -> list[str]:
-        """The folder that the files stand in."""
+        """Return the directory that holds the stressor's files."""
         return [f"{folders.path_of(target)}/.raftchaos-io-{token}"]
 
-    def order(self, wanted: DiskIoLoadParameters, target: str, files: list[str]) -> dict[str, Any]:
-        """Where, and by how many."""
-        return {"folder": files[0], "workers": wanted.workers}
+    def order(self, parameters: DiskIoLoadParameters, target: str, files: list[str]) -> dict[str, Any]:
+        """Return the stressor's directory and its number of processes."""
+        return {"folder": files[0], "workers": parameters.workers}
 
 
 def make(host: Host) -> DiskIoLoad:
-    """The fault."""
+    """Create the fault."""
     return DiskIoLoad(FAULT, DiskIoLoadParameters, host)

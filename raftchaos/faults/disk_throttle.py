@@ -1,5 +1,6 @@
-"""The fault disk_throttle: limits what processes read and write. Its parameters are in
-`model.faults.disk_throttle`.
+"""The `disk_throttle` fault, which limits the disk I/O of processes through `io.max` of cgroup v2.
+
+Its parameters are defined in `raftchaos.model.faults.disk_throttle`.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from raftchaos.model.faults.disk_throttle import FAULT, DiskThrottleParameters
 
 @dataclass(frozen=True, slots=True)
 class _Place:
-    """A control group and a disk."""
+    """A cgroup and the disk for which it is throttled."""
 
     group: Path
     device: str
@@ -30,30 +31,33 @@ class _Place:
 
 @dataclass(slots=True)
 class _Throttle:
-    """One use of the fault."""
+    """The state of one injection."""
 
     place: _Place
     step: Step
     passed: dict[str, int]
-    """The counters of the disk when it was last switched on."""
+    """The I/O counters at the time when the limits were last set."""
     seen: dict[str, int]
-    """The same at the last look."""
+    """The I/O counters at the latest poll."""
     limits: dict[str, int] = field(default_factory=dict)
     touched: int = 0
-    """Reads and writes while so much went through that the limits may have held some of it."""
+    """The number of reads and writes in intervals with enough I/O for the limits to have had an effect."""
     effect: dict[str, int] | None = None
 
     def look(self) -> None:
-        """Count what went through since the last look. Raises OSError."""
-        now = io_limits.stat(self.place.group, self.place.device)
-        since = {word: count - self.seen[word] for word, count in now.items()}
-        if io_limits.held(self.limits, since):
-            self.touched += since["rios"] + since["wios"]
-        self.seen = now
+        """Account for the I/O since the previous poll. Raises `OSError`."""
+        current = io_limits.stat(self.place.group, self.place.device)
+        delta = {counter: count - self.seen[counter] for counter, count in current.items()}
+        if io_limits.held(self.limits, delta):
+            self.touched += delta["rios"] + delta["wios"]
+        self.seen = current
 
 
 class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
-    """Targets are `io:<group> <major>:<minor>`: each control group that a selected process is in, and the disk."""
+    """A fault that throttles a disk for each cgroup that contains a selected process.
+
+    Its targets are `io:<cgroup> <major>:<minor>`.
+    """
 
     def __init__(self, host: Host) -> None:
         super().__init__(FAULT, DiskThrottleParameters, host)
@@ -61,61 +65,63 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
         self._throttles: dict[tuple[str, str], _Throttle] = {}
 
     def resolve(self, parameters: DiskThrottleParameters, node: NodeContext) -> tuple[str, ...]:
-        """The groups of the selected processes. Refused where the peer is in one of them, or one cannot be limited."""
+        """Return one target per cgroup. A cgroup that contains the peer or cannot be limited is refused."""
         device = _disk(parameters.path)
-        own = {*self._host.own_pids(), os.getpid()}
+        own_pids = {*self._host.own_pids(), os.getpid()}
         root = groups.mount()
-        assert root is not None  # `needs` would have refused the fault
-        found = set()
-        for each in selecting.select(parameters, own, node.pods):
-            group = unified(groups_of(each.pid))
-            _check(root, group, own)
-            name = selecting.target("io", f"{group} {device}")
-            self._places[name] = _Place(root / group.lstrip("/"), device)
-            found.add(name)
-        return tuple(sorted(found))
+        assert root is not None  # Without cgroup v2, the fault is reported as unsupported.
+        targets = set()
+        for proc in selecting.select(parameters, own_pids, node.pods):
+            cgroup = unified(groups_of(proc.pid))
+            _check(root, cgroup, own_pids)
+            name = selecting.target("io", f"{cgroup} {device}")
+            self._places[name] = _Place(root / cgroup.lstrip("/"), device)
+            targets.add(name)
+        return tuple(sorted(targets))
 
     def undo_steps(self, key: str, target: str) -> list[Step]:
-        """One step that restores the limits that the group has now."""
-        place = self._places[target]
-        step: Step = {"do": "resources.restore_io", "group": str(place.group), "device": place.device}
+        """Return the step that restores the cgroup's current limits."""
+        cgroup_disk = self._places[target]
+        step: Step = {"do": "resources.restore_io", "group": str(cgroup_disk.group), "device": cgroup_disk.device}
         try:
             step |= {
-                "before": io_limits.read(place.group, place.device),
-                "passed": io_limits.stat(place.group, place.device),
+                "before": io_limits.read(cgroup_disk.group, cgroup_disk.device),
+                "passed": io_limits.stat(cgroup_disk.group, cgroup_disk.device),
             }
         except OSError as error:
-            raise NotFound(f"the limits of {place.group} cannot be read: {error}") from None
-        self._throttles[key, target] = _Throttle(place, step, step["passed"], step["passed"])
+            raise NotFound(f"the limits of {cgroup_disk.group} cannot be read: {error}") from None
+        self._throttles[key, target] = _Throttle(cgroup_disk, step, step["passed"], step["passed"])
         return [step]
 
     async def inject(
         self, key: str, target: str, parameters: DiskThrottleParameters, seed: int, lease_end: float
     ) -> None:
-        """Set the limits; the group's other limits stay."""
+        """Set the configured limits, and leave the cgroup's other limits unchanged."""
         throttle = self._throttles[key, target]
-        place, throttle.effect = throttle.place, None
+        cgroup_disk = throttle.place
+        throttle.effect = None
         try:
-            throttle.passed = throttle.seen = io_limits.stat(place.group, place.device)
-            throttle.limits, throttle.touched = parameters.limits(), 0
-            io_limits.write(place.group, place.device, throttle.limits)
+            throttle.passed = throttle.seen = io_limits.stat(cgroup_disk.group, cgroup_disk.device)
+            throttle.limits = parameters.limits()
+            throttle.touched = 0
+            io_limits.write(cgroup_disk.group, cgroup_disk.device, throttle.limits)
         except OSError as error:
-            raise InjectionFailed(f"the limits of {place.group} cannot be set: {error}") from None
+            raise InjectionFailed(f"the limits of {cgroup_disk.group} cannot be set: {error}") from None
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Restore the earlier limits; returns what was read and written under ours."""
+        """Restore the original limits, and return the I/O that took place during the fault."""
         throttle = self._throttles.get((key, target))
         if throttle is None:
             return {"touched": 0}
         if throttle.effect is None:
-            with contextlib.suppress(OSError):  # the group or the disk is gone
+            with contextlib.suppress(OSError):  # The cgroup or the disk is gone.
                 throttle.look()
             effect = undo.restore_io({**throttle.step, "passed": throttle.passed})
             throttle.effect = {**effect, "touched": throttle.touched}
         return throttle.effect
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
-        """What was read and written so far."""
+        """Return the I/O that has taken place so far."""
         throttle = self._throttles.get((key, target))
         if throttle is None:
             return {"touched": 0}
@@ -123,13 +129,13 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
             return dict(throttle.effect)
         try:
             throttle.look()
-            passed = io_limits.passed(throttle.place.group, throttle.place.device, throttle.passed)
+            transferred = io_limits.passed(throttle.place.group, throttle.place.device, throttle.passed)
         except OSError:
-            passed = {}
-        return {**passed, "touched": throttle.touched}
+            transferred = {}
+        return {**transferred, "touched": throttle.touched}
 
     async def lost(self) -> Lost:
-        """Loses nothing, but looks often: that a limit held something back shows only while it does."""
+        """Report nothing as lost, but poll the counters, since throttling is visible only while it happens."""
         for throttle in self._throttles.values():
             if throttle.effect is None:
                 with contextlib.suppress(OSError):
@@ -137,27 +143,27 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
         return {}
 
     async def forget(self, key: str, target: str) -> None:
-        """Drop what is kept of one use."""
+        """Discard the state of an injection."""
         self._throttles.pop((key, target), None)
 
     async def observe(self) -> list[tuple[str, str]] | None:
-        """The groups whose limits this peer has changed and not restored."""
-        on = []
+        """Return the injections whose cgroup still has changed limits."""
+        active = []
         for (key, target), throttle in self._throttles.items():
             try:
-                now = io_limits.read(throttle.place.group, throttle.place.device)
+                current_limits = io_limits.read(throttle.place.group, throttle.place.device)
             except OSError:
                 continue
-            if now != throttle.step["before"]:
-                on.append((key, target))
-        return on
+            if current_limits != throttle.step["before"]:
+                active.append((key, target))
+        return active
 
 
 def unified(text: str | None) -> str:
-    """The path of a process's group in cgroup v2, from the text of /proc/PID/cgroup; "/" if it has none."""
-    for line in text.splitlines() if text else ():
-        number, _, path = line.split(":", 2)
-        if number == "0":
+    """Return the cgroup v2 path from the contents of /proc/PID/cgroup, or "/" if there is none."""
+    for line in (text or "").splitlines():
+        hierarchy_id, _, path = line.split(":", 2)
+        if hierarchy_id == "0":
             return path
     return "/"
 
@@ -171,18 +177,18 @@ def _disk(path: str) -> str:
         raise Refused(f"{path} cannot be throttled: {error}", hint="name a path on a local disk") from None
 
 
-def _check(root: Path, group: str, own: Collection[int]) -> None:
-    folder = root / group.lstrip("/")
-    if not group.strip("/"):
+def _check(root: Path, cgroup: str, own_pids: Collection[int]) -> None:
+    folder = root / cgroup.lstrip("/")
+    if not cgroup.strip("/"):
         raise Refused(
             "a selected process is in the root of the control groups, which has no limits",
             hint="run it as a systemd unit or in a container",
         )
-    if any(inside(group, unified(groups_of(pid))) for pid in own):
-        raise Refused(f"this peer itself is in the control group {group}", hint="select other processes")
+    if any(inside(cgroup, unified(groups_of(pid))) for pid in own_pids):
+        raise Refused(f"this peer itself is in the control group {cgroup}", hint="select other processes")
     if not (folder / "io.max").exists():
         raise Refused(
-            f"the io controller is not on for the control group {group}",
+            f"the io controller is not on for the control group {cgroup}",
             hint="set IOAccounting=yes for its systemd unit, or add +io to cgroup.subtree_control of the groups above",
         )
     if not os.access(folder / "io.max", os.W_OK):
@@ -192,11 +198,11 @@ def _check(root: Path, group: str, own: Collection[int]) -> None:
         )
 
 
-def inside(group: str, other: str) -> bool:
-    """Whether `group` is `other`, or above it."""
-    return other == group or other.startswith(f"{group}/")
+def inside(cgroup: str, other: str) -> bool:
+    """Return whether `cgroup` is `other` or one of its ancestors."""
+    return other == cgroup or other.startswith(f"{cgroup}/")
 
 
 def make(host: Host) -> DiskThrottle:
-    """The fault."""
+    """Create the fault."""
     return DiskThrottle(host)

@@ -1,4 +1,7 @@
-"""The fault dns_failure: names cannot be looked up. Its parameters are in `model.faults.dns_failure`."""
+"""The `dns_failure` fault, which makes DNS lookups time out or fail.
+
+Its parameters are defined in `raftchaos.model.faults.dns_failure`.
+"""
 
 from __future__ import annotations
 
@@ -18,29 +21,36 @@ _HOSTS_FILE: Final = Path("/etc/hosts")
 
 
 class DnsFailure(RulesFault[DnsFailureParameters]):
-    """The target is `network:<namespace, interface, servers>`."""
+    """A fault that blocks DNS traffic. Its target is `network:<namespace, interface, servers>`."""
 
-    def traffic(self, wanted: DnsFailureParameters, interface: str) -> Traffic:
-        """For a timeout, incoming answers are dropped: the sender would notice a dropped question, and not wait as long
-        as for an answer lost in the network. To refuse, outgoing questions are rejected."""
-        silent = wanted.mode == "timeout"
-        return Traffic(interface, ports=PORTS, incoming=silent, outgoing=not silent, loopback=True)
+    def traffic(self, parameters: DnsFailureParameters, interface: str) -> Traffic:
+        """Match incoming responses to cause a timeout, or outgoing queries to refuse them.
 
-    def deed(self, wanted: DnsFailureParameters) -> Deed:
-        """Silence, or a closed port."""
-        return dropping(wanted.percent) if wanted.mode == "timeout" else rejecting("closed", wanted.percent)
+        A timeout drops responses because the sender would notice a dropped query, and would give up sooner than it does
+        when a response is lost in the network.
+        """
+        is_timeout = parameters.mode == "timeout"
+        return Traffic(interface, ports=PORTS, incoming=is_timeout, outgoing=not is_timeout, loopback=True)
+
+    def deed(self, parameters: DnsFailureParameters) -> Deed:
+        """Drop the packets, or reject them as a closed port would."""
+        return dropping(parameters.percent) if parameters.mode == "timeout" else rejecting("closed", parameters.percent)
 
     def look_at_net(
-        self, wanted: DnsFailureParameters, traffic: Traffic, own: bool, cluster: Sequence[tuple[guard.Address, int]]
+        self,
+        parameters: DnsFailureParameters,
+        packet_match: Traffic,
+        is_own_namespace: bool,
+        cluster: Sequence[tuple[guard.Address, int]],
     ) -> None:
-        """Also refuses if this peer would not find other peers by name any more."""
-        super().look_at_net(wanted, traffic, own, cluster)
-        _, named = guard.split_cluster(self._host.cluster_addresses())
-        in_file = _HOSTS_FILE.read_text().split() if _HOSTS_FILE.exists() else []
-        if own:
-            guard.check_names({name for name, _ in named} - set(in_file))
+        """Also refuse the fault if this peer needs DNS to reach other peers."""
+        super().look_at_net(parameters, packet_match, is_own_namespace, cluster)
+        _, named_endpoints = guard.split_cluster(self._host.cluster_addresses())
+        static_names = _HOSTS_FILE.read_text().split() if _HOSTS_FILE.exists() else []
+        if is_own_namespace:
+            guard.check_names({name for name, _ in named_endpoints} - set(static_names))
 
 
 def make(host: Host) -> DnsFailure:
-    """The fault, done by nftables."""
+    """Create the fault."""
     return DnsFailure(FAULT, DnsFailureParameters, host)

@@ -1,5 +1,7 @@
-"""The fault file_descriptors: processes can open no more files, or the host's are held. Its parameters are in
-`model.faults.file_descriptors`.
+"""The `file_descriptors` fault, which keeps processes from opening more files.
+
+It either lowers the RLIMIT_NOFILE of selected processes or uses up the host's descriptors. Its parameters are defined
+in `raftchaos.model.faults.file_descriptors`.
 """
 
 from __future__ import annotations
@@ -25,18 +27,18 @@ _HOST: Final = "descriptors"
 
 @dataclass(slots=True)
 class _Limit:
-    """One use on one process."""
+    """The state of one injection that lowers a process's limit."""
 
     step: Step
     lowered: int | None = None
-    """The soft limit that it has got."""
+    """The soft limit that was set, or None if the limit was not lowered."""
     touched: int = 0
-    """1 once no file could be opened any more."""
+    """1 once the process has been seen without a free descriptor, otherwise 0."""
 
     def look(self) -> None:
-        """See whether a descriptor is still free below the limit."""
+        """Record whether the process has run out of descriptors."""
         if self.lowered is not None and not self.touched:
-            with contextlib.suppress(OSError):  # it is gone
+            with contextlib.suppress(OSError):  # The process is gone.
                 self.touched = int(undo.is_full(self.step["pid"], self.lowered))
 
     def restore(self) -> None:
@@ -46,81 +48,90 @@ class _Limit:
 
 
 class FileDescriptors(HelperFault[FileDescriptorsParameters]):
-    """Targets are `process:<pid>`, whose soft limit is lowered, and `descriptors`, which a helper holds."""
+    """A fault that exhausts file descriptors.
+
+    A `process:<pid>` target has its soft limit lowered. For the target `descriptors`, a stressor holds files open.
+    """
 
     def __init__(self, host: Host) -> None:
         super().__init__(FAULT, FileDescriptorsParameters, host)
         self._limited: dict[tuple[str, str], _Limit] = {}
 
     def resolve(self, parameters: FileDescriptorsParameters, node: NodeContext) -> tuple[str, ...]:
-        """The processes, or the host. Refused where this peer may not change a limit, or cannot hold as many."""
+        """Return the processes or the host as targets.
+
+        The fault is refused if this peer may not change a limit or cannot hold the requested number of files.
+        """
         if parameters.count is not None:
-            most = host_room.files()
-            if parameters.count > most:
+            max_count = host_room.files()
+            if parameters.count > max_count:
                 raise Refused(
-                    f"{parameters.count} descriptors are wanted, a process of this peer can hold {most} without taking "
-                    "the last ones of the machine, or their memory",
+                    f"{parameters.count} descriptors are wanted, a process of this peer can hold {max_count} without "
+                    "taking the last ones of the machine, or their memory",
                     hint="raise LimitNOFILE= of the peer's systemd unit, or fs.file-max",
                 )
             return (_HOST,)
-        found = selecting.select(parameters, self._host.own_pids(), node.pods)
-        for each in found:
-            _limits_of(each)
-        return tuple(sorted(f"process:{each.pid}" for each in found))
+        selected = selecting.select(parameters, self._host.own_pids(), node.pods)
+        for proc in selected:
+            _limits_of(proc)
+        return tuple(sorted(f"process:{proc.pid}" for proc in selected))
 
     def foretell(self, parameters: FileDescriptorsParameters, target: str) -> str | None:
-        """Which process: a pattern may match more than was meant."""
+        """Name the process that would be limited, since a pattern may match more than intended."""
         return None if target == _HOST else f"limits {selecting.named(target)}"
 
-    def order(self, wanted: FileDescriptorsParameters, target: str, files: list[str]) -> dict[str, Any]:
-        """How many the helper holds."""
-        return {"count": wanted.count}
+    def order(self, parameters: FileDescriptorsParameters, target: str, files: list[str]) -> dict[str, Any]:
+        """Return the number of files that the stressor holds open."""
+        return {"count": parameters.count}
 
     def undo_steps(self, key: str, target: str) -> list[Step]:
-        """End the helper; or restore the soft limit that a process has now. A file notes the lowered one."""
+        """Return the step that stops the stressor or restores the process's current soft limit."""
         if target == _HOST:
             return super().undo_steps(key, target)
         pid = int(target.partition(":")[2])
-        found = process(pid)
-        lowered = str(self._root / f"{marks.token_of(self._host.owner, key, target)}-limits")
-        step: Step = {"do": "resources.restore_files", "pid": pid, "lowered": lowered}
-        if found is None:
+        proc = process(pid)
+        lowered_limits_file = str(self._root / f"{marks.token_of(self._host.owner, key, target)}-limits")
+        step: Step = {"do": "resources.restore_files", "pid": pid, "lowered": lowered_limits_file}
+        if proc is None:
             step |= {"start": 0, "session": 0, "soft": 0}
         else:
-            step |= {"start": found.start, "session": found.session, "soft": _limits_of(found)[0]}
+            step |= {"start": proc.start, "session": proc.session, "soft": _limits_of(proc)[0]}
         self._limited[key, target] = _Limit(step)
         return [step]
 
     async def inject(
         self, key: str, target: str, parameters: FileDescriptorsParameters, seed: int, lease_end: float
     ) -> None:
-        """Hold the files, or lower the limit to what is open now plus what is to stay free. A process that is gone is
-        not touched, and not counted."""
+        """Start the stressor, or lower the limit so that only `leave` descriptors remain free.
+
+        A process that is gone does not count as touched.
+        """
         limit = self._limited.get((key, target))
         if limit is None:
             await super().inject(key, target, parameters, seed, lease_end)
             return
         pid = limit.step["pid"]
-        limit.lowered, limit.touched = None, 0
+        limit.lowered = None
+        limit.touched = 0
         with Handle(pid, limit.step["start"]) as handle:
             if handle.look() is None:
                 return
             try:
                 soft, hard = resource.prlimit(pid, resource.RLIMIT_NOFILE)
-                lower = limit_that_leaves(parameters.leave, open_descriptors(pid))
-                if lower >= soft:
+                new_limit = limit_that_leaves(parameters.leave, open_descriptors(pid))
+                if new_limit >= soft:
                     return
-                undo.note_lowered(limit.step, lower)
-                resource.prlimit(pid, resource.RLIMIT_NOFILE, (lower, hard))
+                undo.note_lowered(limit.step, new_limit)
+                resource.prlimit(pid, resource.RLIMIT_NOFILE, (new_limit, hard))
             except ProcessLookupError:
                 return
             except OSError as error:
                 raise InjectionFailed(f"the limit of process {pid} cannot be lowered: {error}") from None
-        limit.lowered = lower
+        limit.lowered = new_limit
         limit.look()
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Give everything back."""
+        """Stop the stressor or restore the limit."""
         limit = self._limited.get((key, target))
         if limit is None:
             return await super().revert(key, target)
@@ -128,64 +139,68 @@ class FileDescriptors(HelperFault[FileDescriptorsParameters]):
         return self._effect(limit)
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
-        """What is held, or whether the limit is lowered."""
+        """Return the stressor's counters, or whether the limit was lowered and reached."""
         limit = self._limited.get((key, target))
         return await super().effects(key, target) if limit is None else self._effect(limit)
 
     async def lost(self) -> Lost:
-        """Loses nothing, but looks often whether a process has reached its limit, as it may do so only briefly."""
+        """Return lost stressors. Also poll the limited processes, which may hit their limit only briefly."""
         await blocking(lambda limited: [limit.look() for limit in limited], list(self._limited.values()))
         return await super().lost()
 
     async def forget(self, key: str, target: str) -> None:
-        """Drop what is kept of one use."""
+        """Discard the state of an injection."""
         self._limited.pop((key, target), None)
         await super().forget(key, target)
 
     async def observe(self) -> list[tuple[str, str]] | None:
-        """The processes whose limit is lower than it was, and what helpers hold."""
-        on = await super().observe() or []
+        """Return the injections whose stressor exists or whose process still has a lowered limit."""
+        active = await super().observe() or []
         for (key, target), limit in self._limited.items():
-            found = process(limit.step["pid"])
-            if found is not None and found.start == limit.step["start"] and _limits_of(found)[0] < limit.step["soft"]:
-                on.append((key, target))
-        return on
+            proc = process(limit.step["pid"])
+            if proc is not None and proc.start == limit.step["start"] and _limits_of(proc)[0] < limit.step["soft"]:
+                active.append((key, target))
+        return active
 
     def _effect(self, limit: _Limit) -> dict[str, int]:
         return {"limited": int(limit.lowered is not None), "touched": limit.touched}
 
 
 def open_descriptors(pid: int) -> frozenset[int]:
-    """The numbers of the files that a process has open. Raises OSError."""
+    """Return the descriptor numbers that a process has open. Raises `OSError`."""
     return frozenset(int(name) for name in os.listdir(f"/proc/{pid}/fd"))
 
 
-def limit_that_leaves(free: int, taken: frozenset[int]) -> int:
-    """The soft limit that leaves `free` descriptors: it limits their numbers, which may have gaps, not their count."""
+def limit_that_leaves(free: int, in_use: frozenset[int]) -> int:
+    """Return the soft limit that leaves `free` descriptors unused.
+
+    The limit bounds descriptor numbers rather than their count, and the numbers in use may have gaps.
+    """
     number = 0
-    while free or number in taken:
-        free -= number not in taken
+    while free or number in in_use:
+        if number not in in_use:
+            free -= 1
         number += 1
     return number
 
 
-def _limits_of(found: Process) -> tuple[int, int]:
-    """Soft and hard limit of open files. Raises `Refused` where this peer may not change them."""
+def _limits_of(proc: Process) -> tuple[int, int]:
+    """Return a process's soft and hard limit on open files. Raises `Refused` if they cannot be changed."""
     try:
-        os.listdir(f"/proc/{found.pid}/fd")
-        return resource.prlimit(found.pid, resource.RLIMIT_NOFILE)
+        os.listdir(f"/proc/{proc.pid}/fd")
+        return resource.prlimit(proc.pid, resource.RLIMIT_NOFILE)
     except ProcessLookupError:
         return 0, 0
     except PermissionError:
         raise Refused(
-            f"this peer may not limit process {found}: it belongs to another user, and the peer lacks the capability "
+            f"this peer may not limit process {proc}: it belongs to another user, and the peer lacks the capability "
             "CAP_SYS_RESOURCE",
             hint="start the peer as root, or with AmbientCapabilities=CAP_SYS_RESOURCE CAP_SYS_PTRACE",
         ) from None
     except OSError as error:
-        raise Refused(f"the limits of process {found} cannot be read: {error}") from None
+        raise Refused(f"the limits of process {proc} cannot be read: {error}") from None
 
 
 def make(host: Host) -> FileDescriptors:
-    """The fault."""
+    """Create the fault."""
     return FileDescriptors(host)

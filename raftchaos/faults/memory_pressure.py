@@ -1,4 +1,7 @@
-"""The fault memory_pressure: holds memory. Its parameters are in `model.faults.memory_pressure`."""
+"""The `memory_pressure` fault, which allocates memory and holds it.
+
+Its parameters are defined in `raftchaos.model.faults.memory_pressure`.
+"""
 
 from __future__ import annotations
 
@@ -15,44 +18,49 @@ from raftchaos.model.resolved import Pod
 
 
 class MemoryPressure(HelperFault[MemoryPressureParameters]):
-    """The target is `memory`, or `memory:pod=<pod>`."""
+    """A fault that consumes memory. Its target is `memory` or `memory:pod=<pod>`."""
 
     def resolve(self, parameters: MemoryPressureParameters, node: NodeContext) -> tuple[str, ...]:
-        """The memory of the machine, or of each pod. Refused where nothing could be held."""
+        """Return one target for the machine or one per pod. A target without memory headroom is refused."""
 
-        def look(pod: Pod | None) -> str:
+        def check_target(pod: Pod | None) -> str:
             if host_memory.room() < 2 * LEAST:
-                where = f"on {node.name}" if pod is None else f"to the pod {pod}"
-                free, total = words(host_memory.available()), words(host_memory.total())
+                location = f"on {node.name}" if pod is None else f"to the pod {pod}"
+                free = words(host_memory.available())
+                total = words(host_memory.total())
                 raise Refused(
-                    f"{free} of {total} of memory are available {where}, of which {words(host_memory.floor())} are to "
-                    "stay so: nothing can be held",
+                    f"{free} of {total} of memory are available {location}, "
+                    f"of which {words(host_memory.floor())} are to stay so: nothing can be held",
                     hint="choose a node with more free memory, or give its container more",
                 )
             return named("memory", pod)
 
-        return self.targets(node, look)
+        return self.targets(node, check_target)
 
     def foretell(self, parameters: MemoryPressureParameters, target: str) -> str:
-        """How much of how much."""
+        """Describe how much memory the fault would hold, and how much there is."""
         with self.room_of(target):
             size = min(self._wanted(parameters), max(host_memory.room(), 0))
-            total, free = host_memory.total(), host_memory.available()
+            total = host_memory.total()
+            free = host_memory.available()
         return f"holds {words(size)} of {words(total)} of memory, of which {words(free)} are available"
 
-    def order(self, wanted: MemoryPressureParameters, target: str, files: list[str]) -> dict[str, Any]:
-        """How much, and what stays available. A part of the memory is promised only as far as others do not use it."""
-        size = self._wanted(wanted)
-        asked = size if wanted.percent is None else min(size, host_memory.room())
-        return {"bytes": size, "asked": asked, "floor": host_memory.floor()}
+    def order(self, parameters: MemoryPressureParameters, target: str, files: list[str]) -> dict[str, Any]:
+        """Return how much to allocate, how much is promised, and how much to leave available.
 
-    def _wanted(self, wanted: MemoryPressureParameters) -> int:
-        if wanted.bytes is not None:
-            return wanted.bytes
-        assert wanted.percent is not None
-        return max(int(host_memory.total() * wanted.percent / 100), 1)
+        A percentage is promised only to the extent that other processes leave the memory free.
+        """
+        size = self._wanted(parameters)
+        promised = size if parameters.percent is None else min(size, host_memory.room())
+        return {"bytes": size, "asked": promised, "floor": host_memory.floor()}
+
+    def _wanted(self, parameters: MemoryPressureParameters) -> int:
+        if parameters.bytes is not None:
+            return parameters.bytes
+        assert parameters.percent is not None
+        return max(int(host_memory.total() * parameters.percent / 100), 1)
 
 
 def make(host: Host) -> MemoryPressure:
-    """The fault."""
+    """Create the fault."""
     return MemoryPressure(FAULT, MemoryPressureParameters, host)

@@ -1,4 +1,7 @@
-"""The fault network_bandwidth: a slow link. Its parameters are in `model.faults.network_bandwidth`."""
+"""The `network_bandwidth` fault, which limits the bandwidth of an interface.
+
+Its parameters are defined in `raftchaos.model.faults.network_bandwidth`.
+"""
 
 from __future__ import annotations
 
@@ -14,45 +17,49 @@ from raftchaos.faults.threads import blocking
 from raftchaos.model.faults.network_bandwidth import FAULT, NetworkBandwidthParameters
 
 _INCOMING_BURST: Final = 65_536
-"""Bytes: the kernel puts segments together on their way in, and drops them as one."""
+"""The kernel coalesces incoming segments and drops them as one packet, so the burst must hold such a packet."""
 
 
 class NetworkBandwidth(QueueFault[NetworkBandwidthParameters]):
-    """What goes out is queued, what comes in is policed."""
+    """A fault that queues outgoing packets and drops incoming packets above a rate."""
 
     part = queues.LIMIT
 
-    def direction(self, wanted: NetworkBandwidthParameters) -> str:
-        """As the parameters say."""
-        return wanted.direction
+    def direction(self, parameters: NetworkBandwidthParameters) -> str:
+        """Return the configured direction."""
+        return parameters.direction
 
-    def deed(self, wanted: NetworkBandwidthParameters) -> Deed:
-        """Both ways at the same rate."""
-        return Deed(policing(_rate(wanted), _INCOMING_BURST), classifying(queues.classes_of(self._handle, self.part)))
+    def deed(self, parameters: NetworkBandwidthParameters) -> Deed:
+        """Limit both directions to the same rate."""
+        return Deed(
+            policing(_rate(parameters), _INCOMING_BURST), classifying(queues.classes_of(self._handle, self.part))
+        )
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Packets count as touched if some had to wait or were dropped: else the limit was above the traffic."""
-        use = self._uses.get((key, target))
-        if use is not None and use.queued and use.on:
-            use.counted["held_up"] = use.counted.get("held_up", 0) + await blocking(self._held_up, use.spot)
+        """Revert the limit. Packets count as touched only if the limit delayed or dropped at least one."""
+        injection = self._uses.get((key, target))
+        if injection is not None and injection.queued and injection.on:
+            injection.counted["held_up"] = injection.counted.get("held_up", 0) + await blocking(
+                self._held_up, injection.spot
+            )
         effect = await super().revert(key, target)
         return effect if effect.get("held_up") or effect.get("dropped") else {**effect, "touched": 0}
 
-    def _held_up(self, spot: Spot) -> int:
+    def _held_up(self, location: Spot) -> int:
         try:
-            return queues.held_up(spot.place, spot.interface, self._handle)
+            return queues.held_up(location.place, location.interface, self._handle)
         except (CommandFailed, PlaceGone):
             return 0
 
-    def put(self, place: Place, interface: str, wanted: NetworkBandwidthParameters) -> None:
-        """The limited class."""
-        queues.limit(place, interface, self._handle, _rate(wanted), self._host.inherited)
+    def put(self, namespace: Place, interface: str, parameters: NetworkBandwidthParameters) -> None:
+        """Add the rate-limited class."""
+        queues.limit(namespace, interface, self._handle, _rate(parameters), self._host.inherited)
 
 
-def _rate(wanted: NetworkBandwidthParameters) -> int:
-    return round(wanted.kilobytes_per_second * 1000)
+def _rate(parameters: NetworkBandwidthParameters) -> int:
+    return round(parameters.kilobytes_per_second * 1000)
 
 
 def make(host: Host) -> NetworkBandwidth:
-    """The fault, done by nftables and traffic control."""
+    """Create the fault."""
     return NetworkBandwidth(FAULT, NetworkBandwidthParameters, host)

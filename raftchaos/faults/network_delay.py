@@ -1,4 +1,7 @@
-"""The fault network_delay: late packets. Its parameters are in `model.faults.network_delay`."""
+"""The `network_delay` fault, which delays outgoing packets.
+
+Its parameters are defined in `raftchaos.model.faults.network_delay`.
+"""
 
 from __future__ import annotations
 
@@ -11,35 +14,36 @@ from raftchaos.model.faults.network_delay import FAULT, NetworkDelayParameters
 
 
 class NetworkDelay(QueueFault[NetworkDelayParameters]):
-    """What goes out passes netem."""
+    """A fault that sends outgoing packets through netem."""
 
     part = queues.DELAY
 
-    def direction(self, wanted: NetworkDelayParameters) -> str:
-        """The kernel delays what it sends."""
+    def direction(self, parameters: NetworkDelayParameters) -> str:
+        """Return "outgoing", because the kernel can delay only the packets that it sends."""
         return "outgoing"
 
-    def deed(self, wanted: NetworkDelayParameters) -> Deed:
-        """Into the delayed class."""
+    def deed(self, parameters: NetworkDelayParameters) -> Deed:
+        """Assign the packets to the delayed class."""
         return Deed(outgoing=classifying(queues.classes_of(self._handle, self.part)))
 
-    def put(self, place: Place, interface: str, wanted: NetworkDelayParameters) -> None:
-        """The delayed classes."""
-        queues.delay(place, interface, self._handle, netem(wanted), self._host.inherited)
+    def put(self, namespace: Place, interface: str, parameters: NetworkDelayParameters) -> None:
+        """Add the delayed classes."""
+        queues.delay(namespace, interface, self._handle, netem(parameters), self._host.inherited)
 
 
-def netem(wanted: NetworkDelayParameters) -> list[str]:
-    """The words of tc-netem(8)."""
-    words = ["delay", f"{round(wanted.delay_ms * 1000)}us", f"{round(wanted.jitter_ms * 1000)}us"]
+def netem(parameters: NetworkDelayParameters) -> list[str]:
+    """Convert the parameters into arguments for tc-netem(8)."""
+    arguments = ["delay", f"{round(parameters.delay_ms * 1000)}us", f"{round(parameters.jitter_ms * 1000)}us"]
     for name, percent in (
-        ("duplicate", wanted.duplicate_percent),
-        ("reorder", wanted.reorder_percent),
-        ("corrupt", wanted.corrupt_percent),
+        ("duplicate", parameters.duplicate_percent),
+        ("reorder", parameters.reorder_percent),
+        ("corrupt", parameters.corrupt_percent),
     ):
-        words += [name, f"{percent:f}%"] if percent else []
-    return words
+        if percent:
+            arguments += [name, f"{percent:f}%"]
+    return arguments
 
 
 def make(host: Host) -> NetworkDelay:
-    """The fault, done by nftables and netem."""
+    """Create the fault."""
     return NetworkDelay(FAULT, NetworkDelayParameters, host)

@@ -1,4 +1,7 @@
-"""The fault packet_loss: part of the packets are dropped. Its parameters are in `model.faults.packet_loss`."""
+"""The `packet_loss` fault, which drops a percentage of packets with nftables.
+
+Its parameters are defined in `raftchaos.model.faults.packet_loss`.
+"""
 
 from __future__ import annotations
 
@@ -9,5 +12,5 @@ from raftchaos.model.faults.packet_loss import FAULT, PacketLossParameters
 
 
 def make(host: Host) -> HostsFault[PacketLossParameters]:
-    """The fault, done by nftables."""
-    return HostsFault(FAULT, PacketLossParameters, host, lambda wanted: dropping(wanted.percent))
+    """Create the fault."""
+    return HostsFault(FAULT, PacketLossParameters, host, lambda parameters: dropping(parameters.percent))

@@ -1,4 +1,7 @@
-"""The fault packet_reject: refuses packets, and tells the sender. Its parameters: `model.faults.packet_reject`."""
+"""The `packet_reject` fault, which uses nftables to reject packets with an error to the sender.
+
+Its parameters are defined in `raftchaos.model.faults.packet_reject`.
+"""
 
 from __future__ import annotations
 
@@ -9,5 +12,5 @@ from raftchaos.model.faults.packet_reject import FAULT, PacketRejectParameters
 
 
 def make(host: Host) -> HostsFault[PacketRejectParameters]:
-    """The fault, done by nftables."""
-    return HostsFault(FAULT, PacketRejectParameters, host, lambda wanted: rejecting(wanted.answer))
+    """Create the fault."""
+    return HostsFault(FAULT, PacketRejectParameters, host, lambda parameters: rejecting(parameters.answer))

@@ -1,4 +1,7 @@
-"""The fault partition: packets to and from hosts are dropped. Its parameters are in `model.faults.partition`."""
+"""The `partition` fault, which drops all packets to and from some hosts with nftables.
+
+Its parameters are defined in `raftchaos.model.faults.partition`.
+"""
 
 from __future__ import annotations
 
@@ -9,5 +12,5 @@ from raftchaos.model.faults.partition import FAULT, PartitionParameters
 
 
 def make(host: Host) -> HostsFault[PartitionParameters]:
-    """The fault, done by nftables."""
-    return HostsFault(FAULT, PartitionParameters, host, lambda wanted: dropping(100))
+    """Create the fault."""
+    return HostsFault(FAULT, PartitionParameters, host, lambda parameters: dropping(100))

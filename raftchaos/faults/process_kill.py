@@ -1,4 +1,7 @@
-"""The fault process_kill: sends a signal to processes. Its parameters are in `model.faults.process_kill`."""
+"""The `process_kill` fault, which sends a signal to processes.
+
+Its parameters are defined in `raftchaos.model.faults.process_kill`.
+"""
 
 from __future__ import annotations
 
@@ -21,21 +24,23 @@ from raftchaos.model.faults.process_kill import FAULT, ProcessKillParameters
 from raftchaos.model.resolved import Pod
 
 ONE: Final = "process"
-"""Targets `process:<pid>`: this process and no other."""
+"""The kind of a `process:<pid>` target, which stands for exactly one process."""
 MANY: Final = "processes"
-"""Targets `processes:<selection>`: whatever fulfils it at the moment. What is killed again and again comes back under
-another number, and of how many one is drawn is not known before."""
+"""The kind of a `processes:<selection>` target, which stands for whatever matches at the moment.
+
+It is used when a process is killed repeatedly and returns with a new PID, and when victims are drawn at random.
+"""
 
 
 class _Found(NamedTuple):
-    """What a target was when it was resolved."""
+    """The pods and processes to which a target was resolved."""
 
     pods: tuple[Pod, ...]
     before: Lineup
 
 
 class ProcessKill(CatalogueFault[ProcessKillParameters]):
-    """One-shot: nothing is reverted."""
+    """A one-shot fault that signals processes. There is nothing to revert."""
 
     def __init__(self, host: Host) -> None:
         super().__init__(FAULT, ProcessKillParameters, host)
@@ -44,91 +49,97 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
         self._signalled: dict[tuple[str, str], tuple[int, int]] = {}
         self._found: Recent[_Found] = Recent()
         self._hit: dict[str, tuple[ProcessKillParameters, _Found, set[int]]] = {}
-        """By key, with the numbers of the processes that took the signal."""
+        """The parameters, the resolved target and the PIDs that received the signal, by injection key."""
 
     def resolve(self, parameters: ProcessKillParameters, node: NodeContext) -> tuple[str, ...]:
-        """Each process, or the selection as a whole if it is looked up again each time."""
-        before = Lineup.of(self._find(parameters, node.pods))
-        targets = [selecting.target(ONE, str(each.pid)) for each in before.processes]
+        """Return one target per process, or a single target if the selection is evaluated anew each time."""
+        snapshot = Lineup.of(self._find(parameters, node.pods))
+        targets = [selecting.target(ONE, str(proc.pid)) for proc in snapshot.processes]
         if parameters.every is not None or parameters.count is not None:
             targets = [selecting.target(MANY, ",".join([*(f"pod={pod}" for pod in node.pods), parameters.text()]))]
         for target in targets:
-            self._found[target] = _Found(node.pods, before)
+            self._found[target] = _Found(node.pods, snapshot)
         return tuple(sorted(targets))
 
     def foretell(self, parameters: ProcessKillParameters, target: str) -> str:
-        """Which processes: a pattern may match more than was meant."""
+        """Name the processes that would be signaled, since a pattern may match more than intended."""
         if target.startswith(f"{ONE}:"):
             return f"sends {parameters.signal} to {selecting.named(target)}"
-        found = [str(each) for each in self._find(parameters, self._found[target].pods)]
-        some = "" if parameters.count is None or parameters.count >= len(found) else f"{parameters.count} of "
-        return f"sends {parameters.signal} to {some}{listing(found)}"
+        names = [str(proc) for proc in self._find(parameters, self._found[target].pods)]
+        count_prefix = "" if parameters.count is None or parameters.count >= len(names) else f"{parameters.count} of "
+        return f"sends {parameters.signal} to {count_prefix}{listing(names)}"
 
     def undo_steps(self, key: str, target: str) -> list[Step]:
-        """None. Notes which process has the number now: only that one gets the signal."""
+        """Return no steps, but record the process's start time so that a reused PID is never signaled."""
         kind, _, pid = target.partition(":")
-        found = process(int(pid)) if kind == ONE else None
-        self._starts[key, target] = 0 if found is None else found.start
+        proc = process(int(pid)) if kind == ONE else None
+        self._starts[key, target] = 0 if proc is None else proc.start
         return []
 
     async def inject(
         self, key: str, target: str, parameters: ProcessKillParameters, seed: int, lease_end: float
     ) -> None:
-        """Send the signal. A process that has ended, or that ignores the signal, does not count as touched."""
-        number = signal.Signals[parameters.signal]
+        """Send the signal. A process that has exited or ignores the signal does not count as touched."""
+        signal_number = signal.Signals[parameters.signal]
         victims = await asyncio.to_thread(self._victims, key, target, parameters, seed)
-        for each in victims if target.startswith(f"{MANY}:") else ():  # others may match since it was checked
-            await check_found(f"{ONE}:{each.pid}", parameters)
-        taken = await asyncio.gather(*(_send(each, number) for each in victims))
-        self._signalled[key, target] = (taken.count(True), taken.count(False))
-        if True in taken:
-            hit = self._hit.setdefault(key, (parameters, self._found[target], set()))[2]
-            hit.update(each.pid for each, took in zip(victims, taken, strict=True) if took)
+        if target.startswith(f"{MANY}:"):
+            # The selection may match other processes than when it was authorized.
+            for proc in victims:
+                await check_found(f"{ONE}:{proc.pid}", parameters)
+        deliveries = await asyncio.gather(*(_send(proc, signal_number) for proc in victims))
+        self._signalled[key, target] = (deliveries.count(True), deliveries.count(False))
+        if True in deliveries:
+            affected_pids = self._hit.setdefault(key, (parameters, self._found[target], set()))[2]
+            affected_pids.update(
+                proc.pid for proc, was_delivered in zip(victims, deliveries, strict=True) if was_delivered
+            )
 
     async def away(self, key: str) -> bool:
-        """Whether a process that took the signal has ended, or is ending, and was not started again."""
+        """Return whether a signaled process has exited or is exiting, and has not been replaced yet."""
         if key not in self._hit:
             return False
-        wanted, (pods, before), hit = self._hit[key]
-        now = partial(selecting.select, wanted, self._host.own_pids(), pods)
-        return await asyncio.to_thread(before.is_away, hit, now, ending=wanted.signal in ("SIGTERM", "SIGINT"))
+        parameters, (pods, snapshot), affected_pids = self._hit[key]
+        reselect = partial(selecting.select, parameters, self._host.own_pids(), pods)
+        return await asyncio.to_thread(
+            snapshot.is_away, affected_pids, reselect, terminating=parameters.signal in ("SIGTERM", "SIGINT")
+        )
 
-    def _victims(self, key: str, target: str, wanted: ProcessKillParameters, seed: int) -> Sequence[Process]:
+    def _victims(self, key: str, target: str, parameters: ProcessKillParameters, seed: int) -> Sequence[Process]:
         if target.startswith(f"{ONE}:"):
-            found = process(int(target.partition(":")[2]))
-            return [found] if found is not None and found.start == self._starts.get((key, target)) else []
-        beat = self._beats[key] = self._beats.get(key, 0) + 1
+            proc = process(int(target.partition(":")[2]))
+            return [proc] if proc is not None and proc.start == self._starts.get((key, target)) else []
+        repetition = self._beats[key] = self._beats.get(key, 0) + 1
         try:
-            everyone = self._find(wanted, self._found[target].pods)
-        except NotFound:  # it is being restarted: the next time finds it
+            candidates = self._find(parameters, self._found[target].pods)
+        except NotFound:  # The process is being restarted. The next repetition will find it.
             return []
-        count = len(everyone) if wanted.count is None else min(wanted.count, len(everyone))
-        return random.Random(f"{seed}/{beat}").sample(everyone, count)
+        count = len(candidates) if parameters.count is None else min(parameters.count, len(candidates))
+        return random.Random(f"{seed}/{repetition}").sample(candidates, count)
 
-    def _find(self, wanted: ProcessKillParameters, pods: Sequence[Pod]) -> list[Process]:
-        return selecting.permitted(selecting.select(wanted, self._host.own_pids(), pods))
+    def _find(self, parameters: ProcessKillParameters, pods: Sequence[Pod]) -> list[Process]:
+        return selecting.permitted(selecting.select(parameters, self._host.own_pids(), pods))
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Reverts nothing: returns how many processes took the signal, and how many did not."""
+        """Return how many processes received the signal and how many did not. Nothing is reverted."""
         count, ignored = self._signalled.get((key, target), (0, 0))
         return {"signalled": count, "touched": count, **({"ignored": ignored} if ignored else {})}
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
-        """The same as at the end."""
+        """Return the same counts as `revert`."""
         return await self.revert(key, target)
 
     async def forget(self, key: str, target: str) -> None:
-        """Drop what is kept of one use."""
+        """Discard the state of an injection."""
         self._starts.pop((key, target), None)
         self._signalled.pop((key, target), None)
         self._beats.pop(key, None)
         self._hit.pop(key, None)
 
 
-async def _send(victim: Process, number: int) -> bool | None:
+async def _send(victim: Process, signal_number: int) -> bool | None:
     with Handle(victim.pid, victim.start) as handle:
         try:
-            return await signals.send(handle, number)
+            return await signals.send(handle, signal_number)
         except PermissionError:
             raise InjectionFailed(
                 f"process {victim} may not be signalled: the peer lacks the capability CAP_KILL",
@@ -137,5 +148,5 @@ async def _send(victim: Process, number: int) -> bool | None:
 
 
 def make(host: Host) -> ProcessKill:
-    """The fault."""
+    """Create the fault."""
     return ProcessKill(host)

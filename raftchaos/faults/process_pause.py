@@ -1,4 +1,7 @@
-"""The fault process_pause: processes are stopped. Its parameters are in `model.faults.process_pause`."""
+"""The `process_pause` fault, which suspends processes with SIGSTOP and resumes them with SIGCONT.
+
+Its parameters are defined in `raftchaos.model.faults.process_pause`.
+"""
 
 from __future__ import annotations
 
@@ -16,52 +19,52 @@ from raftchaos.faults.undo_records import Step
 from raftchaos.model.faults.process_pause import FAULT, ProcessPauseParameters
 
 _STOPS_WITHIN: Final = 0.5
-"""Seconds until a process that was sent SIGSTOP has stopped: its threads finish what they do in the kernel."""
+"""The time that a process may take to stop, since its threads first finish their work in the kernel."""
 _LOOK: Final = 0.01
 
 
 @dataclass(slots=True)
 class _Pause:
-    """One use on one process."""
+    """The state of one injection into one process."""
 
     pid: int
     start: int
     since: float = 0.0
-    """Of the monotonic clock; 0 while it is not known to stand."""
+    """The monotonic time at which the process stopped, or 0 if it is not known to be stopped."""
     effect: dict[str, int] | None = None
 
 
 class ProcessPause(CatalogueFault[ProcessPauseParameters]):
-    """SIGSTOP, and SIGCONT afterwards. Targets are `process:<pid>`."""
+    """A fault that pauses processes. Its targets are `process:<pid>`."""
 
     def __init__(self, host: Host) -> None:
         super().__init__(FAULT, ProcessPauseParameters, host)
         self._pauses: dict[tuple[str, str], _Pause] = {}
 
     def resolve(self, parameters: ProcessPauseParameters, node: NodeContext) -> tuple[str, ...]:
-        """Each process. One that is stopped already is refused: the revert would make it run."""
-        found = selecting.permitted(selecting.select(parameters, self._host.own_pids(), node.pods))
-        ours = {(pause.pid, pause.start) for pause in self._pauses.values() if pause.since}
-        still = [each for each in found if each.stopped and (each.pid, each.start) not in ours]
-        if still:
-            raise Refused(f"process {still[0]} is paused already", hint="continue it first: kill -CONT")
-        return tuple(sorted(f"process:{each.pid}" for each in found))
+        """Return one target per process. An already stopped process is refused, as reverting would resume it."""
+        selected = selecting.permitted(selecting.select(parameters, self._host.own_pids(), node.pods))
+        paused_by_us = {(pause.pid, pause.start) for pause in self._pauses.values() if pause.since}
+        already_stopped = [proc for proc in selected if proc.stopped and (proc.pid, proc.start) not in paused_by_us]
+        if already_stopped:
+            raise Refused(f"process {already_stopped[0]} is paused already", hint="continue it first: kill -CONT")
+        return tuple(sorted(f"process:{proc.pid}" for proc in selected))
 
     def foretell(self, parameters: ProcessPauseParameters, target: str) -> str:
-        """Which process: a pattern may match more than was meant."""
+        """Name the process that would be stopped, since a pattern may match more than intended."""
         return f"stops {selecting.named(target)}"
 
     def undo_steps(self, key: str, target: str) -> list[Step]:
-        """SIGCONT to the process that has the number now, never to a later one."""
+        """Return the step that resumes the process that has this PID now, and never a later one."""
         pid = int(target.partition(":")[2])
-        found = process(pid)
-        pause = self._pauses[key, target] = _Pause(pid, 0 if found is None else found.start)
+        proc = process(pid)
+        pause = self._pauses[key, target] = _Pause(pid, 0 if proc is None else proc.start)
         return [{"do": "processes.resume", "pid": pause.pid, "start": pause.start}]
 
     async def inject(
         self, key: str, target: str, parameters: ProcessPauseParameters, seed: int, lease_end: float
     ) -> None:
-        """Stop it, and wait until it is stopped. One that is gone does not count as touched."""
+        """Send SIGSTOP and wait until the process has stopped. A missing process does not count as touched."""
         pause = self._pauses[key, target]
         pause.effect = {"touched": 0}
         with Handle(pause.pid, pause.start) as handle:
@@ -72,53 +75,54 @@ class ProcessPause(CatalogueFault[ProcessPauseParameters]):
                 raise InjectionFailed(
                     f"process {pause.pid} may not be stopped: the peer lacks the capability CAP_KILL"
                 ) from None
-            until = time.monotonic() + _STOPS_WITHIN
-            while (found := handle.look()) is not None and not found.stopped:
-                if time.monotonic() > until:
-                    raise InjectionFailed(f"process {found} still runs {_STOPS_WITHIN} s after SIGSTOP")
+            deadline = time.monotonic() + _STOPS_WITHIN
+            while (proc := handle.look()) is not None and not proc.stopped:
+                if time.monotonic() > deadline:
+                    raise InjectionFailed(f"process {proc} still runs {_STOPS_WITHIN} s after SIGSTOP")
                 await asyncio.sleep(_LOOK)
-        if found is not None:
+        if proc is not None:
             pause.since = time.monotonic()
             pause.effect = {"signalled": 1, "touched": 1}
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Resume it. Returns whether it was stopped, and for how many milliseconds."""
+        """Resume the process, and return whether it was stopped and for how many milliseconds."""
         pause = self._pauses.get((key, target))
         if pause is None:
             return {"touched": 0}
         undo.resume({"pid": pause.pid, "start": pause.start})
         effect = self._so_far(pause)
-        pause.since, pause.effect = 0.0, effect
+        pause.since = 0.0
+        pause.effect = effect
         return effect
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
-        """Whether it is stopped, and for how many milliseconds."""
+        """Return whether the process was stopped and for how many milliseconds so far."""
         pause = self._pauses.get((key, target))
         return {"touched": 0} if pause is None else self._so_far(pause)
 
     async def lost(self) -> Lost:
-        """Processes that somebody else has resumed. One that has ended is not lost: it needs no pause."""
+        """Return the injections whose process another program has resumed. A process that exited is not lost."""
         return {
-            use: "the process was resumed by another program"
-            for use, pause in self._pauses.items()
+            key_and_target: "the process was resumed by another program"
+            for key_and_target, pause in self._pauses.items()
             if pause.since
-            and (found := process(pause.pid)) is not None
-            and found.start == pause.start
-            and not (found.stopped or found.gone)
+            and (proc := process(pause.pid)) is not None
+            and proc.start == pause.start
+            and not (proc.stopped or proc.gone)
         }
 
     async def forget(self, key: str, target: str) -> None:
-        """Drop what is kept of one use."""
+        """Discard the state of an injection."""
         self._pauses.pop((key, target), None)
 
     async def observe(self) -> list[tuple[str, str]] | None:
-        """The processes that this fault stopped and /proc still shows as stopped."""
-        on = []
+        """Return the injections whose process /proc still shows as stopped."""
+        active = []
         for (key, target), pause in self._pauses.items():
-            found = process(pause.pid)
-            if pause.since and found is not None and found.start == pause.start and found.stopped:
-                on.append((key, target))
-        return on
+            proc = process(pause.pid)
+            if pause.since and proc is not None and proc.start == pause.start and proc.stopped:
+                active.append((key, target))
+        return active
 
     def _so_far(self, pause: _Pause) -> dict[str, int]:
         effect = dict(pause.effect or {"touched": 0})
@@ -128,5 +132,5 @@ class ProcessPause(CatalogueFault[ProcessPauseParameters]):
 
 
 def make(host: Host) -> ProcessPause:
-    """The fault."""
+    """Create the fault."""
     return ProcessPause(host)

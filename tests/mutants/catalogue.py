@@ -95,7 +95,7 @@ MUTANTS = (
     Mutant("rules that are gone hold up no others", "faults.network.nftables:renew", "items",
            "system/faults/network/test_many.py", "break"),
     Mutant("no table goes with new rules in it", "faults.network.nftables:delete", "transact",
-           "system/faults/network/test_many.py", "wrong = netlink.transact(groups) if groups else {}"),
+           "system/faults/network/test_many.py", "errors = netlink.transact(groups) if groups else {}"),
     Mutant("a renewal waits for nobody", "faults.executor:FaultExecutor._renew", "renew", "unit/faults/test_rhythm.py",
            "async with self._journal.locked(): await fault.renew(end)"),
     Mutant("busy is not dead", "proxy.process:ProxyProcess._watch", "hangs", "unit/proxy/test_process.py", "True"),
@@ -113,7 +113,7 @@ MUTANTS = (
            "return (folder,)"),
     Mutant("the peer's own disk is not filled", "faults.disk_fill:DiskFill._look", "SELF_HARM", BOUNDS),
     Mutant("a load leaves processes to the peer", "faults.resources.host_room:check_processes", "FAULT_PROCESSES_LEFT",
-           BOUNDS, "workers > left"),
+           BOUNDS, "workers > headroom"),
     Mutant("an ignored signal has touched nothing", "faults.processes.signals:send", "ignored",
            "system/faults/processes/test_signals_ignored.py"),
     # ---- the log

@@ -1,1 +1,17 @@
-"""Faults of the kernel's network: in tables and queues of our own, active only during the lease, in any namespace."""
+"""Network faults, injected through the Linux kernel's nftables and traffic control (tc).
+
+A fault selects packets in a network namespace and applies an *action* to them: it drops them, rejects them, or sends
+them through a queueing discipline (qdisc) that limits or delays them. Each peer has its own nftables table and qdisc,
+so the host's configuration is never changed. Every rule first checks a set whose elements expire with the lease. The
+kernel therefore ends a fault even if all processes of the peer are killed.
+
+The faults are `partition`, `packet_loss`, `packet_reject`, `dns_failure`, `network_delay` and `network_bandwidth`. They
+build on these modules:
+
+- `nft_fault` and `tc_fault` contain the base classes.
+- `target_resolver` turns parameters into namespaces and interfaces, and `host_resolver` resolves host names.
+- `self_isolation_check` refuses faults that would cut the peer off from its cluster.
+- `ruleset` and `rule_names` generate the text of the rules.
+- `nftables`, `netlink`, `tc`, `sock_diag` and `netns` talk to the kernel.
+- `live_rules` reads the active rules back, and `undo` contains the undo steps.
+"""

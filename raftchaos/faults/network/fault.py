@@ -1,4 +1,7 @@
-"""Faults made of nftables rules: they match hosts, ports and interfaces, count packets, and expire with the lease."""
+"""The base classes of the faults that consist of nftables rules.
+
+The rules match packets by host, port and interface, count them, and expire with the lease.
+"""
 
 from __future__ import annotations
 
@@ -29,42 +32,42 @@ P = TypeVar("P", bound=NamespaceParameters)
 
 @dataclass(frozen=True, slots=True)
 class Spot:
-    """Where a target is, as it was resolved."""
+    """The namespace and interface to which a target was resolved."""
 
     place: Place
     interface: str
     disarmed: bool
-    """The net against harm to the peer itself is off."""
+    """Whether the experiment has disarmed the `selfHarm` safety check."""
     index: int = 0
-    """The number of the interface, which it keeps when it is renamed; 0 if nobody needs it."""
+    """The index of the interface, which survives a rename, or 0 if the fault does not need it."""
 
 
 @dataclass(slots=True)
 class Use:
-    """One use of a fault on one target."""
+    """The state of one injection of a network fault."""
 
     spot: Spot
     name: str
-    """Of its rules."""
+    """The prefix of the names of the injection's nftables objects."""
     steps: list[Step]
     on: bool = False
-    """Its rules are there, or may be."""
+    """Whether the rules may exist in the kernel."""
     put: bool = False
-    """Its rules are there for certain, and nobody has begun to delete them."""
+    """Whether the rules are known to exist and their deletion has not begun."""
     until: float = 0.0
-    """The end that the kernel knows."""
+    """The end of the lease that the kernel currently knows (CLOCK_BOOTTIME)."""
     lost: str = ""
-    """Why it is off although nobody took it back."""
+    """The reason why the injection ended without being reverted, or an empty string."""
     held: int | None = None
-    """Keeps the network of a pod, and what the rules there count, although the pod may go."""
+    """A descriptor that keeps a pod's namespace, and thus the rules' counters, alive if the pod is deleted."""
     queued: bool = False
-    """It needs our queueing discipline on its interface."""
+    """Whether the injection needs the peer's qdisc on its interface."""
     counted: dict[str, int] = field(default_factory=lambda: {"touched": 0})
     watch: names.NameWatch | None = None
 
 
 class RulesFault(CatalogueFault[P], Generic[P]):
-    """Subclasses say which packets, and what happens to them."""
+    """A fault made of nftables rules. Subclasses define which packets match and what happens to them."""
 
     holds_deadline = True
 
@@ -72,228 +75,254 @@ class RulesFault(CatalogueFault[P], Generic[P]):
         super().__init__(catalogue, parameters, host)
         self._owner = host.owner
         self._table = rules.table_of(host.owner)
-        self._putting: Together[Said, None] = Together(lambda some: put_rules(some, host.inherited))
+        self._putting: Together[Said, None] = Together(lambda batch: put_rules(batch, host.inherited))
         self._deleting = Together(_delete)
         self._resolved: Recent[Spot] = Recent()
         self._uses: dict[tuple[str, str], Use] = {}
 
-    # ---- what subclasses say
+    # ---- Hooks for subclasses
 
     @abstractmethod
-    def traffic(self, wanted: P, interface: str) -> Traffic:
-        """Which packets, apart from the hosts."""
+    def traffic(self, parameters: P, interface: str) -> Traffic:
+        """Return the conditions that select packets, except for the remote hosts."""
 
     @abstractmethod
-    def deed(self, wanted: P) -> Deed:
-        """What happens to them."""
+    def deed(self, parameters: P) -> Deed:
+        """Return the action to apply to the selected packets."""
 
-    def spots(self, wanted: P, place: Place, disarmed: bool, networks: Sequence[Network]) -> dict[str, Spot]:
-        """Every target in a namespace and where it is; `networks` are the hosts' addresses. Raises `NotFound` and
-        `Refused`."""
-        interface = wanted.interface or ""
+    def spots(self, parameters: P, namespace: Place, disarmed: bool, networks: Sequence[Network]) -> dict[str, Spot]:
+        """Return the location of each target in a namespace, by target name.
+
+        `networks` holds the addresses of the remote hosts. Raises `NotFound` or `Refused`.
+        """
+        interface = parameters.interface or ""
         if interface:
-            where.check_interface(place, interface)
-        return {where.target("network", place, wanted, wanted.remote_hosts): Spot(place, interface, disarmed)}
+            where.check_interface(namespace, interface)
+        return {
+            where.target("network", namespace, parameters, parameters.remote_hosts): Spot(
+                namespace, interface, disarmed
+            )
+        }
 
-    def look_at_net(self, wanted: P, traffic: Traffic, own: bool, cluster: Sequence[tuple[guard.Address, int]]) -> None:
-        """Raises `Refused` for traffic that must not be touched."""
-        guard.check(traffic, own=own, cluster=cluster, ephemeral=where.ephemeral_ports())
+    def look_at_net(
+        self, parameters: P, packet_match: Traffic, is_own_namespace: bool, cluster: Sequence[tuple[guard.Address, int]]
+    ) -> None:
+        """Raise `Refused` if the fault would cut this peer off from its cluster."""
+        guard.check(packet_match, own=is_own_namespace, cluster=cluster, ephemeral=where.ephemeral_ports())
 
-    async def prepare(self, use: Use, wanted: P) -> None:
-        """Set up what the rules need."""
+    async def prepare(self, injection: Use, parameters: P) -> None:
+        """Set up anything that must exist before the rules are installed."""
 
-    # ---- the fault
+    # ---- The `Fault` protocol
 
     def resolve(self, parameters: P, node: NodeContext) -> tuple[str, ...]:
-        """The selected packets, one target for each namespace; all host names must resolve."""
+        """Return the targets in each selected namespace. All host names must be resolvable."""
         networks, host_names = names.split(parameters.remote_hosts or ())
         networks += names.look_up_now(host_names)
-        spots: dict[str, Spot] = {}
-        for place in where.places_of(parameters.namespace, node.pods):
-            spots |= self.spots(parameters, place, SELF_HARM in node.disarmed, networks)
-        for spot in spots.values():
-            known, _ = guard.split_cluster(self._host.cluster_addresses())
-            self._check(parameters, spot, networks, known)
-        for target, spot in spots.items():
-            self._resolved[target] = spot
-        return tuple(sorted(spots))
+        locations: dict[str, Spot] = {}
+        for namespace in where.places_of(parameters.namespace, node.pods):
+            locations |= self.spots(parameters, namespace, SELF_HARM in node.disarmed, networks)
+        for location in locations.values():
+            cluster_endpoints, _ = guard.split_cluster(self._host.cluster_addresses())
+            self._check(parameters, location, networks, cluster_endpoints)
+        for target, location in locations.items():
+            self._resolved[target] = location
+        return tuple(sorted(locations))
 
     def undo_steps(self, key: str, target: str) -> list[Step]:
-        """Delete the rules, by their name, the table and the inode of the namespace."""
-        spot = self._resolved.get(target)
-        if spot is None:
+        """Register the injection and return the steps that delete its rules."""
+        location = self._resolved.get(target)
+        if location is None:
             raise NotFound(f"the target {target} was not resolved before")
-        use = self._uses[key, target] = Use(spot, rules.name_of(self.type, key, target), [])
-        use.steps = self.steps_of(use)
-        return list(use.steps)
+        injection = self._uses[key, target] = Use(location, rules.name_of(self.type, key, target), [])
+        injection.steps = self.steps_of(injection)
+        return list(injection.steps)
 
-    def steps_of(self, use: Use) -> list[Step]:
-        """The undo steps of one use, in the order of the injection."""
-        place = use.spot.place
+    def steps_of(self, injection: Use) -> list[Step]:
+        """Return the undo steps of an injection, in the order in which its changes are made."""
+        namespace = injection.spot.place
         return [
-            {"do": "network.rules", "table": self._table, "name": use.name, "inode": place.inode, "path": place.path}
+            {
+                "do": "network.rules",
+                "table": self._table,
+                "name": injection.name,
+                "inode": namespace.inode,
+                "path": namespace.path,
+            }
         ]
 
     async def inject(self, key: str, target: str, parameters: P, seed: int, lease_end: float) -> None:
-        """Look up the host names, check the traffic again, and add rules that the kernel ends with the lease."""
-        use = self._uses[key, target]
-        await self._stop_watch(use)
-        use.counted = {"touched": 0}
+        """Resolve the host names, repeat the safety checks, and install rules that expire with the lease."""
+        injection = self._uses[key, target]
+        await self._stop_watch(injection)
+        injection.counted = {"touched": 0}
         networks, host_names = names.split(parameters.remote_hosts or ())
         networks += await names.look_up(host_names)
 
         async def check(addresses: Sequence[Network]) -> None:
-            """A name may lead elsewhere since it was checked."""
+            """Authorize the addresses, because a name may resolve differently than when it was last checked."""
             if host_names:
                 await check_found(target, parameters.with_remote_hosts(list(map(str, addresses))))
 
         await check(networks)
-        known, cluster_names = guard.split_cluster(self._host.cluster_addresses())
-        known += await names.ports_of(cluster_names)
-        traffic = replace(self._check(parameters, use.spot, networks, known), named=bool(host_names))
+        cluster_endpoints, cluster_names = guard.split_cluster(self._host.cluster_addresses())
+        cluster_endpoints += await names.ports_of(cluster_names)
+        packet_match = replace(
+            self._check(parameters, injection.spot, networks, cluster_endpoints), named=bool(host_names)
+        )
         comment = rules.comment_of(key, self.type)
-        use.on, use.lost = True, ""
-        if use.spot.place.pod and use.held is None:
-            await self._said(blocking(_hold, use))
-        await self.prepare(use, parameters)
-        said = rules.Use(self._table, use.name, comment, traffic, self.deed(parameters))
-        text = rules.rules_text(said, _left(lease_end))
-        await self._said(self._putting.do((use.spot.place, text)))
-        use.until, use.put = lease_end, True
+        injection.on = True
+        injection.lost = ""
+        if injection.spot.place.pod and injection.held is None:
+            await self._said(blocking(_hold, injection))
+        await self.prepare(injection, parameters)
+        rule_spec = rules.Use(self._table, injection.name, comment, packet_match, self.deed(parameters))
+        text = rules.rules_text(rule_spec, _left(lease_end))
+        await self._said(self._putting.do((injection.spot.place, text)))
+        injection.until = lease_end
+        injection.put = True
         if host_names:
 
-            async def take_up(found: list[Network]) -> None:
-                self._check(parameters, use.spot, found, known)
-                await check(found)
-                hosts = rules.hosts_text(self._table, use.name, found)
-                await self._said(blocking(refill_sets, use.spot.place, hosts, self._host.inherited))
+            async def add_addresses(addresses: list[Network]) -> None:
+                self._check(parameters, injection.spot, addresses, cluster_endpoints)
+                await check(addresses)
+                hosts = rules.hosts_text(self._table, injection.name, addresses)
+                await self._said(blocking(refill_sets, injection.spot.place, hosts, self._host.inherited))
 
-            use.watch = names.NameWatch(host_names, networks, take_up)
+            injection.watch = names.NameWatch(host_names, networks, add_addresses)
 
     def _check(
-        self, wanted: P, spot: Spot, networks: Sequence[Network], cluster: Sequence[tuple[guard.Address, int]]
+        self, parameters: P, location: Spot, networks: Sequence[Network], cluster: Sequence[tuple[guard.Address, int]]
     ) -> Traffic:
-        """The traffic, hosts included. Raises `Refused`."""
-        traffic = self.traffic(wanted, spot.interface)
-        if wanted.remote_hosts is not None:
-            traffic = replace(traffic, hosts=tuple(networks))
-        if not spot.disarmed and not spot.place.pod:  # a pod may be cut off from everything
-            self.look_at_net(wanted, traffic, spot.place.own, cluster)
-        return traffic
+        """Return the complete packet match, including hosts. Raises `Refused` if it would isolate the peer."""
+        packet_match = self.traffic(parameters, location.interface)
+        if parameters.remote_hosts is not None:
+            packet_match = replace(packet_match, hosts=tuple(networks))
+        if not location.disarmed and not location.place.pod:  # A pod may be isolated completely.
+            self.look_at_net(parameters, packet_match, location.place.own, cluster)
+        return packet_match
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Carry out the undo steps as the reaper would; what the rules have counted is the effect."""
-        use = self._uses.get((key, target))
-        if use is None:
+        """Run the undo steps as the reaper would, and return the rules' counters as the effect."""
+        injection = self._uses.get((key, target))
+        if injection is None:
             return {"touched": 0}
-        use.put = False
-        await self._stop_watch(use)
+        injection.put = False
+        await self._stop_watch(injection)
         problems = []
-        for step in reversed(use.steps):
+        for step in reversed(injection.steps):
             try:
-                await self._undo(use, step)
+                await self._undo(injection, step)
             except RevertFailed as error:
                 problems.append(str(error))
         if problems:
             raise RevertFailed("; ".join(problems))
-        use.on = False
-        return dict(use.counted)
+        injection.on = False
+        return dict(injection.counted)
 
-    async def _undo(self, use: Use, step: Step) -> None:
-        step = {**step, "path": use.spot.place.path}
+    async def _undo(self, injection: Use, step: Step) -> None:
+        step = {**step, "path": injection.spot.place.path}
         if step["do"] == "network.rules":
-            await self._deleting.do((use, step))
+            await self._deleting.do((injection, step))
         else:
             await blocking(undo.remove_queue, step)
 
     async def renew(self, lease_end: float) -> None:
-        """Extend the rules, those of a namespace together. What has ended stays ended."""
-        together: dict[Place, dict[str, Use]] = {}
-        for use in self._uses.values():
-            if use.put and not use.lost and rules.to_renew(use.until, lease_end):
-                together.setdefault(use.spot.place, {})[use.name] = use
-        problem = None
-        for place, uses in together.items():
+        """Extend the lease of the rules, in one batch per namespace. Expired rules are not revived."""
+        by_namespace: dict[Place, dict[str, Use]] = {}
+        for injection in self._uses.values():
+            if injection.put and not injection.lost and rules.to_renew(injection.until, lease_end):
+                by_namespace.setdefault(injection.spot.place, {})[injection.name] = injection
+        failure = None
+        for namespace, injections in by_namespace.items():
             try:
-                renewal = partial(nftables.renew, self._table, list(uses), _left(lease_end))
-                gone = await blocking(places.inside, place, renewal)
-                for name, use in uses.items():
-                    use.until = lease_end
-                    if name in gone and use.put:
-                        use.lost = "its rules in nftables have lapsed, or were deleted"
+                renewal = partial(nftables.renew, self._table, list(injections), _left(lease_end))
+                expired = await blocking(places.inside, namespace, renewal)
+                for name, injection in injections.items():
+                    injection.until = lease_end
+                    if name in expired and injection.put:
+                        injection.lost = "its rules in nftables have lapsed, or were deleted"
             except PlaceGone as error:
-                for use in uses.values():
-                    use.lost = str(error)
+                for injection in injections.values():
+                    injection.lost = str(error)
             except CommandFailed as error:
-                problem = str(error)
-        if problem:
-            raise InjectionFailed(f"the lease of the rules cannot be extended: {problem}")
+                failure = str(error)
+        if failure:
+            raise InjectionFailed(f"the lease of the rules cannot be extended: {failure}")
 
     async def lost(self) -> Lost:
-        """Uses that could not be renewed because their rules are gone."""
-        return {pair: use.lost for pair, use in self._uses.items() if use.lost}
+        """Return the injections that could not be renewed because their rules are gone."""
+        return {key_and_target: injection.lost for key_and_target, injection in self._uses.items() if injection.lost}
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
-        """The counters as they stand."""
-        use = self._uses.get((key, target))
-        if use is None or not use.on:
+        """Return the current values of the injection's counters."""
+        injection = self._uses.get((key, target))
+        if injection is None or not injection.on:
             return {"touched": 0}
         try:
-            now = await blocking(undo.counted, use.spot.place, self._table, use.name)
+            current = await blocking(undo.counted, injection.spot.place, self._table, injection.name)
         except (CommandFailed, PlaceGone):
-            now = {"touched": 0}
-        total = dict(use.counted)
-        effects.add(total, now)
+            current = {"touched": 0}
+        total = dict(injection.counted)
+        effects.add(total, current)
         return total
 
     async def forget(self, key: str, target: str) -> None:
-        """Drop what is kept of one use."""
-        use = self._uses.pop((key, target), None)
-        if use is not None:
-            await self._stop_watch(use)
-            if use.held is not None:
-                os.close(use.held)
+        """Discard the state of an injection and release its namespace."""
+        injection = self._uses.pop((key, target), None)
+        if injection is not None:
+            await self._stop_watch(injection)
+            if injection.held is not None:
+                os.close(injection.held)
 
     async def observe(self) -> list[tuple[str, str]] | None:
-        """This peer's live rules: in its own namespace, the named ones, and those in use."""
-        known = {use.name: pair for pair, use in self._uses.items()}
-        used = [use.spot.place for use in self._uses.values()]
-        found = await blocking(scan.live_uses, self._table, self.type, used)
-        return [known.get(name, (key, f"network:{name}")) for name, key in found.items()]
+        """Return this peer's active rules in its own namespace, in named ones, and in those that it uses."""
+        by_name = {injection.name: key_and_target for key_and_target, injection in self._uses.items()}
+        namespaces = [injection.spot.place for injection in self._uses.values()]
+        live_keys = await blocking(scan.live_uses, self._table, self.type, namespaces)
+        return [by_name.get(name, (key, f"network:{name}")) for name, key in live_keys.items()]
 
     @staticmethod
-    async def _said(work: Awaitable[object]) -> None:
+    async def _said(operation: Awaitable[object]) -> None:
         try:
-            await work
+            await operation
         except PlaceGone as error:
             raise NotFound(str(error)) from None
         except CommandFailed as error:
             raise InjectionFailed(f"nftables did not take the rules: {error}") from None
 
     @staticmethod
-    async def _stop_watch(use: Use) -> None:
-        if use.watch is not None:
-            await use.watch.stop()
-            use.watch = None
+    async def _stop_watch(injection: Use) -> None:
+        if injection.watch is not None:
+            await injection.watch.stop()
+            injection.watch = None
 
 
-def _hold(use: Use) -> None:
-    """Here, in the thread, as the caller may be cancelled meanwhile."""
-    use.held = places.opened(use.spot.place)
-    use.spot = replace(use.spot, place=replace(use.spot.place, path=f"/proc/self/fd/{use.held}"))
+def _hold(injection: Use) -> None:
+    """Keep the injection's namespace open.
+
+    The descriptor is stored by the worker thread itself, because the awaiting task may be canceled.
+    """
+    injection.held = places.opened(injection.spot.place)
+    injection.spot = replace(
+        injection.spot, place=replace(injection.spot.place, path=f"/proc/self/fd/{injection.held}")
+    )
 
 
-def _delete(parts: Sequence[tuple[Use, Step]]) -> list[dict[str, int] | Exception]:
-    """Keeps the counts here, in the thread: the caller may be cancelled meanwhile."""
-    outcomes = undo.delete_rules([step for _, step in parts])
-    for (use, _), outcome in zip(parts, outcomes, strict=True):
+def _delete(batch: Sequence[tuple[Use, Step]]) -> list[dict[str, int] | Exception]:
+    """Delete the rules of several injections.
+
+    The final counters are stored by the worker thread itself, because the awaiting task may be canceled.
+    """
+    outcomes = undo.delete_rules([step for _, step in batch])
+    for (injection, _), outcome in zip(batch, outcomes, strict=True):
         if isinstance(outcome, dict):
-            effects.add(use.counted, outcome)
+            effects.add(injection.counted, outcome)
     return list(outcomes)
 
 
 def _left(lease_end: float) -> float:
-    left = lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
-    if left <= 0:
+    seconds = lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
+    if seconds <= 0:
         raise Refused("the lease has ended")
-    return left
+    return seconds

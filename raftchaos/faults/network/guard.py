@@ -1,8 +1,8 @@
-"""The check that keeps an experiment from cutting off its own peer. Pure.
+"""The safety check that keeps a network fault from cutting off its own peer. It performs no I/O.
 
-A rule is refused if it names neither a host nor a port, if it takes the whole of loopback, or if it touches what the
-peers of the cluster need to talk to each other: connections from here to an address of another peer, and connections of
-others to a port of ours. An experiment disarms the check by its name, `safety.disarm: [selfHarm]`.
+A rule is refused if it names neither a host nor a port, if it matches all loopback traffic, or if it matches traffic
+between the peers of the cluster: connections from this peer to another peer's address, or from another peer to one of
+this peer's ports. An experiment can turn the check off with `safety.disarm: [selfHarm]`.
 """
 
 from __future__ import annotations
@@ -20,40 +20,46 @@ _LOOPBACK: Final = (ipaddress.ip_network("127.0.0.0/8"), ipaddress.ip_network(":
 _LOOPBACK_HOSTS: Final = (ipaddress.ip_network("127.0.0.1/32"), ipaddress.ip_network("::1/128"))
 HINT: Final = f"name other hosts or ports, or {DISARM}"
 _MANY: Final = 0.1
-"""Part of the ports that connections come from; a rule that touches less leaves enough of them."""
+"""The fraction of the ephemeral ports that a rule may match while still leaving enough for the cluster."""
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 
 
 def split_cluster(addresses: Iterable[str]) -> tuple[list[tuple[Address, int]], list[tuple[str, int]]]:
-    """The HOST:PORT of a cluster: those with an IP address, with this peer's ports on loopback, and those with a
-    name."""
-    known: list[tuple[Address, int]] = []
-    named: list[tuple[str, int]] = []
+    """Split the cluster's HOST:PORT addresses into those with an IP address and those with a host name.
+
+    The first list also contains each of the cluster's ports on the loopback addresses.
+    """
+    ip_endpoints: list[tuple[Address, int]] = []
+    named_endpoints: list[tuple[str, int]] = []
     for address in addresses:
         host, port = parse_address(address)
         try:
-            known.append((ipaddress.ip_address(host), port))
+            ip_endpoints.append((ipaddress.ip_address(host), port))
         except ValueError:
-            named.append((host, port))
-    ports = sorted({port for _, port in (*known, *named)})
-    return [*known, *((network[0], port) for port in ports for network in _LOOPBACK_HOSTS)], named
+            named_endpoints.append((host, port))
+    ports = sorted({port for _, port in (*ip_endpoints, *named_endpoints)})
+    return [*ip_endpoints, *((network[0], port) for port in ports for network in _LOOPBACK_HOSTS)], named_endpoints
 
 
-def check(traffic: Traffic, *, own: bool, cluster: Sequence[tuple[Address, int]], ephemeral: tuple[int, int]) -> None:
-    """Raises `Refused`, with the reason, for traffic that must not be touched.
+def check(
+    packet_match: Traffic, *, own: bool, cluster: Sequence[tuple[Address, int]], ephemeral: tuple[int, int]
+) -> None:
+    """Raise `Refused`, with the reason, if a fault must not affect the matched packets.
 
-    `own` says that it is the network namespace of the peer; `cluster` are the addresses of the peers there, their names
-    looked up; `ephemeral` are the ports that outgoing connections come from.
+    Args:
+        own: Whether the rules go into the peer's own network namespace.
+        cluster: The addresses and ports of all peers, with host names resolved.
+        ephemeral: The first and last source port of outgoing connections.
     """
-    if traffic.broad:
+    if packet_match.broad:
         raise Refused("the fault names neither a host nor a port, so it would cut off everything", hint=HINT)
     if not own:
         return
-    if not traffic.ports and not traffic.local_ports and _is_loopback(traffic):
+    if not packet_match.ports and not packet_match.local_ports and _is_loopback(packet_match):
         raise Refused("the fault would cut this peer off from loopback", hint=HINT)
     for address, port in cluster:
-        if _touches(traffic, address, port, {each for _, each in cluster}, ephemeral):
+        if _touches(packet_match, address, port, {cluster_port for _, cluster_port in cluster}, ephemeral):
             raise Refused(
                 f"the fault would cut this peer off from its own cluster: it touches what {address} and this peer say "
                 f"to each other (port {port})",
@@ -61,42 +67,44 @@ def check(traffic: Traffic, *, own: bool, cluster: Sequence[tuple[Address, int]]
             )
 
 
-def check_names(lost: Iterable[str]) -> None:
-    """Raises `Refused` if this peer would not find other peers by these names any more."""
-    if found := sorted(lost):
+def check_names(unresolvable: Iterable[str]) -> None:
+    """Raise `Refused` if there are names of peers that the fault would make unresolvable."""
+    if names := sorted(unresolvable):
         raise Refused(
-            f"the fault would cut this peer off from its own cluster: it finds {', '.join(found)} by name", hint=HINT
+            f"the fault would cut this peer off from its own cluster: it finds {', '.join(names)} by name", hint=HINT
         )
 
 
-def _is_loopback(traffic: Traffic) -> bool:
-    return traffic.interface == "lo" or any(
+def _is_loopback(packet_match: Traffic) -> bool:
+    return packet_match.interface == "lo" or any(
         network.overlaps(loopback)
-        for network in traffic.hosts or ()
+        for network in packet_match.hosts or ()
         for loopback in _LOOPBACK
         if network.version == loopback.version
     )
 
 
 def _touches(
-    traffic: Traffic, address: Address, port: int, cluster_ports: Iterable[int], ephemeral: tuple[int, int]
+    packet_match: Traffic, address: Address, port: int, cluster_ports: Iterable[int], ephemeral: tuple[int, int]
 ) -> bool:
-    if traffic.protocol in ("udp", "icmp") or not _reaches(traffic, address):
+    if packet_match.protocol in ("udp", "icmp") or not _reaches(packet_match, address):
         return False
-    called = _has(traffic.ports, port) and _most(traffic.local_ports, ephemeral)
-    served = any(_has(traffic.local_ports, each) for each in cluster_ports) and _most(traffic.ports, ephemeral)
-    return called or served
+    matches_outbound = _has(packet_match.ports, port) and _most(packet_match.local_ports, ephemeral)
+    matches_inbound = any(_has(packet_match.local_ports, cluster_port) for cluster_port in cluster_ports) and _most(
+        packet_match.ports, ephemeral
+    )
+    return matches_outbound or matches_inbound
 
 
-def _reaches(traffic: Traffic, address: Address) -> bool:
-    """Whether the traffic includes this remote address. Its interface is unknown, unless it is on loopback."""
-    if traffic.hosts is not None and not any(
-        network.version == address.version and address in network for network in traffic.hosts
+def _reaches(packet_match: Traffic, address: Address) -> bool:
+    """Return whether packets to a remote address can match. Its interface is known only for loopback."""
+    if packet_match.hosts is not None and not any(
+        network.version == address.version and address in network for network in packet_match.hosts
     ):
         return False
-    if traffic.interface:
-        return (traffic.interface == "lo") is address.is_loopback
-    return traffic.hosts is not None or traffic.loopback or not address.is_loopback
+    if packet_match.interface:
+        return (packet_match.interface == "lo") is address.is_loopback
+    return packet_match.hosts is not None or packet_match.loopback or not address.is_loopback
 
 
 def _has(ports: Ports, port: int) -> bool:
@@ -104,9 +112,9 @@ def _has(ports: Ports, port: int) -> bool:
 
 
 def _most(ports: Ports, ephemeral: tuple[int, int]) -> bool:
-    """Whether these ports cover most of those that outgoing connections may come from."""
+    """Return whether `ports` covers more than the tolerated fraction of the ephemeral range."""
     if not ports:
         return True
     low, high = ephemeral
-    taken = sum(max(0, min(last, high) - max(first, low) + 1) for first, last in ports)
-    return taken > _MANY * (high - low + 1)
+    covered = sum(max(0, min(last, high) - max(first, low) + 1) for first, last in ports)
+    return covered > _MANY * (high - low + 1)

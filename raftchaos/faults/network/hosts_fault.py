@@ -1,4 +1,4 @@
-"""Faults of the packets between this node and hosts that need nothing but nftables."""
+"""`PacketFilterFault` is the ready-made subclass for faults that only drop or reject packets."""
 
 from __future__ import annotations
 
@@ -15,29 +15,29 @@ P = TypeVar("P", bound=NetworkParameters)
 
 
 class HostsFault(RulesFault[P], Generic[P]):
-    """The target is `network:<which packets>`."""
+    """A fault that needs only nftables rules. Its target is `network:<selected packets>`."""
 
-    def __init__(self, catalogue: FaultType, parameters: type[P], host: Host, deed: Callable[[P], Deed]) -> None:
-        """`deed` says what happens to the packets, from the parameters."""
+    def __init__(self, catalogue: FaultType, parameters: type[P], host: Host, make_action: Callable[[P], Deed]) -> None:
+        """Create the fault. `make_action` derives the packet action from the parameters."""
         super().__init__(catalogue, parameters, host)
-        self._deed = deed
+        self._deed = make_action
 
-    def traffic(self, wanted: P, interface: str) -> Traffic:
-        """As the parameters say."""
-        return traffic_of(wanted, interface, getattr(wanted, "direction", "outgoing"))
+    def traffic(self, parameters: P, interface: str) -> Traffic:
+        """Return the conditions that the parameters specify."""
+        return traffic_of(parameters, interface, getattr(parameters, "direction", "outgoing"))
 
-    def deed(self, wanted: P) -> Deed:
-        """What this fault does."""
-        return self._deed(wanted)
+    def deed(self, parameters: P) -> Deed:
+        """Return the action that was configured for this fault type."""
+        return self._deed(parameters)
 
 
-def traffic_of(wanted: NetworkParameters, interface: str, direction: str) -> Traffic:
-    """Which packets, apart from the hosts."""
+def traffic_of(parameters: NetworkParameters, interface: str, direction: str) -> Traffic:
+    """Convert parameters into the conditions that select packets, except for the remote hosts."""
     return Traffic(
         interface=interface,
-        protocol=wanted.protocol or "",
-        ports=tuple(port_range(port) for port in wanted.ports or ()),
-        local_ports=tuple(port_range(port) for port in wanted.local_ports or ()),
+        protocol=parameters.protocol or "",
+        ports=tuple(port_range(port) for port in parameters.ports or ()),
+        local_ports=tuple(port_range(port) for port in parameters.local_ports or ()),
         incoming=direction in ("both", "incoming"),
         outgoing=direction in ("both", "outgoing"),
     )

@@ -1,4 +1,4 @@
-"""The host names of a fault: looked up before it is injected, and again while it is active."""
+"""Resolve the host names of a fault, before it is injected and periodically while it is active."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from raftchaos.errors import NotFound, RaftchaosError
 from raftchaos.faults.network.rules import Network
 from raftchaos.model.parameters.network import network_of
 
-_HOST_ADDRESSES: Final = 1_000  # that the names of one fault have had while it was active
-_HOST_LOOK_UP: Final = 5.0  # between two look-ups of the names of a fault that is active
+_HOST_ADDRESSES: Final = 1_000  # The limit on the addresses that one injection accumulates.
+_HOST_LOOK_UP: Final = 5.0
 
 log = logging.getLogger(__name__)
 _LOOKING: Final = ThreadPoolExecutor(limits.LOOKS, "names")
 
 
 def split(hosts: Iterable[str]) -> tuple[list[Network], list[str]]:
-    """The addresses and networks among them, and the names."""
+    """Split hosts into IP networks (including single addresses) and host names."""
     networks: list[Network] = []
     names: list[str] = []
     for host in hosts:
@@ -36,34 +36,37 @@ def split(hosts: Iterable[str]) -> tuple[list[Network], list[str]]:
 
 
 async def addresses_of(name: str) -> list[Network]:
-    """Every address that a name has now. Raises `NotFound` if it has none, or no answer comes in time."""
+    """Return all current addresses of a host name. Raises `NotFound` if it has none or the lookup times out."""
     loop = asyncio.get_running_loop()
     try:
         async with asyncio.timeout(limits.HOST_LOOK_UP_WAIT):
-            found = await loop.getaddrinfo(name, None, type=socket.SOCK_STREAM)
+            address_infos = await loop.getaddrinfo(name, None, type=socket.SOCK_STREAM)
     except (OSError, TimeoutError) as error:
         raise _unknown(name, error) from None
-    return _networks(found)
+    return _networks(address_infos)
 
 
 def look_up_now(names: Iterable[str]) -> list[Network]:
-    """The same for many names, for a thread that may block: the system's resolver may take half a minute to give up."""
-    asked = [(name, _LOOKING.submit(socket.getaddrinfo, name, None, type=socket.SOCK_STREAM)) for name in names]
-    found: list[Network] = []
+    """Return the addresses of all names, blocking the calling thread. Raises `NotFound`.
+
+    The lookups run in a thread pool so that they can time out. The system's resolver may take half a minute to give up.
+    """
+    lookups = [(name, _LOOKING.submit(socket.getaddrinfo, name, None, type=socket.SOCK_STREAM)) for name in names]
+    networks: list[Network] = []
     try:
-        for name, answer in asked:
+        for name, lookup in lookups:
             try:
-                found += _networks(answer.result(limits.HOST_LOOK_UP_WAIT))
+                networks += _networks(lookup.result(limits.HOST_LOOK_UP_WAIT))
             except (OSError, TimeoutError) as error:
                 raise _unknown(name, error) from None
-    finally:  # nobody needs the rest, and others would wait for it
-        for _, answer in asked:
-            answer.cancel()
-    return found
+    finally:  # Lookups that are still queued would only delay other callers.
+        for _, lookup in lookups:
+            lookup.cancel()
+    return networks
 
 
-def _networks(found: Iterable[tuple[Any, ...]]) -> list[Network]:
-    return [ipaddress.ip_network(str(entry[4][0]).partition("%")[0]) for entry in found]
+def _networks(address_infos: Iterable[tuple[Any, ...]]) -> list[Network]:
+    return [ipaddress.ip_network(str(entry[4][0]).partition("%")[0]) for entry in address_infos]
 
 
 def _unknown(name: str, error: Exception) -> NotFound:
@@ -74,38 +77,40 @@ def _unknown(name: str, error: Exception) -> NotFound:
 
 
 async def look_up(names: Sequence[str]) -> list[Network]:
-    """The addresses of all names, each once. Raises `NotFound` if one has none."""
-    found = await asyncio.gather(*(addresses_of(name) for name in names))
-    return list(dict.fromkeys(address for addresses in found for address in addresses))
+    """Return the distinct addresses of all names. Raises `NotFound` if a name has none."""
+    results = await asyncio.gather(*(addresses_of(name) for name in names))
+    return list(dict.fromkeys(address for addresses in results for address in addresses))
 
 
-async def ports_of(named: Sequence[tuple[str, int]]) -> list[tuple[ipaddress.IPv4Address | ipaddress.IPv6Address, int]]:
-    """Names with ports, as addresses with ports; names that cannot be looked up now are left out."""
-    found = await asyncio.gather(*(addresses_of(name) for name, _ in named), return_exceptions=True)
+async def ports_of(
+    endpoints: Sequence[tuple[str, int]],
+) -> list[tuple[ipaddress.IPv4Address | ipaddress.IPv6Address, int]]:
+    """Resolve (name, port) pairs to (address, port) pairs, skipping names that cannot be resolved."""
+    results = await asyncio.gather(*(addresses_of(name) for name, _ in endpoints), return_exceptions=True)
     return [
         (network[0], port)
-        for (_, port), networks in zip(named, found, strict=True)
+        for (_, port), networks in zip(endpoints, results, strict=True)
         if isinstance(networks, list)
         for network in networks
     ]
 
 
 class NameWatch:
-    """Looks up the names of one use again and again, and reports new addresses.
+    """A background task that periodically resolves an injection's host names and reports new addresses.
 
-    An old address of a name stays: name servers rotate their answers, and connections to old addresses continue.
+    Old addresses are kept, because name servers rotate their answers and connections to old addresses stay open.
     """
 
     def __init__(
-        self, names: Sequence[str], known: Iterable[Network], tell: Callable[[list[Network]], Awaitable[None]]
+        self, names: Sequence[str], addresses: Iterable[Network], on_change: Callable[[list[Network]], Awaitable[None]]
     ) -> None:
         self._names = names
-        self._known = dict.fromkeys(known)
-        self._tell = tell
+        self._known = dict.fromkeys(addresses)
+        self._tell = on_change
         self._task = asyncio.create_task(self._watch())
 
     async def stop(self) -> None:
-        """No more look-ups once this returns."""
+        """Stop the task. No lookup starts after this method returns."""
         self._task.cancel()
         await asyncio.gather(self._task, return_exceptions=True)
 
@@ -113,12 +118,12 @@ class NameWatch:
         while True:
             await asyncio.sleep(_HOST_LOOK_UP)
             answers = await asyncio.gather(*map(addresses_of, self._names), return_exceptions=True)
-            found = [address for answer in answers if isinstance(answer, list) for address in answer]
-            fresh = [address for address in dict.fromkeys(found) if address not in self._known]
-            if not fresh or len(self._known) + len(fresh) > _HOST_ADDRESSES:
+            resolved = [address for answer in answers if isinstance(answer, list) for address in answer]
+            new_addresses = [address for address in dict.fromkeys(resolved) if address not in self._known]
+            if not new_addresses or len(self._known) + len(new_addresses) > _HOST_ADDRESSES:
                 continue
             try:
-                await self._tell([*self._known, *fresh])
-                self._known.update(dict.fromkeys(fresh))
-            except RaftchaosError as error:  # the fault keeps the addresses it has; tried again
+                await self._tell([*self._known, *new_addresses])
+                self._known.update(dict.fromkeys(new_addresses))
+            except RaftchaosError as error:  # The fault keeps its addresses, and the next round retries.
                 log.warning("could not take up the new addresses of %s: %s", ", ".join(self._names), error)

@@ -1,11 +1,12 @@
-"""The faults in nftables, read and changed without `nft`, many at once. Blocking, the standard library only: the reaper
-imports it.
+"""Read and change the nftables objects of injections in batches, directly over netlink.
 
-`nft` first reads all existing rules, and starts again if something changes meanwhile. These few messages to the kernel
-take milliseconds and need no process. New rules are still written by `nft`, which knows their format (`putting`).
+The `nft` tool reads all existing rules before each command, and starts over if they change in the meantime. The few
+netlink messages sent here take milliseconds and need no subprocess. An injection is identified by its peer's table and
+by the common prefix of its objects' names (see `raftchaos.faults.network.parts`). The small integers passed to
+`encode_attribute` are the NFTA_* attribute types of linux/netfilter/nf_tables.h. Type 1 is usually the table's name.
 
-Works in the network namespace of the calling thread. A use of a fault is found by the table of its peer and the name of
-its parts (`parts`). Raises `CommandFailed` with the kernel's error.
+The functions block, work in the network namespace of the calling thread, and raise `CommandError` with the kernel's
+error. The reaper imports this module, so it may use only the standard library.
 """
 
 from __future__ import annotations
@@ -20,159 +21,192 @@ from raftchaos.faults.network import netlink
 from raftchaos.faults.network.netlink import Changed, Message, field, field_of, fields, only, text
 from raftchaos.faults.network.places import CommandFailed
 
-# NFT_MSG_… in linux/netfilter/nf_tables.h
-_NEW_TABLE, _GET_TABLE, _DELETE_TABLE = 0, 1, 2
-_NEW_CHAIN, _GET_CHAIN, _DELETE_CHAIN, _NEW_RULE, _GET_RULE, _DELETE_RULE = 3, 4, 5, 6, 7, 8
-_NEW_SET, _GET_SET, _DELETE_SET, _NEW_ELEMENT, _GET_ELEMENT, _DELETE_ELEMENT = 9, 10, 11, 12, 13, 14
-_GET_GENERATION, _NEW_OBJECT, _GET_OBJECT, _DELETE_OBJECT = 16, 18, 19, 20
-_CREATE, _APPEND = 0x400, 0x800
+# The NFT_MSG_* message types of linux/netfilter/nf_tables.h, followed by two netlink flags.
+_NEW_TABLE = 0
+_GET_TABLE = 1
+_DELETE_TABLE = 2
+_NEW_CHAIN = 3
+_GET_CHAIN = 4
+_DELETE_CHAIN = 5
+_NEW_RULE = 6
+_GET_RULE = 7
+_DELETE_RULE = 8
+_NEW_SET = 9
+_GET_SET = 10
+_DELETE_SET = 11
+_NEW_ELEMENT = 12
+_GET_ELEMENT = 13
+_DELETE_ELEMENT = 14
+_GET_GENERATION = 16
+_NEW_OBJECT = 18
+_GET_OBJECT = 19
+_DELETE_OBJECT = 20
+_CREATE = 0x400
+_APPEND = 0x800
 _PROTOCOLS: Final = (2, 10)
-"""ipv4 and ipv6, the elements of the set `live`."""
+"""NFPROTO_IPV4 and NFPROTO_IPV6, the elements of an injection's `live` set."""
 _COUNTER: Final = field(3, struct.pack(">I", 1))
 _TOGETHER: Final = 250
-"""Uses of one transaction: the kernel's answer fits into the buffers that it gives to everybody."""
+"""The limit on injections per transaction, so that the kernel's replies fit into a default socket buffer."""
 _SET_NUMBER: Final = 10
 _COMMENT: Final = 7
-"""Among what libnftnl writes beside a set."""
+"""The type of the comment within the user data that libnftnl attaches to a set."""
 _HOLDS: Final = (
     (_GET_TABLE, _NEW_TABLE, (1, 2, 6)),
     (_GET_OBJECT, _NEW_OBJECT, (1, 2, 3, 4, 8)),
     (_GET_SET, _NEW_SET, (1, 2, 3, 4, 5, 6, 7, 8, 9, 11, 12, 13, 15)),
     (_GET_CHAIN, _NEW_CHAIN, (1, 3, 4, 5, 7, 10, 12)),
 )
-"""What a table holds but elements and rules, which need the others: how it is asked for and made, and the fields that
-make it. The kernel tells more of each, and takes some of that for an error."""
+"""The object types that must exist before set elements and rules can be created.
+
+Each entry holds the message that lists the objects, the message that creates one, and the attributes to copy. The
+kernel reports more attributes than these, but rejects some of them in a request.
+"""
 _PARTS: Final = ((_DELETE_CHAIN, _GET_CHAIN, 3), (_DELETE_SET, _GET_SET, 2), (_DELETE_OBJECT, _GET_OBJECT, 2))
-"""What a use has in a table: how it is deleted and asked for, and the field of its name."""
+"""The object types that an injection owns: the delete message, the list message, and the name attribute."""
 _TRIES: Final = 20
 
 
 def tables() -> list[str]:
-    """The names of all tables of the family inet."""
+    """Return the names of all tables of the inet family."""
     return [text(fields(body)[1]) for body in netlink.dump(_GET_TABLE)]
 
 
 def live(table: str) -> dict[str, str]:
-    """The uses in a table whose rules are active, with their comments."""
-    found = {}
+    """Return the comment of each active injection in a table, by injection name."""
+    comments = {}
     for body in _there(_GET_SET, field(1, table)):
-        about = fields(body)
-        name, _, part = text(about[2]).partition(".")
-        if part == "live" and is_live(table, name):
-            found[name] = _comment(about.get(13, b""))
-    return found
+        attributes = fields(body)
+        name, _, suffix = text(attributes[2]).partition(".")
+        if suffix == "live" and is_live(table, name):
+            comments[name] = _comment(attributes.get(13, b""))
+    return comments
 
 
 def is_live(table: str, name: str) -> bool:
-    """Whether the rules of a use are active: its set `live` has elements."""
+    """Return whether an injection's rules are active, which means that its `live` set has elements."""
     return any(fields(body).get(3) for body in _there(_GET_ELEMENT, _live(table, name)))
 
 
 def counters(table: str) -> dict[str, dict[str, tuple[int, int]]]:
-    """Packets and bytes of the counters in a table, by use and name."""
-    found: dict[str, dict[str, tuple[int, int]]] = {}
+    """Return the (packets, bytes) of all counters in a table, by injection name and counter name."""
+    counts: dict[str, dict[str, tuple[int, int]]] = {}
     for body in _there(_GET_OBJECT, field(1, table) + _COUNTER):
-        name, _, part = text(fields(body)[2]).partition(".")
-        found.setdefault(name, {})[part] = _count(body)
-    return found
+        name, _, counter_name = text(fields(body)[2]).partition(".")
+        counts.setdefault(name, {})[counter_name] = _count(body)
+    return counts
 
 
-def counters_of(table: str, name: str, parts: Sequence[str]) -> dict[str, tuple[int, int]]:
-    """The named counters of one use, as far as it has them."""
-    found = {}
-    for part in parts:
-        for body in _there(_GET_OBJECT, field(1, table) + field(2, f"{name}.{part}") + _COUNTER, one=True):
-            found[part] = _count(body)
-    return found
+def counters_of(table: str, name: str, counter_names: Sequence[str]) -> dict[str, tuple[int, int]]:
+    """Return the (packets, bytes) of the given counters of one injection, skipping those that do not exist."""
+    counts = {}
+    for counter_name in counter_names:
+        for body in _there(_GET_OBJECT, field(1, table) + field(2, f"{name}.{counter_name}") + _COUNTER, single=True):
+            counts[counter_name] = _count(body)
+    return counts
 
 
 def delete(table: str, names: Sequence[str]) -> dict[str, str]:
-    """Delete uses from a table, and the table with the last one. Returns which are still there, and why. One that is
-    not there is a success.
+    """Delete injections from a table, and delete the table along with its last injection.
 
-    Deletes only what was read: if anything has changed meanwhile the kernel refuses, and this reads again. So no new
-    rules of others are deleted with the table.
+    The transaction is tied to the generation of the rules that was read. If the rules have changed since, the kernel
+    rejects it and this function starts over, so rules that were just added are never deleted with the table.
+
+    Returns:
+        The error message for each injection that could not be deleted. A missing injection counts as deleted.
     """
-    failed: dict[str, str] = {}
-    wanted = set(names)
+    failures: dict[str, str] = {}
+    to_delete = set(names)
     for _ in range(_TRIES + len(names) // _TOGETHER):
         generation = fields(netlink.get(_GET_GENERATION)[0])[1]
-        uses = _uses(table)
-        last = uses.keys() <= wanted
-        mine = [name for name in uses if name in wanted]
-        some = mine if last else mine[:_TOGETHER]
-        groups = [[(_DELETE_TABLE, 0, field(1, table))]] if last else [_deletion(table, uses[name]) for name in some]
+        objects = _uses(table)
+        empties_table = objects.keys() <= to_delete
+        existing = [name for name in objects if name in to_delete]
+        batch = existing if empties_table else existing[:_TOGETHER]
+        groups = (
+            [[(_DELETE_TABLE, 0, field(1, table))]]
+            if empties_table
+            else [_deletion(table, objects[name]) for name in batch]
+        )
         try:
-            wrong = netlink.transact(groups, generation) if groups else {}
+            errors = netlink.transact(groups, generation) if groups else {}
         except Changed:
             continue
-        if last:
-            gone = wrong.get(0, errno.ENOENT) == errno.ENOENT
-            return {} if gone else dict.fromkeys(some, os.strerror(wrong[0]))
-        failed |= _said(some, wrong)
-        wanted -= failed.keys()
-        if not wrong and some == mine:
-            return failed
+        if empties_table:
+            is_deleted = errors.get(0, errno.ENOENT) == errno.ENOENT
+            return {} if is_deleted else dict.fromkeys(batch, os.strerror(errors[0]))
+        failures |= _said(batch, errors)
+        to_delete -= failures.keys()
+        if not errors and batch == existing:
+            return failures
     raise CommandFailed("nftables is changed all the time")
 
 
 def renew(table: str, names: Sequence[str], timeout: float) -> dict[str, str]:
-    """Let uses live for `timeout` seconds from now. Returns those that are gone or not active any more, and why: a
-    lease that has ended is not extended. The others are renewed."""
+    """Make injections expire `timeout` seconds from now.
+
+    Returns:
+        The error message for each injection that is missing or has expired. These are not revived. All others are
+        renewed.
+    """
     milliseconds = struct.pack(">Q", max(1, int(timeout * 1000)))
-    old, new = _elements(b""), _elements(field(4, milliseconds))
-    failed: dict[str, str] = {}
-    for first in range(0, len(names), _TOGETHER):
-        some = {name: _live(table, name) for name in names[first : first + _TOGETHER]}
-        while some:
-            groups = [[(_DELETE_ELEMENT, 0, live + old), (_NEW_ELEMENT, _CREATE, live + new)] for live in some.values()]
-            wrong = _said(list(some), netlink.transact(groups))
-            if not wrong:
+    old_elements = _elements(b"")
+    new_elements = _elements(field(4, milliseconds))
+    failures: dict[str, str] = {}
+    for start in range(0, len(names), _TOGETHER):
+        batch = {name: _live(table, name) for name in names[start : start + _TOGETHER]}
+        while batch:
+            groups = [
+                [(_DELETE_ELEMENT, 0, live_set + old_elements), (_NEW_ELEMENT, _CREATE, live_set + new_elements)]
+                for live_set in batch.values()
+            ]
+            errors = _said(list(batch), netlink.transact(groups))
+            if not errors:
                 break
-            failed |= wrong
-            some = {name: live for name, live in some.items() if name not in failed}
-    return failed
+            failures |= errors
+            batch = {name: live_set for name, live_set in batch.items() if name not in failures}
+    return failures
 
 
 def lapse(table: str, name: str) -> None:
-    """Let a use do nothing more, as at the end of its lease. One that is gone is a success."""
+    """Deactivate an injection as if its lease had ended. A missing injection is not an error."""
     netlink.transact([[(_DELETE_ELEMENT, 0, _live(table, name) + _elements(b""))]])
 
 
 def everything() -> list[Message]:
-    """The whole content of the tables of the family inet, as `put` takes it."""
-    found: list[Message] = []
+    """Return messages that recreate all tables of the inet family when passed to `import_ruleset`."""
+    messages: list[Message] = []
     elements: list[bytes] = []
-    for ask, make, needed in _HOLDS:
-        for number, body in enumerate(netlink.dump(ask), 1):
-            more = b""
-            if make == _NEW_SET:
-                more = field(_SET_NUMBER, struct.pack(">I", number))
+    for list_type, create_type, attribute_types in _HOLDS:
+        for number, body in enumerate(netlink.dump(list_type), 1):
+            set_id = b""
+            if create_type == _NEW_SET:
+                set_id = field(_SET_NUMBER, struct.pack(">I", number))
                 elements += netlink.dump(_GET_ELEMENT, only(body, (1, 2)))
-            found.append((make, _CREATE, only(body, needed) + more))
-            if make == _NEW_SET:
-                found.append((_DELETE_ELEMENT, 0, only(body, (1, 2))))
-            if make == _NEW_CHAIN:
-                found.append((_DELETE_RULE, 0, only(body, (1,)) + field(2, fields(body)[3])))
-    found += [(_NEW_ELEMENT, _CREATE, body) for body in elements if fields(body).get(3)]
-    return found + [(_NEW_RULE, _CREATE | _APPEND, only(body, (1, 2, 4, 7))) for body in netlink.dump(_GET_RULE)]
+            messages.append((create_type, _CREATE, only(body, attribute_types) + set_id))
+            if create_type == _NEW_SET:
+                messages.append((_DELETE_ELEMENT, 0, only(body, (1, 2))))
+            if create_type == _NEW_CHAIN:
+                messages.append((_DELETE_RULE, 0, only(body, (1,)) + field(2, fields(body)[3])))
+    messages += [(_NEW_ELEMENT, _CREATE, body) for body in elements if fields(body).get(3)]
+    return messages + [(_NEW_RULE, _CREATE | _APPEND, only(body, (1, 2, 4, 7))) for body in netlink.dump(_GET_RULE)]
 
 
-def put(said: Sequence[Message]) -> None:
-    """Create what `everything` returned. Existing sets and chains get the new content only."""
-    for number in netlink.transact([said]).values():
-        raise netlink.failed(number)
+def put(messages: Sequence[Message]) -> None:
+    """Create the exported objects. The contents of existing sets and chains are replaced."""
+    for error_number in netlink.transact([messages]).values():
+        raise netlink.failed(error_number)
 
 
-def refill(said: Sequence[Message]) -> None:
-    """Replace the elements of the sets that `everything` returned, if they exist."""
-    put([message for message in said if message[0] in (_NEW_ELEMENT, _DELETE_ELEMENT)])
+def refill(messages: Sequence[Message]) -> None:
+    """Replace the elements of existing sets with the exported ones, without creating any set."""
+    put([message for message in messages if message[0] in (_NEW_ELEMENT, _DELETE_ELEMENT)])
 
 
-def _there(kind: int, body: bytes, *, one: bool = False) -> list[bytes]:
-    """The kernel's answers; none if the object does not exist."""
+def _there(kind: int, body: bytes, *, single: bool = False) -> list[bytes]:
+    """Return the kernel's replies to a get or dump request, or an empty list if the object does not exist."""
     try:
-        return netlink.get(kind, body) if one else netlink.dump(kind, body)
+        return netlink.get(kind, body) if single else netlink.dump(kind, body)
     except CommandFailed as error:
         if error.nothing_there:
             return []
@@ -180,39 +214,41 @@ def _there(kind: int, body: bytes, *, one: bool = False) -> list[bytes]:
 
 
 def _uses(table: str) -> dict[str, list[tuple[int, bytes]]]:
-    """The uses in a table, each with its parts: the message that deletes one, and its full name."""
-    found: dict[bytes, list[tuple[int, bytes]]] = {}
-    whose = table.encode() + b"\0"
-    for kind, ask, name in _PARTS:
-        for body in _there(ask, field(1, table)):
-            full = field_of(body, name)
-            use, _, part = full.partition(b".")
-            if part and field_of(body, 1) == whose:  # the kernel lists the chains of all tables
-                found.setdefault(use, []).append((kind, full))
-    return {text(use): parts for use, parts in found.items()}
+    """Return the objects of each injection in a table, as pairs of delete message type and full name."""
+    objects: dict[bytes, list[tuple[int, bytes]]] = {}
+    encoded_table = table.encode() + b"\0"
+    for delete_type, list_type, name_attribute in _PARTS:
+        for body in _there(list_type, field(1, table)):
+            full_name = field_of(body, name_attribute)
+            prefix, _, suffix = full_name.partition(b".")
+            if suffix and field_of(body, 1) == encoded_table:  # The kernel lists the chains of all tables.
+                objects.setdefault(prefix, []).append((delete_type, full_name))
+    return {text(prefix): entries for prefix, entries in objects.items()}
 
 
-def _deletion(table: str, parts: Sequence[tuple[int, bytes]]) -> list[Message]:
-    """The rules first, since they refer to the rest."""
-    of_it = field(1, table)
-    found = [(_DELETE_RULE, 0, of_it + field(2, full)) for kind, full in parts if kind == _DELETE_CHAIN]
-    for kind, full in parts:
-        which = field(3, full) if kind == _DELETE_CHAIN else field(2, full)
-        found.append((kind, 0, of_it + which + (_COUNTER if kind == _DELETE_OBJECT else b"")))
-    return found
+def _deletion(table: str, objects: Sequence[tuple[int, bytes]]) -> list[Message]:
+    """Return the messages that delete an injection's objects. Rules come first, as they refer to the rest."""
+    table_attribute = field(1, table)
+    messages = [
+        (_DELETE_RULE, 0, table_attribute + field(2, full_name)) for kind, full_name in objects if kind == _DELETE_CHAIN
+    ]
+    for kind, full_name in objects:
+        name_attribute = field(3, full_name) if kind == _DELETE_CHAIN else field(2, full_name)
+        messages.append((kind, 0, table_attribute + name_attribute + (_COUNTER if kind == _DELETE_OBJECT else b"")))
+    return messages
 
 
-def _said(names: Sequence[str], wrong: dict[int, int]) -> dict[str, str]:
-    return {names[index]: os.strerror(number) for index, number in wrong.items()}
+def _said(names: Sequence[str], errors: dict[int, int]) -> dict[str, str]:
+    return {names[index]: os.strerror(number) for index, number in errors.items()}
 
 
 def _live(table: str, name: str) -> bytes:
     return field(1, table) + field(2, f"{name}.live")
 
 
-def _elements(more: bytes) -> bytes:
+def _elements(extra_attributes: bytes) -> bytes:
     keys = (field(1, field(1, bytes([protocol])), nested=True) for protocol in _PROTOCOLS)
-    return field(3, b"".join(field(1, key + more, nested=True) for key in keys), nested=True)
+    return field(3, b"".join(field(1, key + extra_attributes, nested=True) for key in keys), nested=True)
 
 
 def _count(body: bytes) -> tuple[int, int]:
@@ -220,11 +256,11 @@ def _count(body: bytes) -> tuple[int, int]:
     return int.from_bytes(counts[2], "big"), int.from_bytes(counts[1], "big")
 
 
-def _comment(beside: bytes) -> str:
-    """The comment, from a list of kind (one byte), length (one byte) and value."""
-    at = 0
-    while at + 2 <= len(beside):
-        if beside[at] == _COMMENT:
-            return text(beside[at + 2 : at + 2 + beside[at + 1]])
-        at += 2 + beside[at + 1]
+def _comment(user_data: bytes) -> str:
+    """Return the comment from a set's user data, a list of type (one byte), length (one byte) and value."""
+    offset = 0
+    while offset + 2 <= len(user_data):
+        if user_data[offset] == _COMMENT:
+            return text(user_data[offset + 2 : offset + 2 + user_data[offset + 1]])
+        offset += 2 + user_data[offset + 1]
     return ""

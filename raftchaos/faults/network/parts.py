@@ -1,7 +1,7 @@
-"""The parts of one fault in the table of its peer, as input of `nft -f`. Pure.
+"""Name the nftables objects of one injection and build the `nft -f` script that creates them.
 
-A peer has one table in a network namespace. The names of a fault's sets, counters and chains begin with its own name
-and a dot; those without a dot are shared.
+A peer has one table per network namespace. The name of each set, counter and chain of an injection starts with the
+injection's name and a dot. Objects without a dot in their names are shared by all injections.
 """
 
 from __future__ import annotations
@@ -10,51 +10,54 @@ from collections.abc import Sequence
 
 
 class Parts:
-    """Builds the text. Existing parts are emptied and filled again, so that running it twice is harmless."""
+    """A builder of an idempotent `nft` script: existing objects are flushed and then refilled."""
 
-    def __init__(self, table: str, fault: str) -> None:
-        self._table, self._fault = table, fault
+    def __init__(self, table: str, prefix: str) -> None:
+        self._table = table
+        self._fault = prefix
         self._made: dict[str, None] = {f"add table inet {table}": None}
         self._rules: list[str] = []
 
     def live(self, comment: str, timeout: float) -> None:
-        """The set that every rule checks first; its elements live for `timeout` seconds."""
+        """Add the `live` set, which every rule checks first. Its elements expire after `timeout` seconds."""
         milliseconds = max(1, int(timeout * 1000))
-        kind = f'typeof meta nfproto; flags timeout; comment "{comment}"'
-        self.set("live", kind, [f"{family} timeout {milliseconds}ms" for family in ("ipv4", "ipv6")])
+        definition = f'typeof meta nfproto; flags timeout; comment "{comment}"'
+        self.set("live", definition, [f"{family} timeout {milliseconds}ms" for family in ("ipv4", "ipv6")])
 
-    def set(self, name: str, kind: str, elements: Sequence[str], *, common: bool = False) -> str:
-        """A set of this fault, or one `common` to all. Returns its name in rules."""
-        full = name if common else self.name(name)
-        self._make("set", full, kind)
+    def set(self, name: str, definition: str, elements: Sequence[str], *, shared: bool = False) -> str:
+        """Add a set, and return the expression by which rules refer to it."""
+        full_name = name if shared else self.name(name)
+        self._make("set", full_name, definition)
         if elements:
-            self._made[f"add element inet {self._table} {full} {{ {', '.join(elements)} }}"] = None
-        return f"@{full}"
+            self._made[f"add element inet {self._table} {full_name} {{ {', '.join(elements)} }}"] = None
+        return f"@{full_name}"
 
     def counter(self, name: str) -> None:
-        """A counter of this fault."""
+        """Add a named counter."""
         self._made[f"add counter inet {self._table} {self.name(name)}"] = None
 
-    def chain(self, name: str, rules: Sequence[str], base: str = "", *, common: bool = False) -> str:
-        """A chain of this fault, or one `common` to all; `base` says its hook. Returns its name."""
-        full = name if common else self.name(name)
-        self._make("chain", full, base)
-        self._rules += [f"add rule inet {self._table} {full} {rule}" for rule in rules]
-        return full
+    def chain(self, name: str, rules: Sequence[str], hook_spec: str = "", *, shared: bool = False) -> str:
+        """Add a chain and return its full name. For a base chain, `hook_spec` comes from `base_chain_spec`."""
+        full_name = name if shared else self.name(name)
+        self._make("chain", full_name, hook_spec)
+        self._rules += [f"add rule inet {self._table} {full_name} {rule}" for rule in rules]
+        return full_name
 
-    def name(self, part: str) -> str:
-        """The full name of a part of this fault."""
-        return f"{self._fault}.{part}"
+    def name(self, suffix: str) -> str:
+        """Return the full name of one of the injection's objects."""
+        return f"{self._fault}.{suffix}"
 
     def text(self) -> str:
-        """The whole text. Chains come before the rules that jump to them."""
+        """Return the script. All chains are declared before the rules that jump to them."""
         return "\n".join([*self._made, *self._rules, ""])
 
-    def _make(self, what: str, name: str, kind: str) -> None:
-        self._made[f"add {what} inet {self._table} {name}" + (f" {{ {kind}; }}" if kind else "")] = None
-        self._made[f"flush {what} inet {self._table} {name}"] = None
+    def _make(self, object_type: str, name: str, definition: str) -> None:
+        self._made[f"add {object_type} inet {self._table} {name}" + (f" {{ {definition}; }}" if definition else "")] = (
+            None
+        )
+        self._made[f"flush {object_type} inet {self._table} {name}"] = None
 
 
 def base(kind: str, hook: str, priority: int) -> str:
-    """The hook of a chain, and its priority among others there."""
+    """Return the definition that attaches a chain to a netfilter hook with the given priority."""
     return f"type {kind} hook {hook} priority {priority}; policy accept"

@@ -1,7 +1,7 @@
-"""Network namespaces: selecting one, finding it again, and running nft, tc and ip in it.
+"""Find and enter network namespaces, and run `nft`, `tc` and `ip` in them.
 
-Blocking and small, the standard library only: the reaper imports it. A namespace is identified by its inode, so that
-the undo finds it even when its name, or the process that led to it, is gone.
+A namespace is identified by its inode, so an undo step can find it even after its name or its original process is gone.
+The functions block. The reaper imports this module, so it must stay small and use only the standard library.
 """
 
 from __future__ import annotations
@@ -23,102 +23,109 @@ from raftchaos.subprocesses import starting
 T = TypeVar("T")
 
 NAMED: Final = "/run/netns"
-"""Where `ip netns` keeps the namespaces that have names."""
+"""The directory in which `ip netns` keeps named namespaces."""
 _OWN: Final = "/proc/self/ns/net"
 TIMEOUT: Final = 1.0
-"""Seconds for one command; they take a few milliseconds."""
+"""The timeout of one command. Commands normally take a few milliseconds."""
 _CLONE_NEWNET: Final = 0x4000_0000
 _NOTHING: Final = ("No such file or directory", "Cannot find device", "No such device")
 
 
 class CommandFailed(Exception):
-    """A network tool failed; the message is what the tool wrote."""
+    """A network tool or netlink request failed. The message quotes its error."""
 
-    def __init__(self, message: str, *, said: str = "") -> None:
-        """`said` is the whole output of the tool, if it ran."""
+    def __init__(self, message: str, *, output: str = "") -> None:
+        """Create the error. `output` is the tool's complete output, if the tool ran."""
         super().__init__(message)
-        self._said = said
+        self._said = output
 
     @property
     def nothing_there(self) -> bool:
-        """What the tool was to work on does not exist."""
+        """Whether the command failed because the object that it refers to does not exist."""
         return any(text in self._said for text in _NOTHING)
 
 
 class PlaceGone(Exception):
-    """The network namespace is not there any more."""
+    """The network namespace no longer exists."""
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """A network namespace, and a path by which it was found."""
+    """A network namespace, together with the path through which it was found."""
 
     inode: int
     path: str
     pod: str = ""
-    """The pod of Kubernetes that it belongs to, if it was found by one."""
+    """The Kubernetes pod through which the namespace was found, if any."""
 
     @property
     def own(self) -> bool:
-        """It is the namespace of this process."""
+        """Whether this is the namespace of the current process."""
         return self.inode == _inode(_OWN)
 
 
 def own() -> Place:
-    """The namespace of this process."""
+    """Return the namespace of the current process."""
     return Place(_inode(_OWN), _OWN)
 
 
 def named(name: str) -> Place:
-    """A namespace with a name. Raises `PlaceGone`, PermissionError."""
+    """Return the namespace with an `ip netns` name. Raises `NamespaceGoneError` or `PermissionError`."""
     path = f"{NAMED}/{name}"
-    found = _found(path)
-    if found.st_dev != os.stat(_OWN).st_dev:
+    status = _found(path)
+    if status.st_dev != os.stat(_OWN).st_dev:
         raise PlaceGone(f"{path} is an empty file and no network namespace, as this process sees it")
-    return Place(found.st_ino, path)
+    return Place(status.st_ino, path)
 
 
 def of_process(pid: int) -> Place:
-    """The namespace that a process is in. Raises `PlaceGone`, PermissionError."""
+    """Return the namespace of a process. Raises `NamespaceGoneError` or `PermissionError`."""
     path = f"/proc/{pid}/ns/net"
     return Place(_found(path).st_ino, path)
 
 
-def run(place: Place, command: Sequence[str], text: str = "", fds: Sequence[int] = ()) -> str:
-    """Run a tool in a namespace, with `text` as its input; returns what it wrote. It inherits `fds`.
+def run(namespace: Place, command: Sequence[str], text: str = "", fds: Sequence[int] = ()) -> str:
+    """Run a tool in a namespace and return its output. The tool reads `text` and inherits `fds`.
 
-    Raises `PlaceGone` for a namespace that is not there any more, `CommandFailed` with what the tool said.
+    Raises:
+        NamespaceGoneError: The namespace no longer exists.
+        CommandError: The tool failed.
     """
-    words = [tool(command[0]), *command[1:]]
-    return inside(place, lambda: _call(words, text, fds))
+    argv = [tool(command[0]), *command[1:]]
+    return inside(namespace, lambda: _call(argv, text, fds))
 
 
-def inside(place: Place, function: Callable[[], T]) -> T:
-    """Call a function in a namespace, in a new thread that enters it, and return the result. Processes that it starts
-    are there too. Raises `PlaceGone`, `CommandFailed`, and what the function raises."""
-    return function() if place.own else _apart(partial(enter, place), function)
+def inside(namespace: Place, function: Callable[[], T]) -> T:
+    """Call a function in a namespace and return its result.
+
+    For any namespace but the process's own, the call runs in a new thread that enters the namespace. Subprocesses of
+    the function run there too. Raises `NamespaceGoneError`, `CommandError`, or the function's own exception.
+    """
+    return function() if namespace.own else _apart(partial(enter, namespace), function)
 
 
 def in_an_empty_one(function: Callable[[], T]) -> T:
-    """Call a function in a new network namespace, which ends with the call. Raises `CommandFailed` if none can be made,
-    and what the function raises."""
+    """Call a function in a new network namespace that exists only during the call.
+
+    Raises `CommandError` if the namespace cannot be created, or the function's own exception.
+    """
     return _apart(_leave, function)
 
 
-def _apart(move: Callable[[], None], function: Callable[[], T]) -> T:
-    answer: Future[T] = Future()
+def _apart(switch_namespace: Callable[[], None], function: Callable[[], T]) -> T:
+    future: Future[T] = Future()
 
     def work() -> None:
         try:
-            move()
-            answer.set_result(function())
-        except BaseException as error:  # noqa: BLE001 - it is raised where it was asked for
-            answer.set_exception(error)
+            switch_namespace()
+            future.set_result(function())
+        except BaseException as error:  # noqa: BLE001 - raised again in the calling thread
+            future.set_exception(error)
 
     thread = threading.Thread(target=work)
     thread.start()
     thread.join()
-    return answer.result()
+    return future.result()
 
 
 def _leave() -> None:
@@ -127,57 +134,59 @@ def _leave() -> None:
         raise CommandFailed(f"no network namespace can be made: {os.strerror(ctypes.get_errno())} (CAP_SYS_ADMIN)")
 
 
-def enter(place: Place) -> None:
-    """Move this thread into a namespace (setns(2)). Raises `PlaceGone` and `CommandFailed`."""
-    fd = opened(place)
+def enter(namespace: Place) -> None:
+    """Move the calling thread into a namespace with setns(2). Raises `NamespaceGoneError` or `CommandError`."""
+    fd = opened(namespace)
     try:
         libc = ctypes.CDLL(None, use_errno=True)
         if libc.setns(fd, _CLONE_NEWNET) != 0:
-            raise CommandFailed(f"{place.path} cannot be entered: {os.strerror(ctypes.get_errno())} (CAP_SYS_ADMIN)")
+            raise CommandFailed(
+                f"{namespace.path} cannot be entered: {os.strerror(ctypes.get_errno())} (CAP_SYS_ADMIN)"
+            )
     finally:
         os.close(fd)
 
 
 def tool(name: str) -> str:
-    """The path of a program. Raises `CommandFailed`."""
-    found = starting.find(name)
-    if found is None:
+    """Return the path of a program. Raises `CommandError` if it is not installed."""
+    path = starting.find(name)
+    if path is None:
         raise CommandFailed(f"{name} is not installed")
-    return found
+    return path
 
 
-def _call(words: list[str], text: str, fds: Sequence[int]) -> str:
+def _call(argv: list[str], text: str, fds: Sequence[int]) -> str:
     try:
-        done = starting.run(words, timeout=TIMEOUT, text=text, fds=fds)
+        completed = starting.run(argv, timeout=TIMEOUT, text=text, fds=fds)
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise CommandFailed(f"{Path(words[0]).name} does not run: {error}") from None
-    if done.returncode != 0:
-        said = done.stderr.strip() or done.stdout.strip() or f"exit code {done.returncode}"
-        raise CommandFailed(f"{Path(words[0]).name}: {said.splitlines()[0]}", said=said)
-    return done.stdout
+        raise CommandFailed(f"{Path(argv[0]).name} does not run: {error}") from None
+    if completed.returncode != 0:
+        output = completed.stderr.strip() or completed.stdout.strip() or f"exit code {completed.returncode}"
+        raise CommandFailed(f"{Path(argv[0]).name}: {output.splitlines()[0]}", output=output)
+    return completed.stdout
 
 
-def opened(place: Place) -> int:
-    """A file descriptor of the namespace, by its path or by any other that leads to it."""
-    for path in (place.path, *_paths()):
+def opened(namespace: Place) -> int:
+    """Open a namespace through its recorded path or any other path to it, and return the descriptor."""
+    for path in (namespace.path, *_paths()):
         try:
             fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         except PermissionError:
-            if path == place.path:
+            if path == namespace.path:
                 raise CommandFailed(
                     f"this process may not open {path}: it lacks the capability CAP_SYS_PTRACE"
                 ) from None
             continue
         except OSError:
             continue
-        if os.fstat(fd).st_ino == place.inode:
+        if os.fstat(fd).st_ino == namespace.inode:
             return fd
         os.close(fd)
-    raise PlaceGone(f"the network namespace {place.path} is gone")
+    raise PlaceGone(f"the network namespace {namespace.path} is gone")
 
 
 def _paths() -> Iterator[str]:
-    """Every path that leads to a network namespace: mounts (those with names are among them), then processes."""
+    """Yield every path to a network namespace: first mounts, which include named ones, then processes."""
     with contextlib.suppress(OSError):
         for line in Path("/proc/self/mountinfo").read_text().splitlines():
             fields = line.split(" ")

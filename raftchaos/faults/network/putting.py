@@ -1,7 +1,5 @@
-"""Adds rules to nftables, fast however many others there are. Blocking.
-
-`nft` knows how to encode rules for the kernel, but first reads all that exist. So it adds them in an empty network
-namespace; there they are read back from the kernel, encoded, and sent to the namespace where they belong.
+"""New rules are still encoded by `nft`. So that it has no existing rules to read, it runs in an empty network
+namespace, from which the encoded rules are exported and sent to the real one.
 """
 
 from __future__ import annotations
@@ -15,41 +13,49 @@ from raftchaos.faults.network.netlink import Message
 from raftchaos.faults.network.places import CommandFailed, Place, PlaceGone
 
 Said = tuple[Place, str]
-"""Where rules belong, and the input of `nft -f` that makes them."""
+"""A namespace and the `nft -f` script that creates rules in it."""
 
 
-def put_rules(rules: Sequence[Said], fds: Sequence[int] = ()) -> list[Exception | None]:
-    """Add rules; `nft` inherits `fds`. Returns for each None, or what went wrong: `PlaceGone` or `CommandFailed`. One
-    that fails does not affect the others."""
-    problems: list[Exception | None] = [None] * len(rules)
-    for place in dict.fromkeys(place for place, _ in rules):
-        some = [index for index, (where, _) in enumerate(rules) if where == place]
+def put_rules(scripts: Sequence[Said], fds: Sequence[int] = ()) -> list[Exception | None]:
+    """Install several scripts, in one batch per namespace. `nft` inherits `fds`.
+
+    Returns:
+        For each script, None or its `NamespaceGoneError` or `CommandError`. A failing script does not affect the
+        others.
+    """
+    errors: list[Exception | None] = [None] * len(scripts)
+    for namespace in dict.fromkeys(namespace for namespace, _ in scripts):
+        indexes = [index for index, (script_namespace, _) in enumerate(scripts) if script_namespace == namespace]
         try:
-            _put(place, "".join(rules[index][1] for index in some), fds)
+            _put(namespace, "".join(scripts[index][1] for index in indexes), fds)
         except (CommandFailed, PlaceGone) as error:
-            for index in some:
-                problems[index] = error if len(some) == 1 else put_rules([rules[index]], fds)[0]
-    return problems
+            for index in indexes:
+                errors[index] = error if len(indexes) == 1 else put_rules([scripts[index]], fds)[0]
+    return errors
 
 
-def _put(place: Place, text: str, fds: Sequence[int]) -> None:
+def _put(namespace: Place, script: str, fds: Sequence[int]) -> None:
     with contextlib.suppress(CommandFailed):
-        said = places.in_an_empty_one(partial(_said, text, fds))
-        places.inside(place, partial(nftables.put, said))
+        messages = places.in_an_empty_one(partial(_said, script, fds))
+        places.inside(namespace, partial(nftables.put, messages))
         return
-    places.run(place, ["nft", "-f", "-"], text, fds)  # if no namespace may be made, or for a better error
+    # Fall back to plain `nft`, which needs no new namespace and gives better error messages.
+    places.run(namespace, ["nft", "-f", "-"], script, fds)
 
 
-def refill_sets(place: Place, text: str, fds: Sequence[int] = ()) -> None:
-    """Replace the elements of existing sets. `text` creates just these sets. Raises `PlaceGone`, `CommandFailed`."""
+def refill_sets(namespace: Place, script: str, fds: Sequence[int] = ()) -> None:
+    """Replace the elements of existing sets with those of a script that creates only these sets.
+
+    Raises `NamespaceGoneError` or `CommandError`.
+    """
     with contextlib.suppress(CommandFailed):
-        said = places.in_an_empty_one(partial(_said, text, fds))
-        places.inside(place, partial(nftables.refill, said))
+        messages = places.in_an_empty_one(partial(_said, script, fds))
+        places.inside(namespace, partial(nftables.refill, messages))
         return
-    lines = [line for line in text.splitlines() if not line.startswith(("add table ", "add set "))]
-    places.run(place, ["nft", "-f", "-"], "\n".join([*lines, ""]), fds)
+    lines = [line for line in script.splitlines() if not line.startswith(("add table ", "add set "))]
+    places.run(namespace, ["nft", "-f", "-"], "\n".join([*lines, ""]), fds)
 
 
-def _said(text: str, fds: Sequence[int]) -> list[Message]:
-    places.run(places.own(), ["nft", "-f", "-"], text, fds)
+def _said(script: str, fds: Sequence[int]) -> list[Message]:
+    places.run(places.own(), ["nft", "-f", "-"], script, fds)
     return nftables.everything()

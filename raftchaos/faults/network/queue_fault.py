@@ -1,4 +1,7 @@
-"""Faults that also need a queueing discipline: matched packets go to a class of ours on the interface."""
+"""The base class of the faults that need a queueing discipline (qdisc) in addition to nftables rules.
+
+The rules assign the matched packets to a class of the peer's qdisc, which limits or delays them.
+"""
 
 from __future__ import annotations
 
@@ -23,66 +26,72 @@ P = TypeVar("P", bound=NetworkParameters)
 
 
 class QueueFault(RulesFault[P], Generic[P]):
-    """A target is `interface:<name>`: the named one, or those on the routes to the hosts."""
+    """A fault that shapes traffic on network interfaces.
+
+    A target is `interface:<name>`: either the configured interface, or each interface that routes to the remote hosts.
+    """
 
     part: str
-    """Which part of our queueing discipline it is: `queues.LIMIT` or `queues.DELAY`."""
+    """The part of the qdisc that the fault owns: `LIMIT` or `DELAY`."""
 
     def __init__(self, catalogue: FaultType, parameters: type[P], host: Host) -> None:
         super().__init__(catalogue, parameters, host)
         self._handle = queues.handle_of(self._owner)
 
     @abstractmethod
-    def direction(self, wanted: P) -> str:
-        """incoming, outgoing or both."""
+    def direction(self, parameters: P) -> str:
+        """Return the affected direction: "incoming", "outgoing" or "both"."""
 
     @abstractmethod
-    def put(self, place: Place, interface: str, wanted: P) -> None:
-        """Add this fault's part of the queueing discipline. Blocking."""
+    def put(self, namespace: Place, interface: str, parameters: P) -> None:
+        """Add this fault's classes to the qdisc. The call blocks."""
 
-    def traffic(self, wanted: P, interface: str) -> Traffic:
-        """As the parameters say, on one interface."""
-        return traffic_of(wanted, interface, self.direction(wanted))
+    def traffic(self, parameters: P, interface: str) -> Traffic:
+        """Return the conditions that the parameters specify, restricted to one interface."""
+        return traffic_of(parameters, interface, self.direction(parameters))
 
-    def spots(self, wanted: P, place: Place, disarmed: bool, networks: Sequence[Network]) -> dict[str, Spot]:
-        """One target for each interface. Raises `Refused` for one with a queueing discipline of the host's."""
-        if wanted.interface is not None:
-            where.check_interface(place, wanted.interface)
-        chosen = [wanted.interface] if wanted.interface is not None else where.way_out(place, networks)
-        if self._queued(wanted):
-            for interface in chosen:
-                self._check_queue(place, interface)
-        known = where.indexes(place)
-        gone = [name for name in chosen if name not in known]
-        if gone:
-            raise NotFound(f"the interface {gone[0]} no longer exists")
-        return {where.interface_target(place, name): Spot(place, name, disarmed, known[name]) for name in chosen}
+    def spots(self, parameters: P, namespace: Place, disarmed: bool, networks: Sequence[Network]) -> dict[str, Spot]:
+        """Return one target per interface. Raises `Refused` if the host has configured its own qdisc there."""
+        if parameters.interface is not None:
+            where.check_interface(namespace, parameters.interface)
+        interfaces = [parameters.interface] if parameters.interface is not None else where.way_out(namespace, networks)
+        if self._queued(parameters):
+            for interface in interfaces:
+                self._check_queue(namespace, interface)
+        indexes = where.indexes(namespace)
+        missing = [name for name in interfaces if name not in indexes]
+        if missing:
+            raise NotFound(f"the interface {missing[0]} no longer exists")
+        return {
+            where.interface_target(namespace, name): Spot(namespace, name, disarmed, indexes[name])
+            for name in interfaces
+        }
 
-    def steps_of(self, use: Use) -> list[Step]:
-        """The queue is removed after the rules that send packets to it."""
-        place = use.spot.place
-        queue = {
+    def steps_of(self, injection: Use) -> list[Step]:
+        """Return the undo steps. They run in reverse, so the rules are deleted before the qdisc that they feed."""
+        namespace = injection.spot.place
+        qdisc_step = {
             "do": "network.queue",
-            "interface": use.spot.interface,
-            "index": use.spot.index,
+            "interface": injection.spot.interface,
+            "index": injection.spot.index,
             "handle": self._handle,
             "part": self.part,
-            "inode": place.inode,
-            "path": place.path,
+            "inode": namespace.inode,
+            "path": namespace.path,
         }
-        return [queue, *super().steps_of(use)]
+        return [qdisc_step, *super().steps_of(injection)]
 
-    async def prepare(self, use: Use, wanted: P) -> None:
-        """Add the queue, if outgoing packets are affected."""
-        use.queued = False
-        if not self._queued(wanted):
+    async def prepare(self, injection: Use, parameters: P) -> None:
+        """Install the qdisc if the fault affects outgoing packets."""
+        injection.queued = False
+        if not self._queued(parameters):
             return
-        interface = use.spot.interface
+        interface = injection.spot.interface
         try:
-            if await blocking(queues.name_of, use.spot.place, use.spot.index) != interface:
+            if await blocking(queues.name_of, injection.spot.place, injection.spot.index) != interface:
                 raise NotFound(f"the interface {interface} no longer exists, or has another name")
-            await blocking(self.put, use.spot.place, interface, wanted)
-            use.queued = True
+            await blocking(self.put, injection.spot.place, interface, parameters)
+            injection.queued = True
         except PlaceGone as error:
             raise NotFound(str(error)) from None
         except ForeignQueue as error:
@@ -91,36 +100,39 @@ class QueueFault(RulesFault[P], Generic[P]):
             raise InjectionFailed(f"the interface {interface} did not take the queue: {error}") from None
 
     async def lost(self) -> Lost:
-        """Also uses whose queueing discipline is no longer on the interface."""
-        for use in [use for use in self._uses.values() if use.on and use.queued and not use.lost]:
-            beat = use.counted
-            there = await blocking(self._has_queue, use.spot)
-            if not there and use.counted is beat:  # otherwise a pulse has injected it again
-                use.lost = "its queueing discipline was deleted"
+        """Return the injections whose rules or qdisc have disappeared."""
+        for injection in [
+            injection for injection in self._uses.values() if injection.on and injection.queued and not injection.lost
+        ]:
+            effect_before = injection.counted
+            has_qdisc = await blocking(self._has_queue, injection.spot)
+            # A new effect object means that a pulse has injected the fault again during the check.
+            if not has_qdisc and injection.counted is effect_before:
+                injection.lost = "its queueing discipline was deleted"
         return await super().lost()
 
-    def _has_queue(self, spot: Spot) -> bool:
+    def _has_queue(self, location: Spot) -> bool:
         try:
-            return queues.check(spot.place, spot.interface, self._handle) is not None
+            return queues.check(location.place, location.interface, self._handle) is not None
         except ForeignQueue:
             return False
-        except (CommandFailed, PlaceGone):  # the interface is gone, or cannot be read
+        except (CommandFailed, PlaceGone):  # The interface is gone or cannot be read.
             return True
 
-    def _queued(self, wanted: P) -> bool:
-        return self.direction(wanted) != "incoming"
+    def _queued(self, parameters: P) -> bool:
+        return self.direction(parameters) != "incoming"
 
-    def _check_queue(self, place: Place, interface: str) -> None:
+    def _check_queue(self, namespace: Place, interface: str) -> None:
         try:
-            queues.check(place, interface, self._handle)
+            queues.check(namespace, interface, self._handle)
         except ForeignQueue as error:
             raise _taken(interface, error) from None
         except (CommandFailed, PlaceGone) as error:
             raise Refused(f"the interface {interface} cannot be looked at: {error}") from None
 
 
-def _taken(interface: str, found: ForeignQueue) -> Refused:
+def _taken(interface: str, error: ForeignQueue) -> Refused:
     return Refused(
-        f"the interface {interface} has a queueing discipline of this host's own ({found}), which is never replaced",
+        f"the interface {interface} has a queueing discipline of this host's own ({error}), which is never replaced",
         hint="use another interface, the fault of the proxy, or direction: incoming where the fault has it",
     )

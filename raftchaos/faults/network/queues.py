@@ -1,15 +1,17 @@
-"""Our queueing discipline on an interface: limits and delays what nftables sends to its classes.
+"""Manage the peer's queueing discipline (qdisc), which limits and delays packets, with `tc`.
 
-Blocking and small, the standard library only: the reaper imports it. One htb at the root, which by default lets packets
-pass; the rules, while live, choose a packet's class by its priority:
+The root is an htb qdisc that passes packets unchanged by default. While they are active, the nftables rules select a
+class by setting a packet's priority. With H as the peer's handle, the hierarchy is:
 
     H:            root
-      H:1         the rate of the limit, without a bound if only a delay is active
+      H:1         the link: the rate limit, or unlimited if only a delay is active
         H:10      limited: a short queue
         H:30      limited and delayed: netem
       H:20        delayed: netem
 
-Each of the two parts can be added and removed while the other stays. A root qdisc of the host's is never touched.
+The two parts, limit and delay, can be added and removed independently. A root qdisc that the host has configured is
+never changed. The functions block. The reaper imports this module, so it must stay small and use only the standard
+library.
 """
 
 from __future__ import annotations
@@ -34,169 +36,179 @@ DELAYED: Final = "20"
 BOTH: Final = "30"
 _LINK: Final = "1"
 _BORROWED: Final = "1000bps"
-"""What a class below the link may send without asking the link: next to nothing, so that the link's rate holds."""
+"""The rate of a child class without borrowing. It is negligible, so that the link's rate applies."""
 _RATE: Final = "rate 12500000000bps"
+"""A rate of 100 Gbit/s. In `tc`, "bps" means bytes per second."""
 _UNBOUND: Final = "ceil 12500000000bps cburst 10mb quantum 65536"
-"""100 Gbit/s."""
+"""A ceiling of 100 Gbit/s."""
 _QUEUE_SECONDS: Final = 0.2
-"""How much the queue of a limited class holds, at its rate."""
+"""The length of a limited class's queue, as the time that it takes to drain."""
 _QUEUE_PACKETS: Final = 10
-"""And at least this many of the largest packets."""
+"""The minimum length of that queue, in packets of the largest size."""
 _AT_ONCE: Final = 65_536
-"""Bytes that the kernel hands over together, at most."""
+"""The largest unsegmented packet that the kernel passes to a qdisc."""
 _UNFELT: Final = "rate 125000000bps"
-"""1 Gbit/s, much more than any link has whose queue is so short."""
+"""1 Gbit/s, far above the rate of any link whose queue is short enough to need segmentation."""
 _BURST_SECONDS: Final = 0.004
+_MIN_BURST_BYTES: Final = 3_000
 _DELAYED_PACKETS: Final = 100_000
 _WAITING_PACKETS: Final = 100
 _NOBODYS: Final = ("0:", "ffff:")
-"""Handles of what the kernel gives every interface, and of the place for what comes in."""
+"""The handles of an interface's default qdisc and of the ingress qdisc."""
 _SIOCGIFMTU: Final = 0x8921
 _turn: Final = threading.Lock()
-"""Held from the look at what is there to the change that follows from it: the parts of one interface come and go in
-threads of their own. Each holds it for a few milliseconds, and for a second at most."""
+"""Held between reading a qdisc and changing it, because limits and delays are changed from different threads.
+
+The lock is normally held for a few milliseconds, and for a second at most.
+"""
 
 
 class ForeignQueue(Exception):
-    """The interface has a queueing discipline that somebody else configured; the message names it."""
+    """The interface has a qdisc that this peer did not configure. The message describes it."""
 
 
 def handle_of(owner: str) -> str:
-    """The handle of one owner's discipline, so that two peers on a machine can tell theirs apart."""
+    """Return a peer's qdisc handle, by which peers on one machine tell their qdiscs apart."""
     number = int.from_bytes(hashlib.sha256(owner.encode()).digest()[:2], "big")
     return f"{0x8000 + number % 0x7F00:x}:"
 
 
 def classes_of(handle: str, part: str) -> list[tuple[str, str]]:
-    """For the rules of a part: pairs of a packet's present class ("" for any) and its new one."""
-    alone, other = (LIMITED, DELAYED) if part == LIMIT else (DELAYED, LIMITED)
-    return [(handle + other, handle + BOTH), ("", handle + alone)]
+    """Return how a part's rules reclassify packets, as pairs of current class ("" for any) and new class."""
+    own_class, other_class = (LIMITED, DELAYED) if part == LIMIT else (DELAYED, LIMITED)
+    return [(handle + other_class, handle + BOTH), ("", handle + own_class)]
 
 
-def check(place: Place, interface: str, handle: str) -> set[str] | None:
-    """Which of our classes are on the interface; None if our discipline is not. Raises `ForeignQueue`, `PlaceGone`,
-    `CommandFailed`."""
-    ours = False
+def check(namespace: Place, interface: str, handle: str) -> set[str] | None:
+    """Return the peer's leaf classes on an interface, or None if its qdisc is not installed.
+
+    Raises `ForeignQdiscError`, `NamespaceGoneError` or `CommandError`.
+    """
+    is_installed = False
     classes = set()
-    for each in json.loads(places.run(place, ["tc", "-j", "qdisc", "show", "dev", interface])):
-        above = str(each.get("parent", ""))
-        if each.get("root") and each["handle"] == handle and each["kind"] == "htb":
-            ours = True
-        elif above.startswith(handle):
-            classes.add(above.removeprefix(handle))  # each has a queue of its own
-        elif each["handle"] not in _NOBODYS:
-            where = "root" if each.get("root") else f"parent {above}"
-            raise ForeignQueue(f"{each['kind']} {each['handle']} {where}")
-    return classes if ours else None
+    for qdisc in json.loads(places.run(namespace, ["tc", "-j", "qdisc", "show", "dev", interface])):
+        parent = str(qdisc.get("parent", ""))
+        if qdisc.get("root") and qdisc["handle"] == handle and qdisc["kind"] == "htb":
+            is_installed = True
+        elif parent.startswith(handle):
+            classes.add(parent.removeprefix(handle))  # Each leaf class has its own qdisc.
+        elif qdisc["handle"] not in _NOBODYS:
+            position = "root" if qdisc.get("root") else f"parent {parent}"
+            raise ForeignQueue(f"{qdisc['kind']} {qdisc['handle']} {position}")
+    return classes if is_installed else None
 
 
-def limit(place: Place, interface: str, handle: str, bytes_per_second: int, fds: Sequence[int] = ()) -> None:
-    """Add the limit; the tool inherits `fds`. Raises what `check` raises."""
+def limit(namespace: Place, interface: str, handle: str, bytes_per_second: int, fds: Sequence[int] = ()) -> None:
+    """Add the rate limit. `tc` inherits `fds`. Raises the same errors as `read_classes`."""
     with _turn:
-        _limit(place, interface, handle, bytes_per_second, fds)
+        _limit(namespace, interface, handle, bytes_per_second, fds)
 
 
-def _limit(place: Place, interface: str, handle: str, bytes_per_second: int, fds: Sequence[int]) -> None:
-    there = check(place, interface, handle)
+def _limit(namespace: Place, interface: str, handle: str, bytes_per_second: int, fds: Sequence[int]) -> None:
+    classes = check(namespace, interface, handle)
     rate = f"{bytes_per_second}bps"
-    burst = str(max(3_000, int(bytes_per_second * _BURST_SECONDS)))
-    largest = places.inside(place, lambda: _mtu(interface))
-    waiting = max(int(bytes_per_second * _QUEUE_SECONDS), _QUEUE_PACKETS * largest)
-    # A queue without room for what the kernel hands over at once, up to 64 KiB, would drop all of it. tbf cuts it into
-    # packets; its own rate is never felt.
-    queue = "bfifo" if waiting >= _QUEUE_PACKETS * _AT_ONCE else f"tbf {_UNFELT} burst {2 * largest}"
-    link = f"rate {rate} ceil {rate} burst {burst} cburst {burst} quantum 1514"
-    below = f"rate {_BORROWED} ceil {rate} cburst {burst} quantum 1514"
+    burst = str(max(_MIN_BURST_BYTES, int(bytes_per_second * _BURST_SECONDS)))
+    mtu = places.inside(namespace, lambda: _mtu(interface))
+    queue_bytes = max(int(bytes_per_second * _QUEUE_SECONDS), _QUEUE_PACKETS * mtu)
+    # A short queue would drop an unsegmented packet of up to 64 KiB as a whole. tbf splits such packets, and its own
+    # rate is too high to matter.
+    queue = "bfifo" if queue_bytes >= _QUEUE_PACKETS * _AT_ONCE else f"tbf {_UNFELT} burst {2 * mtu}"
+    link_options = f"rate {rate} ceil {rate} burst {burst} cburst {burst} quantum 1514"
+    child_options = f"rate {_BORROWED} ceil {rate} cburst {burst} quantum 1514"
     _tc(
-        place,
-        *_root(interface, handle, there),
-        _class(interface, handle, "", _LINK, link),
-        _class(interface, handle, _LINK, LIMITED, below),
-        _leaf(interface, handle, LIMITED, f"{queue} limit {waiting}"),
+        namespace,
+        *_root(interface, handle, classes),
+        _class(interface, handle, "", _LINK, link_options),
+        _class(interface, handle, _LINK, LIMITED, child_options),
+        _leaf(interface, handle, LIMITED, f"{queue} limit {queue_bytes}"),
         fds=fds,
     )
 
 
-def delay(place: Place, interface: str, handle: str, netem: Sequence[str], fds: Sequence[int] = ()) -> None:
-    """Add the delay: `netem` are the arguments of netem, the tool inherits `fds`. Raises what `check` raises."""
+def delay(namespace: Place, interface: str, handle: str, netem: Sequence[str], fds: Sequence[int] = ()) -> None:
+    """Add the delay, with `netem` as netem's arguments. `tc` inherits `fds`. Raises as `read_classes` does."""
     with _turn:
-        _delay(place, interface, handle, netem, fds)
+        _delay(namespace, interface, handle, netem, fds)
 
 
-def _delay(place: Place, interface: str, handle: str, netem: Sequence[str], fds: Sequence[int]) -> None:
-    there = check(place, interface, handle)
+def _delay(namespace: Place, interface: str, handle: str, netem: Sequence[str], fds: Sequence[int]) -> None:
+    classes = check(namespace, interface, handle)
     leaf = f"netem {' '.join(netem)} limit {_DELAYED_PACKETS}"
-    # The kernel takes no second netem beside one that duplicates.
-    both = f"pfifo limit {_WAITING_PACKETS}" if "duplicate" in netem else leaf
+    # The kernel does not accept a second netem next to one that duplicates packets.
+    combined_leaf = f"pfifo limit {_WAITING_PACKETS}" if "duplicate" in netem else leaf
     _tc(
-        place,
-        *_root(interface, handle, there),
-        *([] if LIMITED in (there or ()) else [_class(interface, handle, "", _LINK, f"{_RATE} burst 10mb {_UNBOUND}")]),
+        namespace,
+        *_root(interface, handle, classes),
+        *(
+            []
+            if LIMITED in (classes or ())
+            else [_class(interface, handle, "", _LINK, f"{_RATE} burst 10mb {_UNBOUND}")]
+        ),
         _class(interface, handle, "", DELAYED, f"{_RATE} burst 10mb {_UNBOUND}"),
         _leaf(interface, handle, DELAYED, leaf),
         _class(interface, handle, _LINK, BOTH, f"rate {_BORROWED} burst 1600 {_UNBOUND}"),
-        _leaf(interface, handle, BOTH, both),
+        _leaf(interface, handle, BOTH, combined_leaf),
         fds=fds,
     )
 
 
-def held_up(place: Place, interface: str, handle: str) -> int:
-    """How often the limit has made packets wait since it was added. Raises `PlaceGone`, `CommandFailed`."""
-    text = places.run(place, ["tc", "-s", "class", "show", "dev", interface])  # which has no JSON output for this
-    found = re.findall(rf"^class htb {handle}(\w+) [^\n]*\n[^\n]*overlimits (\d+)", text, re.MULTILINE)
-    return sum(int(times) for name, times in found if name in (LIMITED, BOTH))
+def held_up(namespace: Place, interface: str, handle: str) -> int:
+    """Return how often the limit has delayed packets. Raises `NamespaceGoneError` or `CommandError`."""
+    text = places.run(namespace, ["tc", "-s", "class", "show", "dev", interface])  # `tc` has no JSON for this.
+    matches = re.findall(rf"^class htb {handle}(\w+) [^\n]*\n[^\n]*overlimits (\d+)", text, re.MULTILINE)
+    return sum(int(count) for name, count in matches if name in (LIMITED, BOTH))
 
 
-def name_of(place: Place, index: int) -> str | None:
-    """The present name of the interface with this number, or None. Raises `PlaceGone`, `CommandFailed`."""
-    return dict(places.inside(place, socket.if_nameindex)).get(index)
+def name_of(namespace: Place, index: int) -> str | None:
+    """Return the current name of an interface, or None. Raises `NamespaceGoneError` or `CommandError`."""
+    return dict(places.inside(namespace, socket.if_nameindex)).get(index)
 
 
-def remove(place: Place, interface: str, handle: str, part: str) -> None:
-    """Remove one part, and everything with the last one. Does nothing if our discipline is not there."""
+def remove(namespace: Place, interface: str, handle: str, part: str) -> None:
+    """Remove the limit or the delay, and the whole qdisc with the last part. A missing qdisc is ignored."""
     with _turn:
-        _remove(place, interface, handle, part)
+        _remove(namespace, interface, handle, part)
 
 
-def _remove(place: Place, interface: str, handle: str, part: str) -> None:
+def _remove(namespace: Place, interface: str, handle: str, part: str) -> None:
     try:
-        there = check(place, interface, handle)
+        classes = check(namespace, interface, handle)
     except ForeignQueue:
         return
-    if there is None:
+    if classes is None:
         return
-    if (DELAYED if part == LIMIT else LIMITED) not in there:
-        _tc(place, f"qdisc del dev {interface} root handle {handle}")
-    elif part == LIMIT and LIMITED in there:
+    if (DELAYED if part == LIMIT else LIMITED) not in classes:
+        _tc(namespace, f"qdisc del dev {interface} root handle {handle}")
+    elif part == LIMIT and LIMITED in classes:
         link = _class(interface, handle, "", _LINK, f"{_RATE} burst 10mb {_UNBOUND}")
-        _tc(place, link, _gone(interface, handle, LIMITED))
+        _tc(namespace, link, _gone(interface, handle, LIMITED))
     elif part == DELAY:
-        _tc(place, *(_gone(interface, handle, name) for name in (BOTH, DELAYED) if name in there))
+        _tc(namespace, *(_gone(interface, handle, name) for name in (BOTH, DELAYED) if name in classes))
 
 
-def _root(interface: str, handle: str, there: set[str] | None) -> list[str]:
-    return [f"qdisc add dev {interface} root handle {handle} htb default 0"] if there is None else []
+def _root(interface: str, handle: str, classes: set[str] | None) -> list[str]:
+    return [f"qdisc add dev {interface} root handle {handle} htb default 0"] if classes is None else []
 
 
-def _class(interface: str, handle: str, above: str, name: str, words: str) -> str:
-    return f"class replace dev {interface} parent {handle}{above} classid {handle}{name} htb {words}"
+def _class(interface: str, handle: str, parent: str, name: str, arguments: str) -> str:
+    return f"class replace dev {interface} parent {handle}{parent} classid {handle}{name} htb {arguments}"
 
 
-def _leaf(interface: str, handle: str, above: str, words: str) -> str:
-    return f"qdisc replace dev {interface} parent {handle}{above} {words}"
+def _leaf(interface: str, handle: str, parent: str, arguments: str) -> str:
+    return f"qdisc replace dev {interface} parent {handle}{parent} {arguments}"
 
 
 def _gone(interface: str, handle: str, name: str) -> str:
     return f"class del dev {interface} classid {handle}{name}"
 
 
-def _tc(place: Place, *lines: str, fds: Sequence[int] = ()) -> None:
-    """Run commands of tc in one process, up to the first that fails."""
-    places.run(place, ["tc", "-batch", "-"], "\n".join([*lines, ""]), fds)
+def _tc(namespace: Place, *lines: str, fds: Sequence[int] = ()) -> None:
+    """Run several `tc` commands in one process, stopping at the first failure."""
+    places.run(namespace, ["tc", "-batch", "-"], "\n".join([*lines, ""]), fds)
 
 
 def _mtu(interface: str) -> int:
-    """The largest packet, in bytes, of an interface in this thread's namespace (netdevice(7))."""
+    """Return the MTU in bytes of an interface in the calling thread's namespace (see netdevice(7))."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         request = struct.pack("16si12x", interface.encode(), 0)
         try:

@@ -1,17 +1,17 @@
-"""The nftables rules of one use of a fault. Pure: it only builds text, which tests can read.
+"""Generate the nftables rules of one injection as text. The module performs no I/O.
 
-A peer has one table in a network namespace, in the family inet, and each use has parts of its own there (`parts`):
+A peer has one table of the inet family per network namespace. Each injection has these objects in it:
 
-- the set `live` has the elements ipv4 and ipv6, with a timeout that ends with the lease; every rule checks it first, so
-  that the kernel itself ends the fault;
-- base chains in the hooks output and forward (outgoing) and input and forward (incoming) find the packets and do it, or
-  send them to the chains that do it, by `goto`, so that each packet meets them once in a hook;
-- the sets `hosts4` and `hosts6` are the other end, where it is more than an address or has a name.
+- The set `live` holds the elements ipv4 and ipv6, which expire with the lease. Every rule checks this set first, so the
+  kernel itself ends the fault.
+- Base chains match packets in the output and forward hooks (outgoing) and in the input and forward hooks (incoming).
+  They apply the action directly or `goto` a chain that does, so a packet is handled once per hook.
+- The sets `hosts4` and `hosts6` hold the remote hosts, unless these are a single literal address.
 
-Every call of `nft` on the machine reads all of this, so it is kept small.
+Every `nft` command on the machine reads all of these objects, so they are kept to a minimum.
 
-Addresses are those that a local process sees: output comes before its destination is rewritten (priority raw), input
-after its source is (after srcnat).
+The rules see addresses as a local process does. The output chain runs before destination NAT (priority raw), and the
+input chain runs after source NAT.
 """
 
 from __future__ import annotations
@@ -28,63 +28,63 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 Ports = tuple[tuple[int, int], ...]
 
 TABLE: Final = "raftchaos_"
-"""What the names of the tables of all peers begin with."""
+"""The common prefix of the table names of all peers."""
 INCOMING: Final = "incoming"
 OUTGOING: Final = "outgoing"
 PASSED: Final = "passed"
-"""Packets that were looked at and let through, of a fault that touches a part of them."""
+"""The counter of matched packets that a probabilistic fault let through."""
 BEFORE: Final = -300
-"""Priority of output and forward: raw, before connection tracking and the host's own rules."""
+"""The priority of outgoing chains: raw, which precedes connection tracking and the host's own rules."""
 AFTER: Final = 300
-"""Priority of input: after everything that the host's own rules do."""
+"""The priority of incoming chains, which follows all of the host's own rules."""
 LOST: Final = 0x72616674
-"""Mark of a packet of ours that is about to vanish."""
+"""The mark of a locally sent packet that was rerouted to loopback to be dropped there."""
 _FAMILIES: Final = (("ip", 4, "127.0.0.1"), ("ip6", 6, "::1"))
 COUNTERS: Final = (INCOMING, OUTGOING, PASSED, "dropped")
 _COMMENT: Final = 120
-"""Bytes of a comment that nft takes, a few less."""
+"""Slightly less than the longest comment that `nft` accepts."""
 
 
 @dataclass(frozen=True, slots=True)
 class Traffic:
-    """Which packets: those that meet every condition here."""
+    """The conditions that select packets. A packet must meet all of them."""
 
     interface: str = ""
     protocol: str = ""
-    """tcp, udp, icmp, or "" for any."""
+    """"tcp", "udp" or "icmp", or an empty string for any protocol."""
     ports: Ports = ()
-    """Of the other end."""
+    """The remote port ranges."""
     local_ports: Ports = ()
-    """Of this node."""
+    """The port ranges on this node."""
     hosts: tuple[Network, ...] | None = None
-    """The other end; None for every host."""
+    """The remote hosts, or None for any host."""
     named: bool = False
-    """Hosts were found by names, which may lead elsewhere tomorrow."""
+    """Whether some hosts came from names, whose addresses may change."""
     incoming: bool = True
     outgoing: bool = True
     loopback: bool = False
-    """Loopback too, though neither an interface nor a host is said."""
+    """Whether to match loopback traffic even if no interface or host is specified."""
 
     @property
     def broad(self) -> bool:
-        """It names neither a host nor a port."""
-        every = self.hosts is None or any(network.prefixlen == 0 for network in self.hosts)
-        return every and not self.ports and not self.local_ports
+        """Whether the match is restricted neither by host nor by port."""
+        matches_any_host = self.hosts is None or any(network.prefixlen == 0 for network in self.hosts)
+        return matches_any_host and not self.ports and not self.local_ports
 
 
 @dataclass(frozen=True, slots=True)
 class Deed:
-    """What happens to the packets, as nftables statements."""
+    """The nftables statements that are applied to matched packets, for each direction."""
 
     incoming: tuple[str, ...] = ()
     outgoing: tuple[str, ...] = ()
     vanish: bool = False
-    """Outgoing packets that `outgoing` drops vanish without an error to who sends them."""
+    """Whether outgoing packets are dropped without reporting an error to the local sender."""
 
 
 @dataclass(frozen=True, slots=True)
 class Use:
-    """One use of a fault."""
+    """Everything that is needed to generate the rules of one injection."""
 
     table: str
     name: str
@@ -94,46 +94,51 @@ class Use:
 
 
 def table_of(owner: str) -> str:
-    """The name of the table of one owner: a machine may run several peers."""
+    """Return the name of a peer's table. It depends on the owner, since a machine may run several peers."""
     return f"{TABLE}{hashlib.sha256(owner.encode()).hexdigest()[:8]}"
 
 
 def name_of(fault: str, key: str, target: str) -> str:
-    """The prefix of the names of all parts of one use."""
+    """Return the prefix of the names of an injection's nftables objects."""
     return f"{fault}_{hashlib.sha256(f'{key} {target}'.encode()).hexdigest()[:16]}"
 
 
-def to_renew(until: float, lease_end: float) -> bool:
-    """Whether to extend rules that end at `until`: only once a second, and all faults at the same moment, since `nft`
-    starts again when something changes while it reads."""
-    return int(lease_end) > int(until)
+def to_renew(expires_at: float, lease_end: float) -> bool:
+    """Return whether rules that expire at `expires_at` should be extended now.
+
+    All faults are renewed at the same moment, once per second, because `nft` starts over whenever the rules change
+    while it reads them.
+    """
+    return int(lease_end) > int(expires_at)
 
 
 def comment_of(key: str, fault: str) -> str:
-    """The comment of a use: its fault and its key, which `described` reads."""
+    """Return the comment that records an injection's fault type and key."""
     return f"{fault} {key}".replace('"', "'").encode()[:_COMMENT].decode(errors="ignore")
 
 
 def described(comment: str) -> tuple[str, str]:
-    """Fault and key, from a comment."""
+    """Return the fault type and the key from a comment made by `format_comment`."""
     fault, _, key = comment.partition(" ")
     return fault, key
 
 
-# ---- what is done to packets
+# ---- Actions
 
 
 def dropping(percent: float) -> Deed:
-    """Part of the packets vanish: all of them at 100."""
-    by_chance = _by_chance(percent)
-    rest = () if percent >= 100 else (f"counter name {PASSED}",)
+    """Return the action that silently drops a percentage of the packets."""
+    condition = _by_chance(percent)
+    count_passed = () if percent >= 100 else (f"counter name {PASSED}",)
     return Deed(
-        (f"{by_chance}counter name {INCOMING} drop", *rest), (f"{by_chance}counter name {OUTGOING} drop", *rest), True
+        (f"{condition}counter name {INCOMING} drop", *count_passed),
+        (f"{condition}counter name {OUTGOING} drop", *count_passed),
+        True,
     )
 
 
 _RESET: Final = "meta l4proto tcp tcp flags & rst == 0 {} reject with tcp reset"
-"""Our own resets pass, too: those for this node come in by way of loopback."""
+"""Rejects TCP packets except for resets, because the fault's own resets to this node arrive over loopback."""
 _ANSWERS: Final = {
     "tcpReset": (_RESET,),
     "portUnreachable": ("{} reject with icmpx type port-unreachable",),
@@ -144,14 +149,18 @@ _ANSWERS: Final = {
 
 
 def rejecting(answer: str, percent: float = 100) -> Deed:
-    """The sender gets an error: tcpReset, portUnreachable, hostUnreachable, adminProhibited, or closed (as a port on
-    which nobody listens)."""
-    by_chance = _by_chance(percent)
-    into, out = (
-        tuple(words.format(f"{by_chance}counter name {name}") for words in _ANSWERS[answer])
+    """Return the action that rejects a percentage of the packets with an error.
+
+    Args:
+        answer: "tcpReset", "portUnreachable", "hostUnreachable", "adminProhibited", or "closed", which imitates a port
+            without a listener.
+    """
+    condition = _by_chance(percent)
+    incoming, outgoing = (
+        tuple(template.format(f"{condition}counter name {name}") for template in _ANSWERS[answer])
         for name in (INCOMING, OUTGOING)
     )
-    return Deed(into, out)
+    return Deed(incoming, outgoing)
 
 
 def _by_chance(percent: float) -> str:
@@ -159,147 +168,178 @@ def _by_chance(percent: float) -> str:
 
 
 def policing(bytes_per_second: int, burst: int) -> tuple[str, ...]:
-    """Incoming packets beyond a rate are dropped. The kernel's bucket holds one second and the burst."""
+    """Return statements that drop incoming packets above a rate.
+
+    The kernel's token bucket holds one second of traffic plus `burst` bytes.
+    """
     return (
         f"counter name {INCOMING}",
         f"limit rate over {bytes_per_second} bytes/second burst {burst} bytes counter name dropped drop",
     )
 
 
-def classifying(rules: Sequence[tuple[str, str]]) -> tuple[str, ...]:
-    """Outgoing packets go to a class of our queueing discipline, chosen by their present class ("" for any)."""
-    counted = f"counter name {OUTGOING}"
-    return (
-        counted,
-        *(f"{f'meta priority {had} ' if had else ''}meta priority set {new} accept" for had, new in rules),
-    )
+def classifying(transitions: Sequence[tuple[str, str]]) -> tuple[str, ...]:
+    """Return statements that assign outgoing packets to classes of the peer's qdisc.
+
+    Each transition is a pair of the packet's current class ("" for any) and its new class.
+    """
+    statements = [f"counter name {OUTGOING}"]
+    for current_class, new_class in transitions:
+        condition = f"meta priority {current_class} " if current_class else ""
+        statements.append(f"{condition}meta priority set {new_class} accept")
+    return tuple(statements)
 
 
-# ---- the text
+# ---- Rendering
 
 
-def rules_text(use: Use, timeout: float) -> str:
-    """The input of `nft -f` that adds the rules, live for `timeout` seconds."""
-    traffic, deed, parts = use.traffic, use.deed, Parts(use.table, use.name)
-    parts.live(use.comment, timeout)
-    said = " ".join((*deed.outgoing, *deed.incoming))
+def rules_text(spec: Use, timeout: float) -> str:
+    """Return the `nft -f` script that adds an injection's rules, active for `timeout` seconds."""
+    packet_match = spec.traffic
+    action = spec.deed
+    builder = Parts(spec.table, spec.name)
+    builder.live(spec.comment, timeout)
+    all_statements = " ".join((*action.outgoing, *action.incoming))
     for name in COUNTERS:
-        if f"counter name {name} " in f"{said} ":
-            parts.counter(name)
-    if traffic.outgoing and deed.outgoing:
-        _outgoing(parts, traffic, deed)
-    if traffic.incoming and deed.incoming:
-        do = _doing(parts, "do_incoming", deed.incoming)
-        found = _finding(parts, traffic, INCOMING, do)
-        parts.chain("input", found, base("filter", "input", AFTER))
-        parts.chain("forward_in", found, base("filter", "forward", AFTER))
-    return parts.text()
+        if f"counter name {name} " in f"{all_statements} ":
+            builder.counter(name)
+    if packet_match.outgoing and action.outgoing:
+        _outgoing(builder, packet_match, action)
+    if packet_match.incoming and action.incoming:
+        statement = _doing(builder, "do_incoming", action.incoming)
+        incoming_rules = _finding(builder, packet_match, INCOMING, statement)
+        builder.chain("input", incoming_rules, base("filter", "input", AFTER))
+        builder.chain("forward_in", incoming_rules, base("filter", "forward", AFTER))
+    return builder.text()
 
 
 def hosts_text(table: str, name: str, hosts: Sequence[Network]) -> str:
-    """The input of `nft -f` for just the host sets of a use."""
-    parts = Parts(table, name)
+    """Return the `nft -f` script for only the host sets of an injection."""
+    builder = Parts(table, name)
     for _, version, _ in _FAMILIES:
-        _hosts_set(parts, version, hosts)
-    return parts.text()
+        _hosts_set(builder, version, hosts)
+    return builder.text()
 
 
-def effect_of(found: Mapping[str, tuple[int, int]]) -> dict[str, int]:
-    """What a use has done, from packets and bytes of its counters by name."""
-    if not found:
+def effect_of(counters: Mapping[str, tuple[int, int]]) -> dict[str, int]:
+    """Convert an injection's counters, given as (packets, bytes) by name, into its effect."""
+    if not counters:
         return {"touched": 0}
-    into, out = found.get(INCOMING, (0, 0)), found.get(OUTGOING, (0, 0))
-    effect = {"touched": into[0] + out[0], "packets_in": into[0], "packets_out": out[0], "bytes": into[1] + out[1]}
+    incoming = counters.get(INCOMING, (0, 0))
+    outgoing = counters.get(OUTGOING, (0, 0))
+    effect = {
+        "touched": incoming[0] + outgoing[0],
+        "packets_in": incoming[0],
+        "packets_out": outgoing[0],
+        "bytes": incoming[1] + outgoing[1],
+    }
     for name in (PASSED, "dropped"):
-        if found.get(name, (0, 0))[0]:
-            effect[name] = found[name][0]
+        if counters.get(name, (0, 0))[0]:
+            effect[name] = counters[name][0]
     return effect
 
 
-def _outgoing(parts: Parts, traffic: Traffic, deed: Deed) -> None:
-    forwarded = own = _doing(parts, "do_outgoing", deed.outgoing)
-    if deed.vanish:
-        own = _doing(parts, "do_own", _vanishing(parts, deed.outgoing))
-    kind = "route" if deed.vanish else "filter"
-    parts.chain("output", _finding(parts, traffic, OUTGOING, own), base(kind, "output", BEFORE))
-    parts.chain("forward_out", _finding(parts, traffic, OUTGOING, forwarded), base("filter", "forward", BEFORE))
+def _outgoing(builder: Parts, packet_match: Traffic, action: Deed) -> None:
+    forward_statement = output_statement = _doing(builder, "do_outgoing", action.outgoing)
+    if action.vanish:
+        output_statement = _doing(builder, "do_own", _vanishing(builder, action.outgoing))
+    chain_type = "route" if action.vanish else "filter"
+    builder.chain(
+        "output", _finding(builder, packet_match, OUTGOING, output_statement), base(chain_type, "output", BEFORE)
+    )
+    builder.chain(
+        "forward_out", _finding(builder, packet_match, OUTGOING, forward_statement), base("filter", "forward", BEFORE)
+    )
 
 
-def _vanishing(parts: Parts, statements: Sequence[str]) -> list[str]:
-    """A drop in the hook output is reported to the sender (EPERM), and TCP does not take it for a loss. So packets that
-    this machine sends are rerouted to loopback and dropped on arrival: for the sender they have left."""
-    turned = [f"{family} daddr set {address} accept" for family, _, address in _FAMILIES]
-    away = parts.chain("away", turned, common=True)
-    swallow = base("filter", "prerouting", BEFORE - 10)
-    parts.chain("swallow", [f"iif lo meta mark {LOST} drop"], swallow, common=True)
-    lost = f"meta mark set {LOST} notrack goto {away}"
-    return [text.removesuffix("drop") + lost if text.endswith("drop") else text for text in statements]
+def _vanishing(builder: Parts, statements: Sequence[str]) -> list[str]:
+    """Rewrite drop statements so that a local sender does not notice the drop.
+
+    A drop in the output hook is reported to the sender as EPERM, and TCP does not treat it as a loss. Locally sent
+    packets are therefore rerouted to loopback and dropped when they arrive there.
+    """
+    reroute_rules = [f"{family} daddr set {address} accept" for family, _, address in _FAMILIES]
+    reroute_chain = builder.chain("away", reroute_rules, shared=True)
+    discard_hook = base("filter", "prerouting", BEFORE - 10)
+    builder.chain("swallow", [f"iif lo meta mark {LOST} drop"], discard_hook, shared=True)
+    reroute = f"meta mark set {LOST} notrack goto {reroute_chain}"
+    return [
+        statement.removesuffix("drop") + reroute if statement.endswith("drop") else statement
+        for statement in statements
+    ]
 
 
-def _doing(parts: Parts, name: str, statements: Sequence[str]) -> str:
-    """How a rule handles a packet that it matched: by the statement, or by `goto` a chain of several."""
-    own = [text.replace("counter name ", f"counter name {parts.name('')}") for text in statements]
-    return own[0] if len(own) == 1 else f"goto {parts.chain(name, own)}"
+def _doing(builder: Parts, name: str, statements: Sequence[str]) -> str:
+    """Return the statement that ends a matching rule: the only action, or a `goto` to a chain of several."""
+    qualified = [statement.replace("counter name ", f"counter name {builder.name('')}") for statement in statements]
+    return qualified[0] if len(qualified) == 1 else f"goto {builder.chain(name, qualified)}"
 
 
-def _finding(parts: Parts, traffic: Traffic, direction: str, do: str) -> list[str]:
-    """The rules that match the packets of a direction: one for each address family of the hosts, one without hosts."""
-    out = direction == OUTGOING
-    words = [f"meta nfproto @{parts.name('live')}"]
-    key = "oifname" if out else "iifname"
-    if traffic.interface:
-        words.append(f'{key} "{traffic.interface}"')
-    elif traffic.hosts is None and not traffic.loopback:
-        words.append(f'{key} != "lo"')
-    words += _protocol(parts, traffic)
-    here, there = ("sport", "dport") if out else ("dport", "sport")
-    for side, name, ports in ((there, "ports", traffic.ports), (here, "local_ports", traffic.local_ports)):
+def _finding(builder: Parts, packet_match: Traffic, direction: str, statement: str) -> list[str]:
+    """Return the rules for one direction: one per address family of the hosts, or one if any host matches."""
+    is_outgoing = direction == OUTGOING
+    conditions = [f"meta nfproto @{builder.name('live')}"]
+    interface_field = "oifname" if is_outgoing else "iifname"
+    if packet_match.interface:
+        conditions.append(f'{interface_field} "{packet_match.interface}"')
+    elif packet_match.hosts is None and not packet_match.loopback:
+        conditions.append(f'{interface_field} != "lo"')
+    conditions += _protocol(builder, packet_match)
+    local_field, remote_field = ("sport", "dport") if is_outgoing else ("dport", "sport")
+    for port_field, name, ports in (
+        (remote_field, "ports", packet_match.ports),
+        (local_field, "local_ports", packet_match.local_ports),
+    ):
         if ports:
-            words.append(f"th {side} {_ports(parts, name, ports)}")
-    if traffic.hosts is None:
-        return [" ".join([*words, do])]
-    end = "daddr" if out else "saddr"
-    ends = [(family, _hosts(parts, version, traffic)) for family, version, _ in _FAMILIES]
-    return [" ".join([*words, f"{family} {end} {hosts}", do]) for family, hosts in ends if hosts]
+            conditions.append(f"th {port_field} {_ports(builder, name, ports)}")
+    if packet_match.hosts is None:
+        return [" ".join([*conditions, statement])]
+    address_field = "daddr" if is_outgoing else "saddr"
+    hosts_by_family = [(family, _hosts(builder, version, packet_match)) for family, version, _ in _FAMILIES]
+    return [
+        " ".join([*conditions, f"{family} {address_field} {hosts}", statement])
+        for family, hosts in hosts_by_family
+        if hosts
+    ]
 
 
-def _hosts(parts: Parts, version: int, traffic: Traffic) -> str | None:
-    """The hosts of an address family, as written in a rule; None if there are none."""
-    hosts = [network for network in traffic.hosts or () if network.version == version]
-    if traffic.named or len(hosts) > 1 or any(network.num_addresses > 1 for network in hosts):
-        return _hosts_set(parts, version, hosts)
+def _hosts(builder: Parts, version: int, packet_match: Traffic) -> str | None:
+    """Return the address or set that matches the hosts of one IP version, or None if there are none."""
+    hosts = [network for network in packet_match.hosts or () if network.version == version]
+    if packet_match.named or len(hosts) > 1 or any(network.num_addresses > 1 for network in hosts):
+        return _hosts_set(builder, version, hosts)
     return str(hosts[0].network_address) if hosts else None
 
 
-def _hosts_set(parts: Parts, version: int, hosts: Iterable[Network]) -> str:
-    inside = [str(network) for network in hosts if network.version == version]
-    return parts.set(f"hosts{version}", f"type ipv{version}_addr; flags interval; auto-merge", inside)
+def _hosts_set(builder: Parts, version: int, hosts: Iterable[Network]) -> str:
+    elements = [str(network) for network in hosts if network.version == version]
+    return builder.set(f"hosts{version}", f"type ipv{version}_addr; flags interval; auto-merge", elements)
 
 
-def _protocol(parts: Parts, traffic: Traffic) -> list[str]:
-    if traffic.protocol == "icmp":
-        return [f"meta l4proto {parts.set('icmp', 'type inet_proto', ['icmp', 'ipv6-icmp'], common=True)}"]
-    if traffic.protocol:
-        return [f"meta l4proto {traffic.protocol}"]
-    if traffic.ports or traffic.local_ports:
-        return [f"meta l4proto {parts.set('with_ports', 'type inet_proto', ['tcp', 'udp'], common=True)}"]
+def _protocol(builder: Parts, packet_match: Traffic) -> list[str]:
+    if packet_match.protocol == "icmp":
+        return [f"meta l4proto {builder.set('icmp', 'type inet_proto', ['icmp', 'ipv6-icmp'], shared=True)}"]
+    if packet_match.protocol:
+        return [f"meta l4proto {packet_match.protocol}"]
+    if packet_match.ports or packet_match.local_ports:
+        return [f"meta l4proto {builder.set('with_ports', 'type inet_proto', ['tcp', 'udp'], shared=True)}"]
     return []
 
 
-def _ports(parts: Parts, name: str, ports: Ports) -> str:
-    ranges = [_range(each) for each in merged(ports)]
-    return ranges[0] if len(ranges) == 1 else parts.set(name, "type inet_service; flags interval", ranges)
+def _ports(builder: Parts, name: str, ports: Ports) -> str:
+    ranges = [_range(port_range) for port_range in merged(ports)]
+    return ranges[0] if len(ranges) == 1 else builder.set(name, "type inet_service; flags interval", ranges)
 
 
 def merged(ports: Ports) -> Ports:
-    """The same ports in order, without overlaps, as a set of nftables takes them."""
-    found: list[tuple[int, int]] = []
+    """Sort port ranges and merge those that overlap or touch, as nftables sets require."""
+    ranges: list[tuple[int, int]] = []
     for first, last in sorted(ports):
-        if found and first <= found[-1][1] + 1:
-            found[-1] = (found[-1][0], max(found[-1][1], last))
+        if ranges and first <= ranges[-1][1] + 1:
+            ranges[-1] = (ranges[-1][0], max(ranges[-1][1], last))
         else:
-            found.append((first, last))
-    return tuple(found)
+            ranges.append((first, last))
+    return tuple(ranges)
 
 
 def _range(ports: tuple[int, int]) -> str:

@@ -1,4 +1,4 @@
-"""Reading back from the kernel which rules of ours are live. Blocking."""
+"""Read back from the kernel which of this peer's rules are active. The functions block."""
 
 from __future__ import annotations
 
@@ -13,37 +13,39 @@ from raftchaos.faults.network import nftables, places, rules
 from raftchaos.faults.network.places import CommandFailed, Place, PlaceGone
 
 _NAMESPACES: Final = 32
-"""Namespaces that are looked into, those in use first: one look takes some milliseconds."""
+"""The limit on scanned namespaces, since each takes a few milliseconds. Those in use come first."""
 
 
-def live_uses(table: str, fault: str, used: Iterable[Place]) -> dict[str, str]:
-    """The keys of the live uses of a fault, by name, from the tables of this name in our own namespace, those in use,
-    and the named ones.
+def live_uses(table: str, fault: str, in_use: Iterable[Place]) -> dict[str, str]:
+    """Return the key of each active injection of a fault type, by injection name.
 
-    Raises `MachineUnusable` if our own cannot be read.
+    The scan covers the peer's own namespace, the namespaces in `in_use`, and the named namespaces.
+
+    Raises:
+        HostEnvironmentError: The rules in the peer's own namespace cannot be read.
     """
-    own = places.own()
+    peer_namespace = places.own()
     try:
-        found = places.inside(own, partial(_live, table, fault))
+        keys = places.inside(peer_namespace, partial(_live, table, fault))
     except (CommandFailed, PlaceGone) as error:
         raise MachineUnusable(f"the rules in nftables cannot be read: {error}") from None
-    others = dict.fromkeys([*used, *_with_names()])
-    for place in list(others)[:_NAMESPACES]:
-        if place.inode != own.inode:
+    namespaces = dict.fromkeys([*in_use, *_with_names()])
+    for namespace in list(namespaces)[:_NAMESPACES]:
+        if namespace.inode != peer_namespace.inode:
             with contextlib.suppress(CommandFailed, PlaceGone):
-                found.update(places.inside(place, partial(_live, table, fault)))
-    return found
+                keys.update(places.inside(namespace, partial(_live, table, fault)))
+    return keys
 
 
 def _live(table: str, fault: str) -> dict[str, str]:
-    said = {name: rules.described(comment) for name, comment in nftables.live(table).items()}
-    return {name: key for name, (whose, key) in said.items() if whose == fault}
+    comments = {name: rules.described(comment) for name, comment in nftables.live(table).items()}
+    return {name: key for name, (fault_type, key) in comments.items() if fault_type == fault}
 
 
 def _with_names() -> list[Place]:
-    found = []
+    namespaces = []
     with contextlib.suppress(OSError):
         for path in sorted(Path(places.NAMED).iterdir()):
             with contextlib.suppress(PlaceGone, PermissionError):
-                found.append(places.named(path.name))
-    return found
+                namespaces.append(places.named(path.name))
+    return namespaces

@@ -1,4 +1,7 @@
-"""The undo steps of the faults of the kernel's network. The reaper imports this: standard library only."""
+"""The undo steps of the network faults.
+
+The reaper imports this module, so it may use only the standard library.
+"""
 
 from __future__ import annotations
 
@@ -14,42 +17,52 @@ from raftchaos.faults.network.places import CommandFailed, Place, PlaceGone
 
 
 def delete_rules(steps: Sequence[dict[str, Any]]) -> list[dict[str, int] | RevertFailed]:
-    """Delete uses of faults (`name`) from tables (`table`) of namespaces (`inode`, `path`), those of a table together.
-    Returns for each its counts, or why it is still there. One that is gone is a success."""
-    together: dict[tuple[int, str], list[int]] = {}
+    """Delete the rules of several injections, in one batch per table.
+
+    Each step gives the injection's `name`, its `table`, and the `inode` and `path` of its namespace.
+
+    Returns:
+        For each step, the injection's effect or the error that prevented its deletion. A missing injection counts as
+        deleted.
+    """
+    by_table: dict[tuple[int, str], list[int]] = {}
     for index, step in enumerate(steps):
-        together.setdefault((int(step["inode"]), str(step["table"])), []).append(index)
+        by_table.setdefault((int(step["inode"]), str(step["table"])), []).append(index)
     results: list[dict[str, int] | RevertFailed] = [{} for _ in steps]
-    for (_, table), indexes in together.items():
+    for (_, table), indexes in by_table.items():
         names = [str(steps[index]["name"]) for index in indexes]
         try:
-            counts, left = places.inside(place_of(steps[indexes[0]]), partial(_delete, table, names))
+            counts, failures = places.inside(place_of(steps[indexes[0]]), partial(_delete, table, names))
         except PlaceGone:
             continue
         except CommandFailed as error:
-            counts, left = {}, dict.fromkeys(names, str(error))
+            counts = {}
+            failures = dict.fromkeys(names, str(error))
         for index, name in zip(indexes, names, strict=True):
-            why = left.get(name)
-            results[index] = (
-                RevertFailed(f"the rules {name} in the nftables table {table} cannot be deleted: {why}")
-                if why
-                else counts.pop(name, {})  # the counts of a repeated step are returned once
-            )
+            if reason := failures.get(name):
+                results[index] = RevertFailed(
+                    f"the rules {name} in the nftables table {table} cannot be deleted: {reason}"
+                )
+            else:
+                # If a step is repeated, its counts are returned only once.
+                results[index] = counts.pop(name, {})
     return results
 
 
 def _delete(table: str, names: list[str]) -> tuple[dict[str, dict[str, int]], dict[str, str]]:
-    """The counts of the uses, as far as they can be read, and why some are still there."""
-    found = {}
-    with contextlib.suppress(CommandFailed):  # deleting it matters more
-        alone = len(names) == 1
-        found = {names[0]: nftables.counters_of(table, names[0], rules.COUNTERS)} if alone else nftables.counters(table)
-    left = nftables.delete(table, names)
-    return {name: rules.effect_of(found[name]) for name in names if name in found}, left
+    """Delete injections, and return the effects that could be read and the errors of failed deletions."""
+    counters = {}
+    with contextlib.suppress(CommandFailed):  # Deleting the rules matters more than their counters.
+        if len(names) == 1:
+            counters = {names[0]: nftables.counters_of(table, names[0], rules.COUNTERS)}
+        else:
+            counters = nftables.counters(table)
+    failures = nftables.delete(table, names)
+    return {name: rules.effect_of(counters[name]) for name in names if name in counters}, failures
 
 
 def delete_use(step: dict[str, Any]) -> dict[str, int]:
-    """`delete_rules` for one. Raises `RevertFailed`."""
+    """Delete the rules of one injection and return its effect. Raises `RevertFailed`."""
     (result,) = delete_rules([step])
     if isinstance(result, RevertFailed):
         raise result
@@ -57,9 +70,12 @@ def delete_use(step: dict[str, Any]) -> dict[str, int]:
 
 
 def end_calls(step: dict[str, Any]) -> dict[str, int]:
-    """`delete_use` for rules that turn the connections of a pod to a `port`. These would hang without the rules, so
-    they are closed first. Then the copies of the pod's keys in a `folder` go. Raises `RevertFailed`."""
-    with contextlib.suppress(RevertFailed, CommandFailed, PlaceGone):  # deleting the rules matters more
+    """Delete the rules that redirect a pod's outgoing connections to the step's `port`.
+
+    The redirected connections would hang without the rules, so they are closed first. The copies of the pod's keys in
+    the step's `folder` are deleted too. Raises `RevertFailed`.
+    """
+    with contextlib.suppress(RevertFailed, CommandFailed, PlaceGone):  # Deleting the rules matters more.
         stop_turning(step)
         places.inside(place_of(step), lambda: connections.close(connections.through_proxy(int(step["port"]))))
     shutil.rmtree(step["folder"], ignore_errors=True)
@@ -67,7 +83,7 @@ def end_calls(step: dict[str, Any]) -> dict[str, int]:
 
 
 def stop_turning(step: dict[str, Any]) -> None:
-    """End the lease of a use now; its rules stay. Raises `RevertFailed`."""
+    """Deactivate an injection's rules without deleting them. Raises `RevertFailed`."""
     try:
         with contextlib.suppress(PlaceGone):
             places.inside(place_of(step), partial(nftables.lapse, str(step["table"]), str(step["name"])))
@@ -76,15 +92,18 @@ def stop_turning(step: dict[str, Any]) -> None:
 
 
 def remove_queue(step: dict[str, Any]) -> dict[str, int]:
-    """Remove one part (`part`) of our queueing discipline (`handle`), and all of it with the last part. The interface
-    is found by its number (`index`) in a namespace, as it may be renamed. What is gone is a success; others' are left
-    alone."""
-    place, index = place_of(step), int(step["index"])
+    """Remove the step's `part` of the qdisc with the step's `handle`, and the qdisc with its last part.
+
+    The interface is found by its `index`, because it may have been renamed. A missing interface or qdisc counts as
+    reverted, and a foreign qdisc is left alone.
+    """
+    namespace = place_of(step)
+    index = int(step["index"])
     interface: str | None = str(step["interface"])
     try:
-        interface = queues.name_of(place, index)
+        interface = queues.name_of(namespace, index)
         if interface is not None:
-            _remove_queue(place, index, interface, step)
+            _remove_queue(namespace, index, interface, step)
     except PlaceGone:
         return {}
     except CommandFailed as error:
@@ -92,19 +111,19 @@ def remove_queue(step: dict[str, Any]) -> dict[str, int]:
     return {}
 
 
-def _remove_queue(place: Place, index: int, interface: str, step: dict[str, Any]) -> None:
+def _remove_queue(namespace: Place, index: int, interface: str, step: dict[str, Any]) -> None:
     try:
-        queues.remove(place, interface, str(step["handle"]), str(step["part"]))
+        queues.remove(namespace, interface, str(step["handle"]), str(step["part"]))
     except CommandFailed as error:
-        if not error.nothing_there or queues.name_of(place, index) not in (None, interface):
-            raise  # it was renamed just now: the next try finds it
+        if not error.nothing_there or queues.name_of(namespace, index) not in (None, interface):
+            raise  # The interface has just been renamed. The next attempt will find it.
 
 
-def counted(place: Place, table: str, name: str) -> dict[str, int]:
-    """What a use has counted so far. Raises `PlaceGone` and `CommandFailed`."""
-    return rules.effect_of(places.inside(place, partial(nftables.counters_of, table, name, rules.COUNTERS)))
+def counted(namespace: Place, table: str, name: str) -> dict[str, int]:
+    """Return an injection's effect so far. Raises `NamespaceGoneError` or `CommandError`."""
+    return rules.effect_of(places.inside(namespace, partial(nftables.counters_of, table, name, rules.COUNTERS)))
 
 
 def place_of(step: dict[str, Any]) -> Place:
-    """The namespace that a step names."""
+    """Return the network namespace that an undo step refers to."""
     return Place(int(step["inode"]), str(step["path"]))

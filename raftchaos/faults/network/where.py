@@ -1,4 +1,4 @@
-"""From parameters to a network namespace, an interface and the name of a target."""
+"""Resolve the parameters of a network fault to namespaces, interfaces and target names."""
 
 from __future__ import annotations
 
@@ -24,15 +24,20 @@ from raftchaos.model.resolved import Pod
 _EPHEMERAL: Final = Path("/proc/sys/net/ipv4/ip_local_port_range")
 
 
-def place_of(namespace: Namespace | None) -> Place:
-    """The selected namespace. Raises `NotFound`, and `Refused` with the capability that is missing."""
-    if namespace is None:
+def place_of(selection: Namespace | None) -> Place:
+    """Return the selected network namespace, or the peer's own if none is selected.
+
+    Raises:
+        NotFound: The namespace does not exist.
+        Refused: The peer lacks a capability, or the selected container shares the peer's network.
+    """
+    if selection is None:
         return places.own()
-    pid = namespace.pid or 0
-    if namespace.container is not None:
-        pid = first_of(containers.processes_in(namespace.container, processes()))
+    pid = selection.pid or 0
+    if selection.container is not None:
+        pid = first_of(containers.processes_in(selection.container, processes()))
     try:
-        place = places.named(namespace.name) if namespace.name is not None else places.of_process(pid)
+        net_namespace = places.named(selection.name) if selection.name is not None else places.of_process(pid)
     except PlaceGone as error:
         raise NotFound(str(error), hint="`ip netns list` shows those with names; or give a pid") from None
     except PermissionError:
@@ -40,121 +45,141 @@ def place_of(namespace: Namespace | None) -> Place:
             f"this peer may not look at the network namespace of process {pid}: it lacks the capability CAP_SYS_PTRACE",
             hint="start the peer as root",
         ) from None
-    if place.own and namespace.container is not None:
+    if net_namespace.own and selection.container is not None:
         raise Refused(
-            f"{namespace.container} is in the same network as this peer",
+            f"{selection.container} is in the same network as this peer",
             hint="leave `namespace` out if you mean the whole node",
         )
-    lacking = None if place.own else needs.why_not(["sysAdmin"])
-    if lacking:
-        raise Refused(f"the network namespace {namespace.text()} cannot be entered: {lacking}")
-    return place
+    unsupported_reason = None if net_namespace.own else needs.why_not(["sysAdmin"])
+    if unsupported_reason:
+        raise Refused(f"the network namespace {selection.text()} cannot be entered: {unsupported_reason}")
+    return net_namespace
 
 
-def places_of(namespace: Namespace | None, inside: Sequence[Pod]) -> list[Place]:
-    """The network namespaces of these pods, or the selected one. Raises as `place_of` does, also for a pod that shares
-    the network of its node: the fault would be one of the whole node."""
-    return [_place_of_pod(pod) for pod in inside] if inside else [place_of(namespace)]
+def places_of(selection: Namespace | None, target_pods: Sequence[Pod]) -> list[Place]:
+    """Return the network namespaces of the pods or, without pods, the selected namespace.
+
+    Raises the errors of `resolve_namespace`. A pod that shares its node's network is refused, because the fault would
+    affect the whole node.
+    """
+    return [_place_of_pod(pod) for pod in target_pods] if target_pods else [place_of(selection)]
 
 
 def _place_of_pod(pod: Pod) -> Place:
-    place = place_of(Namespace(pid=first_of(pods.processes_of(pod))))
-    shared = place.own
-    with contextlib.suppress(Refused):  # not everybody may look at the first process of the machine
-        shared = shared or place.inode == place_of(Namespace(pid=1)).inode
-    if shared:
+    namespace = place_of(Namespace(pid=first_of(pods.processes_of(pod))))
+    uses_host_network = namespace.own
+    with contextlib.suppress(Refused):  # The peer may lack the permission to inspect process 1.
+        uses_host_network = uses_host_network or namespace.inode == place_of(Namespace(pid=1)).inode
+    if uses_host_network:
         raise Refused(
             f"the pod {pod} uses the network of its node (hostNetwork): the fault would be one of the whole node",
             hint="choose other pods, or a fault of processes",
         )
-    return replace(place, pod=str(pod))
+    return replace(namespace, pod=str(pod))
 
 
-def interfaces(place: Place) -> list[str]:
-    """The network interfaces of a namespace. Raises `Refused` if they cannot be read."""
-    return sorted(indexes(place))
+def interfaces(namespace: Place) -> list[str]:
+    """Return the sorted interface names of a namespace. Raises `Refused` if they cannot be read."""
+    return sorted(indexes(namespace))
 
 
-def indexes(place: Place) -> dict[str, int]:
-    """The numbers of the interfaces of a namespace by name. Raises `Refused` if they cannot be read."""
+def indexes(namespace: Place) -> dict[str, int]:
+    """Return the interface indexes of a namespace by name. Raises `Refused` if they cannot be read."""
     try:
-        return {name: index for index, name in places.inside(place, socket.if_nameindex)}
+        return {name: index for index, name in places.inside(namespace, socket.if_nameindex)}
     except (CommandFailed, PlaceGone) as error:
-        raise Refused(f"the network namespace {place.path} cannot be looked at: {error}") from None
+        raise Refused(f"the network namespace {namespace.path} cannot be looked at: {error}") from None
 
 
-def check_interface(place: Place, name: str) -> None:
-    """Raises `NotFound` if the namespace has no such interface."""
-    known = interfaces(place)
-    if name not in known:
+def check_interface(namespace: Place, name: str) -> None:
+    """Raise `NotFound` if the namespace has no interface with this name."""
+    available = interfaces(namespace)
+    if name not in available:
         raise NotFound(
-            f"there is no network interface {name}; there are: {', '.join(known)}",
+            f"there is no network interface {name}; there are: {', '.join(available)}",
             hint="name another, or leave it out for whatever interface the packets take",
         )
 
 
-def leads_out(place: Place, interface: str) -> bool:
-    """Whether an interface is one end of a pair (veth), whose other end is in a pod or a container."""
+def leads_out(namespace: Place, interface: str) -> bool:
+    """Return whether an interface is one end of a veth pair, such as those that lead to pods and containers."""
     return any(
-        one.get("linkinfo", {}).get("info_kind") == "veth" for one in _ask(place, "-d", "link", "show", interface)
+        link.get("linkinfo", {}).get("info_kind") == "veth" for link in _ask(namespace, "-d", "link", "show", interface)
     )
 
 
-def way_out(place: Place, hosts: Sequence[Network]) -> list[str]:
-    """The interfaces on the routes to these hosts; those of the default routes if the hosts are none, or all there are.
-    Raises `UsageError` if there is none, `Refused` if routes cannot be read."""
+def way_out(namespace: Place, hosts: Sequence[Network]) -> list[str]:
+    """Return the interfaces on the routes to the hosts.
+
+    Without hosts, or with a network that covers all addresses, the default routes are used.
+
+    Raises:
+        UsageError: There is no such route.
+        Refused: The routes cannot be read.
+    """
     if hosts and all(host.prefixlen for host in hosts):
-        routes = [route for host in hosts for route in _routes_to(place, host)]
+        routes = [route for host in hosts for route in _routes_to(namespace, host)]
     else:
-        routes = [*_ask(place, "-4", "route", "show", "default"), *_ask(place, "-6", "route", "show", "default")]
-    found = sorted({str(route["dev"]) for route in routes if "dev" in route})
-    if not found:
-        known = ", ".join(interfaces(place))
+        routes = [
+            *_ask(namespace, "-4", "route", "show", "default"),
+            *_ask(namespace, "-6", "route", "show", "default"),
+        ]
+    devices = sorted({str(route["dev"]) for route in routes if "dev" in route})
+    if not devices:
+        available = ", ".join(interfaces(namespace))
         raise UsageError(
             "no interface is named, and no route says which one is meant",
-            hint=f"say which interface; there are: {known}",
+            hint=f"say which interface; there are: {available}",
         )
-    return found
+    return devices
 
 
-def _routes_to(place: Place, host: Network) -> list[dict[str, Any]]:
-    """For an address the route that the kernel would choose; for a network also routes to parts of it."""
-    parts = _ask(place, f"-{host.version}", "route", "show", "root", str(host)) if host.num_addresses > 1 else []
-    with contextlib.suppress(Refused):  # there may be no route, as to a name's IPv6 address on a machine without IPv6
-        parts += _ask(place, "route", "get", str(host[min(1, host.num_addresses - 1)]))
-    return parts
+def _routes_to(namespace: Place, host: Network) -> list[dict[str, Any]]:
+    """Return the route that the kernel would choose for a host, and for a network also the routes to its subnets."""
+    routes = _ask(namespace, f"-{host.version}", "route", "show", "root", str(host)) if host.num_addresses > 1 else []
+    # There may be no route, as for an IPv6 address on a machine without IPv6.
+    with contextlib.suppress(Refused):
+        routes += _ask(namespace, "route", "get", str(host[min(1, host.num_addresses - 1)]))
+    return routes
 
 
 def ephemeral_ports() -> tuple[int, int]:
-    """The local ports of outgoing connections, first and last."""
+    """Return the first and last source port of outgoing connections."""
     first, last = _EPHEMERAL.read_text().split()
     return int(first), int(last)
 
 
-def target(kind: str, place: Place, wanted: NamespaceParameters, hosts: Sequence[str] | None) -> str:
-    """The target, in few words: namespace, interface, hosts, ports. Other packets make another target."""
-    said = said_of(place)
-    said += [wanted.interface] if wanted.interface else []
-    said += hosts or ()
-    for name, what in (("ports", "port"), ("local_ports", "localPort")):
-        said += [f"{what}={port}" for port in getattr(wanted, name, None) or ()]
-    said += [protocol] if (protocol := getattr(wanted, "protocol", None)) else []
-    return shortened(kind, ",".join(said) or "all")
+def target(kind: str, namespace: Place, parameters: NamespaceParameters, hosts: Sequence[str] | None) -> str:
+    """Return a target's name, made of its namespace, interface, hosts, ports and protocol.
+
+    Faults that select different packets get different target names.
+    """
+    labels = said_of(namespace)
+    if parameters.interface:
+        labels.append(parameters.interface)
+    labels += hosts or ()
+    for attribute, label in (("ports", "port"), ("local_ports", "localPort")):
+        labels += [f"{label}={port}" for port in getattr(parameters, attribute, None) or ()]
+    if protocol := getattr(parameters, "protocol", None):
+        labels.append(protocol)
+    return shortened(kind, ",".join(labels) or "all")
 
 
-def interface_target(place: Place, interface: str) -> str:
-    """`interface:<name>`, with the namespace before it."""
-    return f"interface:{','.join([*said_of(place), interface])}"
+def interface_target(namespace: Place, interface: str) -> str:
+    """Return the target name `interface:<name>`, with the namespace, if any, before the interface."""
+    return f"interface:{','.join([*said_of(namespace), interface])}"
 
 
-def said_of(place: Place) -> list[str]:
-    """The namespace part of a target's name: its pod or its inode; nothing for the peer's own."""
-    return [] if place.own else [f"pod={place.pod}" if place.pod else f"netns={place.inode}"]
+def said_of(namespace: Place) -> list[str]:
+    """Return the namespace's part of a target name: its pod or inode, or nothing for the peer's own."""
+    if namespace.own:
+        return []
+    return [f"pod={namespace.pod}" if namespace.pod else f"netns={namespace.inode}"]
 
 
-def _ask(place: Place, *words: str) -> list[dict[str, Any]]:
+def _ask(namespace: Place, *arguments: str) -> list[dict[str, Any]]:
     try:
-        found = json.loads(places.run(place, ["ip", "-j", *words]) or "[]")
+        entries = json.loads(places.run(namespace, ["ip", "-j", *arguments]) or "[]")
     except (CommandFailed, PlaceGone, ValueError) as error:
-        raise Refused(f"the network namespace {place.path} cannot be looked at: {error}") from None
-    return [each for each in found if isinstance(each, dict)]
+        raise Refused(f"the network namespace {namespace.path} cannot be looked at: {error}") from None
+    return [entry for entry in entries if isinstance(entry, dict)]

@@ -1,1 +1,13 @@
-"""Faults of processes: selecting them, guarding all others, and signals that cannot reach the wrong one."""
+"""Process faults, and the selection of processes that other faults use too.
+
+The faults are `process_kill`, `process_pause` and `process_restart`. Each takes a *selection*, which matches processes
+by name, command line, PID file, port, container or pod. The kernel reuses PIDs, so a process is identified by its PID
+together with its start time, and signals are sent through a pidfd.
+
+- `selector` evaluates a selection, and refuses one that includes the peer itself or init.
+- `procfs` reads processes and their listening sockets from /proc, and sends signals.
+- `containers`, `pods` and `systemd` find the processes of a container, a Kubernetes pod and a systemd unit.
+- `replacement` detects whether killed processes have been replaced by new ones.
+- `scan_cache` lets concurrent threads share one scan of /proc.
+- `undo` contains the undo step that resumes a paused process.
+"""

@@ -1,5 +1,7 @@
-"""Which processes belong to a container: their control group names its id. For a name, Docker or Podman is asked for
-the id."""
+"""Find the processes of a container by the container ID in their cgroup paths.
+
+A container name is first resolved to an ID through the API of Docker or Podman.
+"""
 
 from __future__ import annotations
 
@@ -13,76 +15,78 @@ from raftchaos.blocking_http import HttpEndpoint, fetch
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.processes.proc import Process
 
-_RUNTIME_ANSWER: Final = 1.0  # a container runtime answers within milliseconds
-_RUNTIME_LIST: Final = 4 * 1024 * 1024  # bytes of its answer
+_RUNTIME_ANSWER: Final = 1.0  # A container engine normally answers within milliseconds.
+_RUNTIME_LIST: Final = 4 * 1024 * 1024
 ENGINES: Final = ("/run/docker.sock", "/run/podman/podman.sock")
-"""Sockets that speak Docker's HTTP API."""
+"""The sockets that may serve Docker's HTTP API."""
 _ID: Final = re.compile(r"[0-9a-f]{12,64}")
 _FULL_ID: Final = re.compile(r"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
 
 
-def processes_in(name: str, among: Iterable[Process]) -> frozenset[int]:
-    """The processes of a container. Raises `NotFound` and `Refused`."""
-    groups = {each.pid: paths for each in among if not each.kernel and (paths := groups_of(each.pid))}
-    found: set[int] = set()
+def processes_in(name: str, candidates: Iterable[Process]) -> frozenset[int]:
+    """Return the PIDs of a container, given its name or a prefix of its ID. Raises `NotFound` or `Refused`."""
+    cgroups_by_pid = {proc.pid: paths for proc in candidates if not proc.kernel and (paths := groups_of(proc.pid))}
+    pids: set[int] = set()
     if _ID.fullmatch(name):
-        found = {pid for pid, paths in groups.items() if any(id_.startswith(name) for id_ in ids_in(paths))}
-    if not found:
+        pids = {pid for pid, paths in cgroups_by_pid.items() if any(id_.startswith(name) for id_ in ids_in(paths))}
+    if not pids:
         id_ = _running().get(name)
-        found = {pid for pid, paths in groups.items() if id_ is not None and belongs(paths, id_)}
-    if not found:
+        pids = {pid for pid, paths in cgroups_by_pid.items() if id_ is not None and belongs(paths, id_)}
+    if not pids:
         raise NotFound(f"found no process of a container {name} on this node")
-    return frozenset(found)
+    return frozenset(pids)
 
 
 def groups_of(pid: int) -> str | None:
-    """The control groups of a process, as the text in /proc; None if it is gone."""
+    """Return the contents of /proc/PID/cgroup, or None if the process is gone."""
     try:
         return Path(f"/proc/{pid}/cgroup").read_text(errors="replace")
     except OSError:
         return None
 
 
-def ids_in(groups: str) -> set[str]:
-    """The full container ids that control groups name."""
-    return set(_FULL_ID.findall(groups))
+def ids_in(cgroup_text: str) -> set[str]:
+    """Return the full container IDs that occur in the contents of /proc/PID/cgroup."""
+    return set(_FULL_ID.findall(cgroup_text))
 
 
-def belongs(groups: str, container: str) -> bool:
-    """Whether these are control groups of a container: a part of a path is its id, or ends with it (`docker-ID.scope`,
-    `cri-containerd-ID.scope`, `system.slice:docker:ID`)."""
-    for line in groups.splitlines():
-        for part in line.split(":", 2)[-1].split("/"):
-            name = part.removesuffix(".scope")
+def belongs(cgroup_text: str, container: str) -> bool:
+    """Return whether the contents of /proc/PID/cgroup place a process in the container with this ID.
+
+    A path component must be the ID or end with it, as in `docker-ID.scope`, `cri-containerd-ID.scope` and
+    `system.slice:docker:ID`.
+    """
+    for line in cgroup_text.splitlines():
+        for component in line.split(":", 2)[-1].split("/"):
+            name = component.removesuffix(".scope")
             if name == container or name.endswith((f"-{container}", f":{container}")):
                 return True
     return False
 
 
 def _running() -> dict[str, str]:
-    """The ids of the running containers of every engine of this host, by name. Raises `Refused` if none
-    answers."""
-    found: dict[str, str] = {}
-    troubles: list[str] = []
-    asked = 0
-    for place in ENGINES:
-        if Path(place).is_socket():
-            asked += 1
+    """Return the IDs of all engines' running containers by name. Raises `Refused` if no engine answers."""
+    ids_by_name: dict[str, str] = {}
+    errors: list[str] = []
+    engine_count = 0
+    for socket_path in ENGINES:
+        if Path(socket_path).is_socket():
+            engine_count += 1
             try:
-                found |= engine_list(place)
+                ids_by_name |= engine_list(socket_path)
             except (OSError, ValueError) as error:
-                troubles.append(f"{place}: {error}")
-    if asked == len(troubles):
-        what = "; ".join(troubles) or "it has no Docker or Podman"
+                errors.append(f"{socket_path}: {error}")
+    if engine_count == len(errors):
+        reason = "; ".join(errors) or "it has no Docker or Podman"
         raise Refused(
-            f"the containers of this node cannot be listed: {what}",
+            f"the containers of this node cannot be listed: {reason}",
             hint="start the peer as root, or name at least 12 characters of the container's id",
         )
-    return found
+    return ids_by_name
 
 
 def engine_list(socket_path: str) -> dict[str, str]:
-    """Return the ids of a Docker or Podman engine's running containers, by name. Raise OSError or ValueError."""
+    """Return the IDs of one engine's running containers by name. Raises `OSError` or `ValueError`."""
     endpoint = HttpEndpoint("localhost", unix_socket=Path(socket_path))
     response = fetch(endpoint, "GET", "/containers/json", timeout=_RUNTIME_ANSWER, max_bytes=_RUNTIME_LIST)
     if response.status != 200:
@@ -90,9 +94,9 @@ def engine_list(socket_path: str) -> dict[str, str]:
     return of_engine(json.loads(response.body))
 
 
-def of_engine(listed: Sequence[Any]) -> dict[str, str]:
-    """The ids by name in an answer of Docker's API. Raises ValueError for any other answer."""
+def of_engine(entries: Sequence[Any]) -> dict[str, str]:
+    """Return the IDs by name from Docker's container list. Raises `ValueError` if the list is malformed."""
     try:
-        return {str(name).lstrip("/"): str(each["Id"]) for each in listed for name in each["Names"]}
+        return {str(name).lstrip("/"): str(entry["Id"]) for entry in entries for name in entry["Names"]}
     except (KeyError, TypeError, AttributeError) as error:
         raise ValueError(f"it answered something that is no list of containers: {error!r}") from None

@@ -1,4 +1,7 @@
-"""Whether processes that were ended have been replaced: as many live again, and take requests where those did."""
+"""Detect whether terminated processes have been replaced.
+
+They count as replaced when as many new processes are running and these listen on the same sockets.
+"""
 
 from __future__ import annotations
 
@@ -12,43 +15,55 @@ from raftchaos.faults.processes.proc import Process
 
 @dataclass(frozen=True, slots=True)
 class Lineup:
-    """The processes of a selection, and where each of them took requests, before a fault."""
+    """The selected processes and their listening sockets, recorded before a fault."""
 
     processes: tuple[Process, ...]
     doors: Mapping[int, frozenset[str]]
-    """By the number of the process."""
+    """The descriptions of each process's listening sockets, by PID."""
 
     @classmethod
-    def of(cls, found: Iterable[Process]) -> Lineup:
-        """These processes as they are now."""
-        processes = tuple(found)
+    def of(cls, selected: Iterable[Process]) -> Lineup:
+        """Record the current state of the given processes."""
+        processes = tuple(selected)
         return cls(processes, doors_of(processes))
 
-    def is_away(self, hit: Iterable[int], now: Callable[[], Sequence[Process]], *, ending: bool = False) -> bool:
-        """Whether one of the processes with the numbers `hit` serves no more, and nothing has taken its place among
-        those of the selection `now`. `ending`: they were asked to end, so one that still serves is not yet replaced.
-        Blocks."""
-        mine = [each for each in self.processes if each.pid in hit]
-        alive = [each for each in mine if each.still_runs()]
-        open_now = doors_of(alive)
-        if (ending and alive) or any(not self.doors[each.pid] <= open_now[each.pid] for each in alive):
-            return True  # it is finishing its work
-        ended = [each for each in mine if each not in alive]
+    def is_away(
+        self, affected_pids: Iterable[int], reselect: Callable[[], Sequence[Process]], *, terminating: bool = False
+    ) -> bool:
+        """Return whether an affected process has stopped serving and has not been replaced yet. Blocks.
+
+        Args:
+            affected_pids: The processes that the fault hit.
+            reselect: Returns the processes that match the selection now.
+            terminating: Whether the processes were asked to exit. If so, one that still serves is awaiting replacement
+                too.
+        """
+        affected = [proc for proc in self.processes if proc.pid in affected_pids]
+        alive = [proc for proc in affected if proc.still_runs()]
+        current_listeners = doors_of(alive)
+        if (terminating and alive) or any(not self.doors[proc.pid] <= current_listeners[proc.pid] for proc in alive):
+            return True  # A process is shutting down.
+        ended = [proc for proc in affected if proc not in alive]
         if not ended:
             return False
         try:
-            found = now()
-        except RaftchaosError:  # there is none, or its PID file is just being written
+            current = reselect()
+        except RaftchaosError:  # Nothing matches, or the PID file is being rewritten.
             return True
-        before = {(each.pid, each.start) for each in self.processes}
-        new = [each for each in found if (each.pid, each.start) not in before]
-        if _leaders(new) < _leaders(ended):
+        old_identities = {(proc.pid, proc.start) for proc in self.processes}
+        replacements = [proc for proc in current if (proc.pid, proc.start) not in old_identities]
+        if _leaders(replacements) < _leaders(ended):
             return True
-        needed = frozenset[str]().union(*(self.doors[each.pid] for each in ended))
-        return bool(needed) and not needed <= frozenset[str]().union(*doors_of(new).values())
+        needed_listeners = frozenset[str]().union(*(self.doors[proc.pid] for proc in ended))
+        return bool(needed_listeners) and not needed_listeners <= frozenset[str]().union(
+            *doors_of(replacements).values()
+        )
 
 
-def _leaders(some: Sequence[Process]) -> int:
-    """How many of them are no children of others: how many workers a program starts again is up to the program."""
-    numbers = {each.pid for each in some}
-    return sum(1 for each in some if each.parent not in numbers)
+def _leaders(group: Sequence[Process]) -> int:
+    """Count the processes whose parent is not among them.
+
+    Children are ignored because a restarted program may choose a different number of workers.
+    """
+    pids = {proc.pid for proc in group}
+    return sum(1 for proc in group if proc.parent not in pids)

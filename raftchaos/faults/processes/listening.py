@@ -1,4 +1,4 @@
-"""Which processes listen, and where, from /proc."""
+"""The sockets on which processes listen are found through /proc/PID/net and /proc/PID/fd."""
 
 from __future__ import annotations
 
@@ -12,107 +12,118 @@ from raftchaos.errors import Refused
 from raftchaos.faults.processes.proc import Process
 
 _LISTEN: Final = "0A"
-"""TCP_LISTEN of include/net/tcp_states.h, as /proc/net/tcp writes it."""
+"""The state of a listening socket in /proc/net/tcp (see include/net/tcp_states.h)."""
 _UNCONNECTED: Final = "07"
-"""TCP_CLOSE: the state of a UDP socket that takes packets of anybody."""
+"""The state of an unconnected UDP socket, which accepts packets from any sender."""
 _ACCEPTS: Final = 1 << 16
-"""__SO_ACCEPTCON of include/linux/net.h, in the flags of /proc/net/unix."""
+"""The flag of a listening socket in /proc/net/unix (see include/linux/net.h)."""
 _ATTACHED: Final = "/.java_pid"
-"""In the name of a socket that Java opens when a tool first looks into it, not when it starts."""
+"""Part of the name of a socket that a JVM opens only when a tool attaches to it, not at startup."""
 
 
-def on_port(port: int, among: Iterable[Process], of: int = 0) -> frozenset[int]:
-    """Those of `among` that listen on a port in the network namespace of the process `of` (0: of this process). Raises
-    as `on_ports`."""
-    return on_ports([(port, port)], among, of)
+def on_port(port: int, candidates: Iterable[Process], namespace_pid: int = 0) -> frozenset[int]:
+    """Return the PIDs of the candidates that listen on a TCP port. See `pids_listening_on_ports`."""
+    return on_ports([(port, port)], candidates, namespace_pid)
 
 
-def on_ports(ports: Sequence[tuple[int, int]], among: Iterable[Process], of: int = 0) -> frozenset[int]:
-    """The same for ranges of ports, by their first and last ones.
+def on_ports(ports: Sequence[tuple[int, int]], candidates: Iterable[Process], namespace_pid: int = 0) -> frozenset[int]:
+    """Return the PIDs of the candidates that listen on a TCP port in one of the inclusive ranges.
 
-    Raises `Refused` if none is found, but some processes could not be read.
+    Args:
+        namespace_pid: A process in the network namespace to search, or 0 for the current process.
+
+    Raises:
+        Refused: No listener was found, but some processes could not be inspected.
     """
-    reference = of or os.getpid()
-    wanted = {f"socket:[{inode}]" for first, last in ports for inode in _inodes(first, last, reference)}
-    if not wanted:
+    reference = namespace_pid or os.getpid()
+    sockets = {f"socket:[{inode}]" for first, last in ports for inode in _inodes(first, last, reference)}
+    if not sockets:
         return frozenset()
-    found, hidden, network = set(), 0, _network(reference)
-    for each in among:
-        if each.kernel:
+    pids = set()
+    unreadable_count = 0
+    network = _network(reference)
+    for proc in candidates:
+        if proc.kernel:
             continue
         try:
-            if _network(each.pid) == network and wanted.intersection(_files(each.pid)):
-                found.add(each.pid)
+            if _network(proc.pid) == network and sockets.intersection(_files(proc.pid)):
+                pids.add(proc.pid)
         except PermissionError:
-            hidden += 1
+            unreadable_count += 1
         except OSError:
-            continue  # it has ended meanwhile
-    if not found and hidden:
+            continue  # The process has exited.
+    if not pids and unreadable_count:
         raise Refused(
-            f"a process listens on port {ports[0][0]}, but this peer may not inspect {hidden} processes: "
+            f"a process listens on port {ports[0][0]}, but this peer may not inspect {unreadable_count} processes: "
             "it lacks the capability CAP_SYS_PTRACE",
             hint="start the peer as root, or select the process by its name",
         )
-    return frozenset(found)
+    return frozenset(pids)
 
 
-def doors_of(some: Iterable[Process]) -> dict[int, frozenset[str]]:
-    """Where each process takes requests: `tcp 6379`, `udp 53`, `unix`. Those that their next start finds elsewhere have
-    no number: a port that the kernel chose is `tcp`, and sockets with names in the file system are all `unix`. Nothing
-    for a process that has ended, or that this peer may not look into."""
-    tables: dict[str, dict[str, str]] = {}
-    found = {}
-    for each in some:
-        doors: set[str] = set()
+def doors_of(procs: Iterable[Process]) -> dict[int, frozenset[str]]:
+    """Describe the listening sockets of each process, such as `tcp 6379`, `udp 53` or `unix`.
+
+    Details that may change with a restart are omitted: an ephemeral port is just `tcp`, and every Unix socket is
+    `unix`. The set is empty for a process that has exited or that this peer may not inspect.
+    """
+    sockets_by_namespace: dict[str, dict[str, str]] = {}
+    by_pid = {}
+    for proc in procs:
+        listeners: set[str] = set()
         with contextlib.suppress(OSError):
-            network = _network(each.pid)
-            if network not in tables:
-                tables[network] = _doors(each.pid)
-            doors = {tables[network].get(file, "") for file in _files(each.pid)} - {""}
-        found[each.pid] = frozenset(doors)
-    return found
+            network = _network(proc.pid)
+            if network not in sockets_by_namespace:
+                sockets_by_namespace[network] = _doors(proc.pid)
+            listeners = {sockets_by_namespace[network].get(file, "") for file in _files(proc.pid)} - {""}
+        by_pid[proc.pid] = frozenset(listeners)
+    return by_pid
 
 
 def _doors(pid: int) -> dict[str, str]:
-    """What listens in the network namespace of a process, by the socket's file."""
+    """Describe the listening sockets in a process's network namespace, keyed by `socket:[inode]`."""
     lowest, highest = map(int, Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split())
-    found = {}
+    descriptions = {}
     for table, state in (("tcp", _LISTEN), ("tcp6", _LISTEN), ("udp", _UNCONNECTED), ("udp6", _UNCONNECTED)):
         for fields in _rows(pid, table):
             if fields[3] == state:
-                port, kind = int(fields[1].rpartition(":")[2], 16), table[:3]
-                chosen = lowest <= port <= highest
-                if not chosen or kind == "tcp":  # a client of UDP has such a port, too
-                    found[f"socket:[{fields[9]}]"] = kind if chosen else f"{kind} {port}"
+                port = int(fields[1].rpartition(":")[2], 16)
+                protocol = table[:3]
+                is_ephemeral = lowest <= port <= highest
+                if not is_ephemeral or protocol == "tcp":  # UDP clients have ephemeral ports too.
+                    descriptions[f"socket:[{fields[9]}]"] = protocol if is_ephemeral else f"{protocol} {port}"
     for fields in _rows(pid, "unix"):
         if int(fields[3], 16) & _ACCEPTS and _ATTACHED not in fields[-1]:
-            found[f"socket:[{fields[6]}]"] = "unix"
-    return found
+            descriptions[f"socket:[{fields[6]}]"] = "unix"
+    return descriptions
 
 
 def _rows(pid: int, table: str) -> Iterator[list[str]]:
-    with contextlib.suppress(FileNotFoundError), open(f"/proc/{pid}/net/{table}") as file:  # a kernel without IPv6
+    # The kernel may lack IPv6.
+    with contextlib.suppress(FileNotFoundError), open(f"/proc/{pid}/net/{table}") as file:
         next(file)
         yield from map(str.split, file)
 
 
 def listening_inodes(table: str, port: int, last: int = 0) -> set[str]:
-    """The inodes of the listening sockets of a port, or of those up to a `last` one, in the text of /proc/net/tcp or
-    tcp6."""
-    found = set()
+    """Return the inodes of the sockets that listen on `port`, or on any port from `port` to `last`.
+
+    `table` is the contents of /proc/net/tcp or /proc/net/tcp6.
+    """
+    inodes = set()
     for line in table.splitlines()[1:]:
         fields = line.split()
         if len(fields) > 9 and fields[3] == _LISTEN and port <= int(fields[1].rpartition(":")[2], 16) <= (last or port):
-            found.add(fields[9])
-    return found
+            inodes.add(fields[9])
+    return inodes
 
 
 def _inodes(port: int, last: int, pid: int) -> set[str]:
-    found: set[str] = set()
+    inodes: set[str] = set()
     for table in ("tcp", "tcp6"):
-        with contextlib.suppress(OSError):  # a kernel without IPv6, a process that has ended
-            found |= listening_inodes(Path(f"/proc/{pid}/net/{table}").read_text(), port, last)
-    return found
+        with contextlib.suppress(OSError):  # The kernel may lack IPv6, or the process may have exited.
+            inodes |= listening_inodes(Path(f"/proc/{pid}/net/{table}").read_text(), port, last)
+    return inodes
 
 
 def _network(pid: int) -> str:

@@ -1,5 +1,8 @@
-"""A look at all processes takes as long for one fault as for a hundred that end together. The reaper imports this:
-standard library only."""
+"""Share one expensive scan, such as a scan of /proc, among concurrent threads.
+
+Reverting a hundred faults at once then takes about as many scans as reverting one. The reaper imports this module, so
+it may use only the standard library.
+"""
 
 from __future__ import annotations
 
@@ -12,18 +15,21 @@ T = TypeVar("T")
 
 
 class SharedLook(Generic[T]):
-    """Looks once for all threads that ask meanwhile. Nobody gets what was seen before he asked."""
+    """A callable that runs one scan for all waiting threads.
 
-    def __init__(self, look: Callable[[], T]) -> None:
-        self._look = look
+    A caller never receives the result of a scan that started before its call.
+    """
+
+    def __init__(self, scan: Callable[[], T]) -> None:
+        self._look = scan
         self._turn = threading.Lock()
         self._newest: tuple[int, T] | None = None
-        """When the last look began, and what it found."""
+        """The start time of the latest scan, and its result."""
 
     def __call__(self) -> T:
-        """What `look` returns; not to be changed."""
-        asked = time.monotonic_ns()
+        """Return the result of a fresh scan. It is shared with other callers and must not be modified."""
+        called_at = time.monotonic_ns()
         with self._turn:
-            if self._newest is None or self._newest[0] <= asked:
+            if self._newest is None or self._newest[0] <= called_at:
                 self._newest = time.monotonic_ns(), self._look()
             return self._newest[1]

@@ -1,7 +1,7 @@
-"""The processes of a pod of Kubernetes, from /proc alone.
+"""Find the processes and volumes of a Kubernetes pod using only /proc.
 
-The kubelet names a pod's control group after its UID, and mounts a folder of its own into each container, whose path
-names the container. So nobody has to be asked: neither Kubernetes nor the container runtime.
+The kubelet names a pod's cgroup after the pod's UID, and mounts a directory into each container whose path contains the
+container's name. Neither the Kubernetes API nor the container runtime is therefore needed.
 """
 
 from __future__ import annotations
@@ -19,54 +19,59 @@ from raftchaos.hints import InspectWith
 from raftchaos.model.resolved import Pod
 
 _UID: Final = re.compile(r"pod([0-9a-f]{8}(?:[-_][0-9a-f]{4}){3}[-_][0-9a-f]{12}|[0-9a-f]{32})(?![0-9a-f])")
-"""systemd's names of slices have no hyphens within a part: the kubelet writes _ there. A pod that it has from a file of
-the node, such as etcd, is named by a hash of that file."""
+"""Matches a pod's UID in a cgroup path.
+
+In systemd slice names the kubelet replaces hyphens with underscores. A static pod, such as etcd, has the hash of its
+manifest instead of a UID.
+"""
 _OWNER: Final = re.compile(r"/pods/([0-9a-f-]{32,36})/")
 
 
-def pod_of(groups: str) -> str | None:
-    """The UID of the pod that control groups belong to, from the text of /proc/PID/cgroup; None if they are of none."""
-    found = _UID.search(groups)
-    return found[1].replace("_", "-") if found else None
+def pod_of(cgroup_text: str) -> str | None:
+    """Return the pod UID from the contents of /proc/PID/cgroup, or None if the process is not in a pod."""
+    match = _UID.search(cgroup_text)
+    return match[1].replace("_", "-") if match else None
 
 
 def container_of(mounts: str, uid: str) -> str | None:
-    """The name of the container that sees these mounts (/proc/PID/mountinfo); None if it is none of the pod's own, as
-    the one that only holds its network."""
-    found = re.search(rf"/pods/{re.escape(uid)}/containers/([^/ ]+)/", mounts)
-    return found[1] if found else None
+    """Return the container name from the contents of /proc/PID/mountinfo.
+
+    The result is None if the process is in none of the pod's declared containers, as is true of the pause container.
+    """
+    match = re.search(rf"/pods/{re.escape(uid)}/containers/([^/ ]+)/", mounts)
+    return match[1] if match else None
 
 
 def processes_of(pod: Pod) -> frozenset[int]:
-    """The processes of the chosen container of a pod. Raises `NotFound` if none runs here."""
+    """Return the PIDs in the pod's selected container. Raises `NotFound` if there are none on this node."""
     all_pids = [int(name) for name in os.listdir("/proc") if name.isdigit()]
-    inside = [pid for pid in all_pids if _pod_of_process(pid) == pod.uid]
-    found = frozenset(pid for pid in inside if _container_of_process(pid, pod.uid) == pod.container)
-    if not found:
-        what = f"no process runs in its container {pod.container}" if inside else "it is no longer on this node"
-        raise NotFound(f"the pod {pod}: {what}", hint=InspectWith("kubectl get pods", "what has become of it"))
-    return found
+    pids_in_pod = [pid for pid in all_pids if _pod_of_process(pid) == pod.uid]
+    pids = frozenset(pid for pid in pids_in_pod if _container_of_process(pid, pod.uid) == pod.container)
+    if not pids:
+        reason = f"no process runs in its container {pod.container}" if pids_in_pod else "it is no longer on this node"
+        raise NotFound(f"the pod {pod}: {reason}", hint=InspectWith("kubectl get pods", "what has become of it"))
+    return pids
 
 
 def is_here(pod: Pod) -> bool:
-    """Whether anything of a pod runs on this node, be it only what holds its network."""
+    """Return whether any process of the pod runs on this node, even if only the pause container."""
     return any(_pod_of_process(int(name)) == pod.uid for name in os.listdir("/proc") if name.isdigit())
 
 
 def volume_of(pod: Pod, path: str) -> str:
-    """The folder on this node of the volume that a pod has mounted at a path: it is there without the pod's processes.
-    Raises `NotFound`.
+    """Return the node's directory behind the volume that a pod has mounted at `path`.
 
-    Only the volume's own folder is taken: below it the container could set a link that leads elsewhere.
+    The directory outlives the pod's processes. Only the root of a volume is accepted, because below it the container
+    could place a symbolic link to somewhere else. Raises `NotFound` if there is no such volume.
     """
-    there = _mount_table(first_of(processes_of(pod)))
-    here = _mount_table(os.getpid())
-    for _, _, device, root, place, *_ in there:
-        for _, _, other, above, seen_at, *_ in here:
-            if place == path and device == other and os.path.commonpath((root, above)) == above:
-                found = os.path.normpath(os.path.join(seen_at, os.path.relpath(root, above)))
-                if f"/pods/{pod.uid}/volumes/" in found:
-                    return found
+    pod_mounts = _mount_table(first_of(processes_of(pod)))
+    host_mounts = _mount_table(os.getpid())
+    for _, _, device, root, mount_point, *_ in pod_mounts:
+        for _, _, host_device, host_root, host_mount_point, *_ in host_mounts:
+            if mount_point == path and device == host_device and os.path.commonpath((root, host_root)) == host_root:
+                host_path = os.path.normpath(os.path.join(host_mount_point, os.path.relpath(root, host_root)))
+                if f"/pods/{pod.uid}/volumes/" in host_path:
+                    return host_path
     raise NotFound(
         f"the pod {pod} has no volume at {path} that this peer can see",
         hint="name the path at which the container mounts an emptyDir or a claim",
@@ -74,28 +79,30 @@ def volume_of(pod: Pod, path: str) -> str:
 
 
 def owners_of(path: str) -> frozenset[str]:
-    """The UIDs of the pods whose volume, or whose container's own files, a folder of this node is in, by whatever name:
-    a disk is also mounted outside of the pod that has it."""
-    here = _mount_table(os.getpid())
-    _, device, inside = max(
-        (len(place), device, os.path.normpath(os.path.join(root, os.path.relpath(path, place))))
-        for _, _, device, root, place, *_ in here
-        if os.path.commonpath((path, place)) == place
+    """Return the UIDs of the pods whose volumes or container file systems contain a directory of the node.
+
+    Mounts are compared by device, because a pod's disk is also mounted under other paths.
+    """
+    host_mounts = _mount_table(os.getpid())
+    _, device, path_on_device = max(
+        (len(mount_point), device, os.path.normpath(os.path.join(root, os.path.relpath(path, mount_point))))
+        for _, _, device, root, mount_point, *_ in host_mounts
+        if os.path.commonpath((path, mount_point)) == mount_point
     )
-    found = set(_OWNER.findall(f"{path}/"))
-    for _, _, other, root, place, *_ in here:
-        if other == device and os.path.commonpath((inside, root)) == root:
-            found.update(_OWNER.findall(f"{place}/"))
+    uids = set(_OWNER.findall(f"{path}/"))
+    for _, _, mount_device, root, mount_point, *_ in host_mounts:
+        if mount_device == device and os.path.commonpath((path_on_device, root)) == root:
+            uids.update(_OWNER.findall(f"{mount_point}/"))
     for pid in (int(name) for name in os.listdir("/proc") if name.isdigit()):
-        files = _mount_table(pid)
-        if (uid := _pod_of_process(pid)) and any(words[2] == device and words[4] == "/" for words in files):
-            found.add(uid)
-    return frozenset(found)
+        mounts = _mount_table(pid)
+        if (uid := _pod_of_process(pid)) and any(fields[2] == device and fields[4] == "/" for fields in mounts):
+            uids.add(uid)
+    return frozenset(uids)
 
 
 def _pod_of_process(pid: int) -> str | None:
-    groups = groups_of(pid)
-    return None if groups is None else pod_of(groups)
+    cgroup_text = groups_of(pid)
+    return None if cgroup_text is None else pod_of(cgroup_text)
 
 
 def _container_of_process(pid: int, pod_uid: str) -> str | None:

@@ -1,4 +1,8 @@
-"""The processes of this machine, from /proc, and signals that never reach a later process with the same number."""
+"""Inspect this machine's processes through /proc, and send them signals safely.
+
+The kernel reuses PIDs, so a process is identified by its PID and its start time. `ProcessHandle` holds a pidfd, which
+guarantees that a signal never reaches a later process with the same PID.
+"""
 
 from __future__ import annotations
 
@@ -14,116 +18,123 @@ from raftchaos.faults.processes.looking import SharedLook
 from raftchaos.faults.watching import stat_of
 
 _KERNEL_THREAD: Final = 0x0020_0000
-"""PF_KTHREAD of linux/sched.h, in the flags of /proc/PID/stat."""
+"""The flag of a kernel thread in /proc/PID/stat (see linux/sched.h)."""
 _WORDS: Final = 16 * 1024
-"""Bytes of a command line that are looked at."""
+"""Longer command lines are truncated."""
 
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """A process as it is now."""
+    """The state of a process at the time when it was read."""
 
     pid: int
     start: int
-    """When it started, in clock ticks since this machine did; with the pid it names the process for ever."""
+    """The start time in clock ticks since boot. Together with the PID it identifies the process uniquely."""
     state: str
-    """A letter of proc(5): T is stopped by a signal, Z a zombie."""
+    """The state letter of proc(5), such as T for stopped and Z for zombie."""
     name: str
-    """At most 15 characters, as the kernel and `ps` show it."""
+    """The name that `ps` shows, at most 15 characters."""
     words: tuple[str, ...] = ()
-    """Its command line; empty for a kernel thread."""
+    """The command line, which is empty for a kernel thread."""
     kernel: bool = False
-    """It is a thread of the kernel."""
     parent: int = 0
     session: int = 0
-    """The pid of the process that made its session, which may be gone; 0 if that is in no namespace seen from here."""
+    """The PID of the session leader, which may have exited, or 0 if it is outside this PID namespace."""
 
     @property
     def stopped(self) -> bool:
-        """It is stopped, by a signal or a tracer."""
+        """Whether the process was stopped by a signal or a tracer."""
         return self.state in "Tt"
 
     @property
     def gone(self) -> bool:
-        """It has ended, and its parent has not reaped it yet."""
+        """Whether the process has exited but has not been reaped by its parent."""
         return self.state in "ZX"
 
     def still_runs(self) -> bool:
-        """Whether it has not ended by now, and no other process has its number."""
-        found = process(self.pid)
-        return found is not None and not found.gone and found.start == self.start
+        """Read /proc again, and return whether this same process is still running."""
+        current = process(self.pid)
+        return current is not None and not current.gone and current.start == self.start
 
     def __str__(self) -> str:
         return f"{self.pid} ({self.name})"
 
 
 def process(pid: int) -> Process | None:
-    """The process with this number, without its command line; None if there is none."""
+    """Return the process with this PID, without its command line, or None if there is none."""
     stat = stat_of(pid)
     if stat is None:
         return None
-    kernel = bool(stat.flags & _KERNEL_THREAD)
-    return Process(pid, stat.start, stat.state, stat.name, kernel=kernel, parent=stat.parent, session=stat.session)
+    is_kernel_thread = bool(stat.flags & _KERNEL_THREAD)
+    return Process(
+        pid, stat.start, stat.state, stat.name, kernel=is_kernel_thread, parent=stat.parent, session=stat.session
+    )
 
 
 def first_of(pids: Iterable[int]) -> int:
-    """The process that started before the others, such as the first one of a container; 0 if all are gone. Its number
-    may be higher than theirs: after the highest one the kernel begins again with the lowest."""
-    found = [each for pid in pids if (each := process(pid)) is not None]
-    return min(found, key=lambda each: (each.start, each.pid)).pid if found else 0
+    """Return the PID that started first, such as a container's init process, or 0 if all are gone.
+
+    This need not be the lowest PID, because PIDs wrap around.
+    """
+    existing = [proc for pid in pids if (proc := process(pid)) is not None]
+    return min(existing, key=lambda proc: (proc.start, proc.pid)).pid if existing else 0
 
 
 def processes() -> Iterator[Process]:
-    """Every process that runs, with its command line, in the order of their numbers."""
+    """Yield every running process with its command line, in PID order."""
     for pid in sorted(int(name) for name in os.listdir("/proc") if name.isdigit()):
         with contextlib.suppress(OSError):
-            found = process(pid)
-            if found is not None and not found.gone:
-                words = () if found.kernel else words_of(pid)
-                yield replace(found, words=words)
+            proc = process(pid)
+            if proc is not None and not proc.gone:
+                argv = () if proc.kernel else words_of(pid)
+                yield replace(proc, words=argv)
 
 
 def _everybody() -> tuple[dict[int, Process], dict[int, list[int]]]:
-    """All processes but kernel threads by their numbers, and the numbers of the children of each."""
-    found: dict[int, Process] = {}
+    """Return all processes except kernel threads by PID, and the PIDs of each process's children."""
+    by_pid: dict[int, Process] = {}
     children: dict[int, list[int]] = {}
     for name in os.listdir("/proc"):
-        each = process(int(name)) if name.isdigit() else None
-        if each is not None and not each.gone and not each.kernel:
-            found[each.pid] = each
-            children.setdefault(each.parent, []).append(each.pid)
-    return found, children
+        proc = process(int(name)) if name.isdigit() else None
+        if proc is not None and not proc.gone and not proc.kernel:
+            by_pid[proc.pid] = proc
+            children.setdefault(proc.parent, []).append(proc.pid)
+    return by_pid, children
 
 
 _look = SharedLook(_everybody)
 
 
 def family(pid: int, start: int, session: int) -> list[Process]:
-    """All descendants of a process (`pid`, `start`), even if it is gone, and younger processes in its session."""
-    found, children = _look()
-    new = [each.pid for each in found.values() if each.session == session > 0 and each.start >= start]
-    if pid in found and found[pid].start == start:
-        new.append(pid)
-    return [found[one] for one in sorted(_below(new, children) - {pid})]
+    """Return the descendants of a process, even if it has exited.
+
+    Orphans are found by including every process of the same session that started no earlier.
+    """
+    by_pid, children = _look()
+    roots = [proc.pid for proc in by_pid.values() if proc.session == session > 0 and proc.start >= start]
+    if pid in by_pid and by_pid[pid].start == start:
+        roots.append(pid)
+    return [by_pid[member_pid] for member_pid in sorted(_below(roots, children) - {pid})]
 
 
 def with_descendants(pids: Iterable[int]) -> set[int]:
-    """The numbers of these processes and of all below them."""
+    """Return the given PIDs together with those of all their descendants."""
     return _below(pids, _look()[1])
 
 
 def _below(pids: Iterable[int], children: Mapping[int, list[int]]) -> set[int]:
-    new, seen = list(pids), set[int]()
-    while new:
-        one = new.pop()
-        if one not in seen:
-            seen.add(one)
-            new.extend(children.get(one, []))
-    return seen
+    pending = list(pids)
+    visited = set[int]()
+    while pending:
+        pid = pending.pop()
+        if pid not in visited:
+            visited.add(pid)
+            pending.extend(children.get(pid, []))
+    return visited
 
 
 def words_of(pid: int) -> tuple[str, ...]:
-    """The command line of a process; empty if it is gone or has none."""
+    """Return the command line of a process, which is empty if the process is gone or has none."""
     with contextlib.suppress(OSError), open(f"/proc/{pid}/cmdline", "rb") as file:
         text = file.read(_WORDS).decode(errors="replace").rstrip("\0")
         return tuple(text.split("\0")) if text else ()
@@ -131,10 +142,10 @@ def words_of(pid: int) -> tuple[str, ...]:
 
 
 class Handle:
-    """A process held by a pidfd: a signal through it reaches this process or none. Use it in a `with`."""
+    """A context manager that holds a pidfd, so that signals reach this process or none at all."""
 
     def __init__(self, pid: int, start: int) -> None:
-        """`alive` is False if this process is gone, even if another has its number by now."""
+        """Open the handle. If the PID now has a different start time, the process counts as gone."""
         self.pid = pid
         self._start = start
         self._fd = -1
@@ -151,11 +162,11 @@ class Handle:
 
     @property
     def fd(self) -> int:
-        """Readable once the process has ended; -1 if it was gone before."""
+        """The pidfd, which becomes readable when the process ends, or -1 if the process was already gone."""
         return self._fd
 
     def ended(self) -> bool:
-        """It has released its memory and its files."""
+        """Return whether the process has ended and released its memory and files."""
         if self._fd < 0:
             return True
         poll = select.poll()
@@ -163,16 +174,16 @@ class Handle:
         return bool(poll.poll(0))
 
     def look(self) -> Process | None:
-        """The process as it is now; None if it is gone."""
-        found = process(self.pid) if self._fd >= 0 else None
-        return None if found is None or found.gone or found.start != self._start else found
+        """Return the current state of the process, or None if it is gone."""
+        current = process(self.pid) if self._fd >= 0 else None
+        return None if current is None or current.gone or current.start != self._start else current
 
-    def send(self, number: int) -> bool:
-        """Send a signal; False if the process is gone. Raises PermissionError."""
+    def send(self, signal_number: int) -> bool:
+        """Send a signal, and return False if the process is gone. Raises `PermissionError`."""
         if self.look() is None:
             return False
         try:
-            signal.pidfd_send_signal(self._fd, number)
+            signal.pidfd_send_signal(self._fd, signal_number)
         except ProcessLookupError:
             return False
         return True

@@ -1,4 +1,4 @@
-"""Finds the processes of a selection, and refuses those that must not be touched."""
+"""Find the processes that match a selection, and refuse those that must never be affected."""
 
 from __future__ import annotations
 
@@ -23,97 +23,114 @@ from raftchaos.patterns import is_like
 from raftchaos.subprocesses import starting
 
 _TARGET: Final = 2 * limits.NAME
-"""Characters of a target, as the cluster takes it."""
+"""The longest target name that the cluster accepts."""
 
 
-def select(selection: ProcessSelection, own: Collection[int], inside: Sequence[Pod] = ()) -> list[Process]:
-    """The processes that match a selection, in the order of their numbers; only those inside these pods, if any.
+def select(selection: ProcessSelection, own_pids: Collection[int], target_pods: Sequence[Pod] = ()) -> list[Process]:
+    """Return the processes that match a selection, in PID order.
 
-    `own` are the processes of the peer; this one, and all that run a load for any peer, count as such too. Raises
-    `NotFound` if none matches, `Refused` if one must not be touched.
+    Args:
+        own_pids: The peer's processes. The current process and the stressors of all peers are protected too.
+        target_pods: If not empty, only processes in these pods are considered.
+
+    Raises:
+        NotFound: No process matches.
+        Refused: A matching process must not be affected.
     """
-    everybody = list(processes())
-    found = list(matching(everybody, selection.name, selection.command_line))
+    all_processes = list(processes())
+    matches = list(matching(all_processes, selection.name, selection.command_line))
     if selection.pid_file is not None:
         pid = pid_in(selection.pid_file)
-        found = [each for each in found if each.pid == pid]
-    areas = [pods.processes_of(pod) for pod in inside]
+        matches = [proc for proc in matches if proc.pid == pid]
+    scopes = [pods.processes_of(pod) for pod in target_pods]
     if selection.container is not None:
-        areas = [containers.processes_in(selection.container, everybody)]
-    if areas:
-        found = [each for each in found if any(each.pid in area for area in areas)]
-    if selection.port is not None:  # each has a network of its own
-        leaders = [first_of(area) for area in areas] or [0]
-        users = {pid for leader in leaders for pid in listening.on_port(selection.port, found, of=leader)}
-        found = [each for each in found if each.pid in users]
-    loads = {each.pid for each in found if marks.token_in(each.pid)}
-    return guarded(found, {*own, *loads, os.getpid()}, selection.text())
+        scopes = [containers.processes_in(selection.container, all_processes)]
+    if scopes:
+        matches = [proc for proc in matches if any(proc.pid in scope for scope in scopes)]
+    if selection.port is not None:  # Each pod or container has its own network namespace.
+        namespace_pids = [first_of(scope) for scope in scopes] or [0]
+        listener_pids = {
+            pid
+            for namespace_pid in namespace_pids
+            for pid in listening.on_port(selection.port, matches, namespace_pid=namespace_pid)
+        }
+        matches = [proc for proc in matches if proc.pid in listener_pids]
+    stressor_pids = {proc.pid for proc in matches if marks.token_in(proc.pid)}
+    return guarded(matches, {*own_pids, *stressor_pids, os.getpid()}, selection.text())
 
 
-def matching(everybody: Iterable[Process], name: str | None, command_line: str | None) -> Iterable[Process]:
-    """The processes that match both patterns: `name` the name or the program's file name. None matches all.
+def matching(all_processes: Iterable[Process], name: str | None, command_line: str | None) -> Iterable[Process]:
+    """Yield the processes that match both patterns. A pattern of None matches every process.
 
-    A command that was given the pattern itself, such as `raftchaos fault inject` and the shell or `sudo` around it, is
-    not meant by it.
+    `name` is compared with the process name and with the program's file name. A command that has the pattern itself
+    among its arguments, such as `raftchaos fault inject` or the shell or `sudo` around it, does not match.
     """
-    for each in everybody:
-        program = each.words[0].rpartition("/")[2] if each.words else ""
-        if name is not None and not any(is_like(name, text) for text in (each.name, program)):
+    for proc in all_processes:
+        program = proc.words[0].rpartition("/")[2] if proc.words else ""
+        if name is not None and not any(is_like(name, text) for text in (proc.name, program)):
             continue
-        if command_line is not None and not _means(command_line, " ".join(each.words)):
+        if command_line is not None and not _means(command_line, " ".join(proc.words)):
             continue
-        yield each
+        yield proc
 
 
 def _means(pattern: str, line: str) -> bool:
-    """Whether a command line matches, and does not just say the pattern. Redis has `*:6379` in its own."""
+    """Return whether a command line matches the pattern, rather than passing it as a `commandLine` parameter.
+
+    Containing the pattern is not enough to be excluded: the command line of Redis contains `*:6379`.
+    """
     return is_like(pattern, line) and not (pattern in line and "commandLine" in line)
 
 
-def guarded(found: Sequence[Process], own: Collection[int], text: str) -> list[Process]:
-    """The same processes without kernel threads, which take no signals. Raises as `select` does."""
-    meant = [each for each in found if not each.kernel]
-    if not meant:
-        only = ", only threads of the kernel" if found else ""
+def guarded(matches: Sequence[Process], own_pids: Collection[int], description: str) -> list[Process]:
+    """Return the matches without kernel threads, which ignore signals. Raises the same errors as `select`."""
+    selected = [proc for proc in matches if not proc.kernel]
+    if not selected:
+        detail = ", only threads of the kernel" if matches else ""
         raise NotFound(
-            f"found no process for {text}{only}", hint=InspectWith("ps -e -o pid,comm,args", "those of the node")
+            f"found no process for {description}{detail}",
+            hint=InspectWith("ps -e -o pid,comm,args", "those of the node"),
         )
-    peers = [each for each in meant if each.pid in own]
-    if peers:
+    own_processes = [proc for proc in selected if proc.pid in own_pids]
+    if own_processes:
         raise Refused(
-            f"{text} matches this peer itself: process {peers[0]}",
+            f"{description} matches this peer itself: process {own_processes[0]}",
             hint="say more exactly which processes are meant; a peer never harms its own",
         )
-    if meant[0].pid == 1:
-        raise Refused(f"{text} matches PID {meant[0]} (init)", hint="it is never touched")
-    if len(meant) > limits.RUN_TARGETS:
+    if selected[0].pid == 1:
+        raise Refused(f"{description} matches PID {selected[0]} (init)", hint="it is never touched")
+    if len(selected) > limits.RUN_TARGETS:
         raise Refused(
-            f"{text} matches {len(meant)} processes, expected at most {limits.RUN_TARGETS}",
+            f"{description} matches {len(selected)} processes, expected at most {limits.RUN_TARGETS}",
             hint="say more exactly which processes are meant",
         )
-    return meant
+    return selected
 
 
-def permitted(found: Iterable[Process]) -> list[Process]:
-    """Those of the processes that still exist. Raises `Refused` if this peer may not signal one of them."""
-    there = []
-    for each in found:
-        with Handle(each.pid, each.start) as handle:
+def permitted(selected: Iterable[Process]) -> list[Process]:
+    """Return the processes that still exist. Raises `Refused` if this peer may not signal one of them."""
+    existing = []
+    for proc in selected:
+        with Handle(proc.pid, proc.start) as handle:
             try:
                 if handle.send(0):
-                    there.append(each)
+                    existing.append(proc)
             except PermissionError:
                 raise Refused(
-                    f"this peer may not signal process {each}: it belongs to another user, and the peer lacks the "
+                    f"this peer may not signal process {proc}: it belongs to another user, and the peer lacks the "
                     "capability CAP_KILL",
                     hint="start the peer as root, or with AmbientCapabilities=CAP_KILL in its systemd unit",
                 ) from None
-    return there
+    return existing
 
 
 def pid_in(path: str) -> int:
-    """The number that a PID file holds. Raises `NotFound` if there is no such file or process, `Refused` if it holds
-    none, or names a process that a user who can change the file could not signal."""
+    """Return the PID in a PID file.
+
+    Raises:
+        NotFound: The file or the process does not exist.
+        Refused: The file contains no PID, or a user who can change the file could not signal the process.
+    """
     try:
         words = read_regular(Path(path), 64).split()
     except FileNotFoundError:
@@ -139,19 +156,23 @@ def _user_of(pid: int) -> int:
 
 
 def _writers(path: str) -> set[int]:
-    """Who may have written a file that others than root can change; a link is its maker's."""
-    file, folder = os.lstat(path).st_uid, os.stat(os.path.dirname(path)).st_uid
-    return {file, folder or file}
+    """Return the UIDs that may have written a file that is not protected from non-root users.
+
+    A symbolic link counts as written by its owner.
+    """
+    file_owner = os.lstat(path).st_uid
+    folder_owner = os.stat(os.path.dirname(path)).st_uid
+    return {file_owner, folder_owner or file_owner}
 
 
 def named(target: str) -> str:
-    """The process of a target `process:<pid>`, with its name."""
+    """Return the PID and name of the process behind a `process:<pid>` target."""
     pid = int(target.partition(":")[2])
     return str(process(pid) or pid)
 
 
 def target(kind: str, text: str) -> str:
-    """`<kind>:<text>`, shortened to what the cluster accepts, but still different for different texts."""
+    """Return `<kind>:<text>`, truncated with a hash if it is too long, so that names remain distinct."""
     name = f"{kind}:{text}"
     if len(name) <= _TARGET:
         return name

@@ -1,4 +1,4 @@
-"""Whether a signal has any effect on a process, from /proc/PID/status: that it was sent proves nothing."""
+"""Sending a signal does not prove that it had an effect, so delivery is confirmed in /proc/PID/status."""
 
 from __future__ import annotations
 
@@ -11,49 +11,56 @@ from typing import Final
 from raftchaos.faults.processes.proc import Handle
 
 _TAKEN_WITHIN: Final = 0.3
-"""Seconds until a process that does not stand or sleep in the kernel has taken a signal."""
+"""The time within which a process receives a signal, unless it is stopped or blocked in the kernel."""
 _LOOK: Final = 0.01
 _NO_ACTION: Final = (signal.SIGCHLD, signal.SIGCONT, signal.SIGURG, signal.SIGWINCH)
-"""Ignored by who does not ask for them, see signal(7)."""
+"""The signals that have no effect without a handler (see signal(7))."""
 
 
-def ignored(status: str, number: int) -> bool:
-    """Whether the kernel discards this signal: the process ignores it, or has no handler for one that does nothing by
-    default; for the first process of a container that is every signal but SIGKILL. Blocked signals just wait."""
+def ignored(status: str, signal_number: int) -> bool:
+    """Return whether the kernel discards a signal, given the contents of /proc/PID/status.
+
+    It does so if the process ignores the signal, or has no handler for a signal without a default action. For a
+    container's init process, only SIGKILL has a default action. Blocked signals stay pending and are not discarded.
+    """
     fields = dict(line.split(":", 1) for line in status.splitlines() if ":" in line)
 
-    def has(mask: str) -> bool:
-        return bool(int(fields.get(mask, "0"), 16) >> (number - 1) & 1)
+    def is_in_mask(mask: str) -> bool:
+        return bool(int(fields.get(mask, "0"), 16) >> (signal_number - 1) & 1)
 
-    if number == signal.SIGKILL or has("SigBlk") or has("SigCgt"):
+    if signal_number == signal.SIGKILL or is_in_mask("SigBlk") or is_in_mask("SigCgt"):
         return False
-    first = fields.get("NSpid", "").split()[-1:] == ["1"]
-    return has("SigIgn") or first or number in _NO_ACTION
+    is_init = fields.get("NSpid", "").split()[-1:] == ["1"]
+    return is_in_mask("SigIgn") or is_init or signal_number in _NO_ACTION
 
 
-async def send(handle: Handle, number: int) -> bool | None:
-    """Send a signal, and wait until it is taken; False if the process ignores or blocks it, None if it is gone. Raises
-    PermissionError."""
+async def send(handle: Handle, signal_number: int) -> bool | None:
+    """Send a signal and wait for its delivery. Raises `PermissionError`.
+
+    Returns:
+        True if it was delivered, False if the process ignores or blocks it, and None if the process is gone.
+    """
     status = _status(handle.pid)
-    if not handle.send(number):
+    if not handle.send(signal_number):
         return None
-    if status is not None and ignored(status, number):
+    if status is not None and ignored(status, signal_number):
         return False
-    until = time.monotonic() + _TAKEN_WITHIN
-    while handle.look() is not None and _waits(_status(handle.pid), number):
-        if time.monotonic() > until:
+    deadline = time.monotonic() + _TAKEN_WITHIN
+    while handle.look() is not None and _waits(_status(handle.pid), signal_number):
+        if time.monotonic() > deadline:
             return False
         await asyncio.sleep(_LOOK)
     return True
 
 
-def _waits(status: str | None, number: int) -> bool:
+def _waits(status: str | None, signal_number: int) -> bool:
     if status is None:
         return False
-    if "VmSize:" not in status:  # it is ending: the signal may stay pending until its memory is released
+    # The process is exiting, and the signal may stay pending until its memory is released.
+    if "VmSize:" not in status:
         return False
     pending = [line.split()[1] for line in status.splitlines() if line.startswith(("SigPnd:", "ShdPnd:"))]
-    return any(int(mask, 16) >> (number - 1) & 1 for mask in pending)
+    return any(int(mask, 16) >> (signal_number - 1) & 1 for mask in pending)
 
 
 def _status(pid: int) -> str | None:

@@ -1,4 +1,7 @@
-"""The undo steps of the faults of processes. The reaper imports this: standard library only."""
+"""The undo step of `process_pause`.
+
+The reaper imports this module, so it may use only the standard library.
+"""
 
 from __future__ import annotations
 
@@ -10,16 +13,16 @@ from raftchaos.faults.processes.proc import Handle
 
 
 def resume(step: dict[str, Any]) -> dict[str, int]:
-    """Resume a stopped process, named by `pid` and `start`. One that is gone, or runs, is a success.
+    """Resume the process with the step's `pid` and `start` time. A missing or running process is not an error.
 
-    SIGCONT is sent even to one that runs: it may wait for a disk, and take its SIGSTOP only later.
+    SIGCONT is sent even to a running process, because one that waits for a disk may not have received its SIGSTOP yet.
     """
     with Handle(int(step["pid"]), int(step["start"])) as handle:
-        found = handle.look()
-        if found is None:
+        proc = handle.look()
+        if proc is None:
             return {}
         try:
             handle.send(signal.SIGCONT)
         except PermissionError:
-            raise RevertFailed(f"process {found} may not be continued: it lacks the capability CAP_KILL") from None
-    return {"signalled": 1, "touched": 1} if found.stopped else {}
+            raise RevertFailed(f"process {proc} may not be continued: it lacks the capability CAP_KILL") from None
+    return {"signalled": 1, "touched": 1} if proc.stopped else {}

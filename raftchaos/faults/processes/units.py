@@ -1,4 +1,4 @@
-"""What systemd knows about a unit, by systemctl."""
+"""Find the processes of a systemd unit with `systemctl`."""
 
 from __future__ import annotations
 
@@ -16,41 +16,45 @@ _TIMEOUT: Final = 5.0
 _PROPERTIES: Final = ("LoadState", "ControlGroup")
 
 
-def processes_of(unit: str, own: Collection[int]) -> list[Process]:
-    """The present processes of a unit; none if it does not run.
+def processes_of(unit: str, own_pids: Collection[int]) -> list[Process]:
+    """Return the current processes of a unit, which is an empty list if the unit is not running.
 
-    Raises `NotFound` for a unit that systemd does not know, `Refused` for the one that this peer or the first
-    process of the machine runs in, and if systemd does not answer.
+    Raises:
+        NotFound: systemd does not know the unit.
+        Refused: The unit contains this peer or the machine's init process, or systemd does not answer.
     """
-    said = _show(unit)
-    if said.get("LoadState") != "loaded":
+    properties = _show(unit)
+    if properties.get("LoadState") != "loaded":
         raise NotFound(
-            f"systemd has no unit {unit} on this node (it says: {said.get('LoadState') or 'nothing'})",
+            f"systemd has no unit {unit} on this node (it says: {properties.get('LoadState') or 'nothing'})",
             hint=InspectWith("systemctl list-units", "those of the node"),
         )
-    group = said.get("ControlGroup", "")
-    inside = [each for each in processes() if group.strip("/") and within(groups_of(each.pid), group)]
-    if any(each.pid in own for each in inside):
+    cgroup = properties.get("ControlGroup", "")
+    members = [proc for proc in processes() if cgroup.strip("/") and within(groups_of(proc.pid), cgroup)]
+    if any(proc.pid in own_pids for proc in members):
         raise Refused(f"this peer itself runs in {unit}", hint="a peer never restarts itself")
-    if any(each.pid == 1 for each in inside):
+    if any(proc.pid == 1 for proc in members):
         raise Refused(f"the first process of the machine runs in {unit}", hint="it is never touched")
-    return inside
+    return members
 
 
-def within(groups: str | None, group: str) -> bool:
-    """Whether one of the control groups (the text in /proc) is `group` or below it. None: the process is gone."""
-    if groups is None:
+def within(cgroup_text: str | None, cgroup: str) -> bool:
+    """Return whether the contents of /proc/PID/cgroup name `cgroup` or one of its descendants.
+
+    `cgroup_text` is None for a process that is gone.
+    """
+    if cgroup_text is None:
         return False
-    paths = (line.split(":", 2)[-1] for line in groups.splitlines())
-    return any(path == group or path.startswith(f"{group}/") for path in paths)
+    paths = (line.split(":", 2)[-1] for line in cgroup_text.splitlines())
+    return any(path == cgroup or path.startswith(f"{cgroup}/") for path in paths)
 
 
 def _show(unit: str) -> dict[str, str]:
     command = ["systemctl", "show", f"--property={','.join(_PROPERTIES)}", "--", unit]
     try:
-        done = starting.run(command, timeout=_TIMEOUT)
+        completed = starting.run(command, timeout=_TIMEOUT)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise Refused(f"systemd does not answer about {unit}: {error}") from None
-    if done.returncode != 0:
-        raise Refused(f"systemd says nothing about {unit}: {done.stderr.strip() or done.returncode}")
-    return dict(line.split("=", 1) for line in done.stdout.splitlines() if "=" in line)
+    if completed.returncode != 0:
+        raise Refused(f"systemd says nothing about {unit}: {completed.stderr.strip() or completed.returncode}")
+    return dict(line.split("=", 1) for line in completed.stdout.splitlines() if "=" in line)

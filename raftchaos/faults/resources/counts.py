@@ -1,4 +1,7 @@
-"""What a load has done so far, in a small file that main and the reaper can read even after its process was killed."""
+"""The file in which a worker reports a stressor's progress.
+
+The main process and the reaper can read it even after the worker has been killed.
+"""
 
 from __future__ import annotations
 
@@ -11,31 +14,34 @@ from pathlib import Path
 from typing import Final
 
 _SIZE: Final = 512
-"""Bytes of the file, from the first write on: a full disk cannot take them away again."""
+"""The file has this size from the first write on, so later writes succeed even on a full disk."""
 _NAME: Final = "counts"
+_READ_ATTEMPTS: Final = 3
+"""A read is retried because it may overlap with a write."""
 
 
 @dataclass(frozen=True, slots=True)
 class Counts:
-    """What a load has done at one moment."""
+    """The state and counters of a stressor at one moment."""
 
     on: bool = False
-    """It is at work."""
     problem: str = ""
-    """Why it is not, in words."""
+    """The reason why the stressor failed, or an empty string."""
     effect: Mapping[str, int] = field(default_factory=dict)
 
 
 class CountsFile:
-    """The writer's side. Every write is one call of `pwrite` of the same size."""
+    """The writer of a progress file. Each update is a single `pwrite` of a fixed size."""
 
     def __init__(self, folder: Path) -> None:
         self._fd = os.open(folder / _NAME, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
 
-    def write(self, counts: Counts) -> None:
-        """Replace the content."""
-        text = json.dumps({"on": counts.on, "problem": counts.problem[: _SIZE // 2], "effect": dict(counts.effect)})
-        with contextlib.suppress(OSError):  # the old content stays
+    def write(self, progress: Counts) -> None:
+        """Replace the file's contents."""
+        text = json.dumps(
+            {"on": progress.on, "problem": progress.problem[: _SIZE // 2], "effect": dict(progress.effect)}
+        )
+        with contextlib.suppress(OSError):  # On failure the previous contents remain.
             os.pwrite(self._fd, text.encode().ljust(_SIZE), 0)
 
     def close(self) -> None:
@@ -44,10 +50,10 @@ class CountsFile:
 
 
 def read(folder: Path) -> Counts:
-    """The present content; empty counts if nothing was written."""
-    for _ in range(3):  # this may read during a write
+    """Return the latest progress, or an empty one if nothing has been written."""
+    for _ in range(_READ_ATTEMPTS):
         with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
-            found = json.loads((folder / _NAME).read_bytes())
-            effect = {str(name): int(count) for name, count in found["effect"].items()}
-            return Counts(bool(found["on"]), str(found["problem"]), effect)
+            document = json.loads((folder / _NAME).read_bytes())
+            effect = {str(name): int(count) for name, count in document["effect"].items()}
+            return Counts(bool(document["on"]), str(document["problem"]), effect)
     return Counts()

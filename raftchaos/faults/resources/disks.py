@@ -1,5 +1,7 @@
-"""File systems as the programs under test see them: the one now mounted where a path leads, and its room for a user who
-is not root, within the quota of a folder.
+"""Inspect file systems as the programs under test see them.
+
+A path belongs to the file system that is currently mounted there. Free space is what a non-root user can use, within
+the directory's quota.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from raftchaos.faults.watching import stat_of
 
 _MEMORY: Final = ("tmpfs", "ramfs", "devtmpfs")
 _LOOKS: Final = 3
-_SECTOR: Final = 512  # of st_blocks
+_SECTOR: Final = 512  # The unit of `st_blocks`.
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,121 +27,134 @@ class FileSystem:
     """A mounted file system."""
 
     kind: str
-    """Its type, as the kernel names it; "" if it cannot be told."""
+    """The kernel's name for the file system type, or an empty string if it is unknown."""
     source: str
-    """The device, or what its file system calls itself."""
+    """The device, or the name that the file system reports instead."""
     place: str
-    """Where it is mounted."""
     in_memory: bool
-    """Its files are memory of the machine, and of the control group of who writes them."""
+    """Whether files occupy memory, which is charged to the machine and to the writer's cgroup."""
 
     def __str__(self) -> str:
         return f"{self.source} ({self.kind}, mounted on {self.place})"
 
 
 def below(path: str) -> FileSystem:
-    """The file system that a path is on. Raises OSError if nothing is there."""
+    """Return the file system that contains a path. Raises `OSError` if the path does not exist."""
     fd = os.open(path, os.O_PATH | os.O_CLOEXEC)
     try:
         lines = Path(f"/proc/self/fdinfo/{fd}").read_text().splitlines()
     finally:
         os.close(fd)
-    number = next((line.split()[1] for line in lines if line.startswith("mnt_id:")), "")
+    mount_id = next((line.split()[1] for line in lines if line.startswith("mnt_id:")), "")
     for line in Path("/proc/self/mountinfo").read_text().splitlines():
-        if line.partition(" ")[0] == number:
-            mount, _, system = line.partition(" - ")
-            kind, source, options = system.split(" ")[:3]
-            upper = [word.partition("=")[2] for word in options.split(",") if word.startswith("upperdir=")]
-            in_memory = kind in _MEMORY or any(os.path.exists(each) and below(each).in_memory for each in upper)
-            return FileSystem(kind, source, _plain(mount.split(" ")[4]), in_memory)
+        if line.partition(" ")[0] == mount_id:
+            mount_fields, _, filesystem_fields = line.partition(" - ")
+            kind, source, options = filesystem_fields.split(" ")[:3]
+            upper_dirs = [option.partition("=")[2] for option in options.split(",") if option.startswith("upperdir=")]
+            in_memory = kind in _MEMORY or any(
+                os.path.exists(upper_dir) and below(upper_dir).in_memory for upper_dir in upper_dirs
+            )
+            return FileSystem(kind, source, _plain(mount_fields.split(" ")[4]), in_memory)
     return FileSystem("", "an unknown file system", path, False)
 
 
 def free(path: str) -> int:
-    """Free bytes for users other than root; no more than the free memory if files are in memory, or than what can be
-    spared of the disk below if the file system is in a file that grows. Raises OSError."""
-    found = os.statvfs(path)
-    room = found.f_bavail * found.f_frsize
+    """Return the bytes that a non-root user can still write. Raises `OSError`.
+
+    For an in-memory file system, the result is capped by the memory headroom. For one in a sparse image file, it is
+    capped by the space that the underlying disk can spare.
+    """
+    status = os.statvfs(path)
+    available = status.f_bavail * status.f_frsize
     if below(path).in_memory:
-        return min(room, max(host_memory.room(), 0))
+        return min(available, max(host_memory.room(), 0))
     image = _growing_image(path)
-    return min(room, max(free(image) - 2 * limits.DISK_FREE, 0)) if image else room
+    return min(available, max(free(image) - 2 * limits.DISK_FREE, 0)) if image else available
 
 
 def _growing_image(path: str) -> str | None:
-    """The file that holds the file system of a path and takes room as that is filled; None if there is none."""
+    """Return the sparse image file behind a path's loop device, or None if there is none."""
     device = os.stat(path).st_dev
-    with contextlib.suppress(OSError):  # it is not on a loop device, or its file is not visible from here
+    with contextlib.suppress(OSError):  # The device is not a loop device, or its file is not visible here.
         image = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/loop/backing_file").read_text().strip()
-        found = os.stat(image)
-        return image if found.st_blocks * _SECTOR < found.st_size else None
+        status = os.stat(image)
+        return image if status.st_blocks * _SECTOR < status.st_size else None
     return None
 
 
 def size(path: str) -> int:
-    """Bytes that users other than root can use, taken ones included, as `df` counts them. Raises OSError."""
-    found = os.statvfs(path)
-    return (found.f_blocks - found.f_bfree + found.f_bavail) * found.f_frsize
+    """Return the used bytes plus those available to non-root users, as `df` does. Raises `OSError`."""
+    status = os.statvfs(path)
+    return (status.f_blocks - status.f_bfree + status.f_bavail) * status.f_frsize
 
 
 def takes_files(path: str) -> bool:
-    """Whether there is an inode left for a new file. Raises OSError."""
-    found = os.statvfs(path)
-    return not found.f_files or found.f_favail > 0
+    """Return whether there is an inode left for a new file. Raises `OSError`."""
+    status = os.statvfs(path)
+    return not status.f_files or status.f_favail > 0
 
 
-def same_room(one: str, other: str) -> bool:
-    """Whether two paths share their free space: also as subvolumes, or if one is a container's overlay on the disk of
-    the other. Raises OSError."""
-    if os.stat(one).st_dev == os.stat(other).st_dev:
+def same_room(path: str, other_path: str) -> bool:
+    """Return whether two paths draw on the same free space. Raises `OSError`.
+
+    This includes btrfs subvolumes, and a container's overlay on top of the other path's disk.
+    """
+    if os.stat(path).st_dev == os.stat(other_path).st_dev:
         return True
-    first, second = below(one), below(other)
+    first = below(path)
+    second = below(other_path)
     if first.kind == second.kind == "btrfs":
         return first.source == second.source
     if "overlay" not in (first.kind, second.kind):
         return False
-    return any(_room(one) == _room(other) for _ in range(_LOOKS))  # others may write in between
+    # Compare several times, because other processes may write between the two readings.
+    return any(_room(path) == _room(other_path) for _ in range(_LOOKS))
 
 
 def _room(path: str) -> tuple[int, ...]:
-    found = os.statvfs(path)
-    return found.f_blocks, found.f_bfree, found.f_files, found.f_ffree
+    status = os.statvfs(path)
+    return status.f_blocks, status.f_bfree, status.f_files, status.f_ffree
 
 
 def hidden(path: str) -> str | None:
-    """A mount point of the machine on the way to a path that this peer, in a mount namespace of its own, does not see;
-    None if it sees all. The machine's mounts are those of its first process, or of the processes that started us. In a
-    container, which has another tree, there is nothing to compare."""
-    here = _mounts("self")
+    """Return a host mount point above `path` that is missing in this peer's mount namespace, or None.
+
+    The host's mounts are those of init, or else of the oldest readable ancestor of this process. In a container, which
+    has a different root, there is nothing to compare.
+    """
+    own_mounts = _mounts("self")
     for pid in _started_us():
         with contextlib.suppress(OSError):
-            there = _mounts(str(pid))
-            if here.get("/") is None or here["/"] != there.get("/"):
+            host_mounts = _mounts(str(pid))
+            if own_mounts.get("/") is None or own_mounts["/"] != host_mounts.get("/"):
                 return None
-            outside, inside = _nearest(there, path), _nearest(here, path)
-            return outside if len(outside) > len(inside) else None
+            host_mount_point = _nearest(host_mounts, path)
+            own_mount_point = _nearest(own_mounts, path)
+            return host_mount_point if len(host_mount_point) > len(own_mount_point) else None
     return None
 
 
 def _mounts(pid: str) -> dict[str, tuple[str, str]]:
-    """What a process sees mounted: device and folder of each place. Everybody may read this of any process, while
-    /proc/PID/root of a daemon's parent, PID 1, is closed to most. Raises OSError."""
+    """Return the device and root directory of each mount point that a process sees. Raises `OSError`.
+
+    Any user may read a process's mountinfo, whereas /proc/1/root is closed to most.
+    """
     lines = (line.split(" ") for line in Path(f"/proc/{pid}/mountinfo").read_text().splitlines())
-    return {_plain(words[4]): (words[2], words[3]) for words in lines}
+    return {_plain(fields[4]): (fields[2], fields[3]) for fields in lines}
 
 
 def _nearest(mounts: Iterable[str], path: str) -> str:
-    """The last mount point on the way to a path."""
-    return max((place for place in mounts if Path(path).is_relative_to(place)), key=len, default="")
+    """Return the deepest mount point that contains a path."""
+    return max((mount_point for mount_point in mounts if Path(path).is_relative_to(mount_point)), key=len, default="")
 
 
-def _plain(word: str) -> str:
-    return word.replace("\\040", " ")
+def _plain(path: str) -> str:
+    return path.replace("\\040", " ")
 
 
 def _started_us() -> list[int]:
-    """The ancestors of this process, the machine's first process first."""
-    found = [os.getpid()]
-    while found[0] and (each := stat_of(found[0])) is not None:
-        found.insert(0, each.parent)
-    return found[1:]
+    """Return the ancestors of this process, starting with the oldest."""
+    lineage = [os.getpid()]
+    while lineage[0] and (status := stat_of(lineage[0])) is not None:
+        lineage.insert(0, status.parent)
+    return lineage[1:]

@@ -1,4 +1,4 @@
-"""The folders that a load may write to, and their targets."""
+"""A stressor writes only to a directory that has passed `check_writable`, and its target is `path:<directory>`."""
 
 from __future__ import annotations
 
@@ -12,51 +12,57 @@ from raftchaos.model.resolved import Pod
 
 _PREFIX: Final = "path:"
 _LONGEST: Final = 240
-"""Characters of a path that fit into a target."""
+"""The longest path that fits into a target name."""
 
 
 def meant(path: str, pod: Pod | None) -> str:
-    """A folder of the node, or the one behind the volume that a pod has there. Raises as `writable` does."""
+    """Return a node's directory, or the one behind a pod's volume at `path`. Raises as `check_writable` does."""
     return writable(path if pod is None else pods.volume_of(pod, path))
 
 
 def writable(path: str) -> str:
-    """The folder without symbolic links. Raises `NotFound` if it does not exist, `Refused` if loads may not write."""
+    """Check that a stressor may write to a directory, and return its path without symbolic links.
+
+    Raises:
+        NotFound: The directory does not exist.
+        Refused: A stressor cannot or must not write there.
+    """
     try:
-        real = os.path.realpath(path)
-    except OSError as error:  # such as /proc/1/root, which not every user can read
+        real_path = os.path.realpath(path)
+    except OSError as error:  # For example /proc/1/root, which not every user may read.
         raise Refused(f"{path} cannot be looked at: {error.strerror}", hint="name the folder itself") from None
-    if not os.path.isdir(real):
-        what = "a file" if os.path.exists(real) else "nothing"
-        raise NotFound(f"found {what} at {path}, expected a folder", hint="name a folder of this node")
-    if len(real) > _LONGEST:
-        raise Refused(f"the path {path} has {len(real)} characters, expected at most {_LONGEST}")
+    if not os.path.isdir(real_path):
+        actual = "a file" if os.path.exists(real_path) else "nothing"
+        raise NotFound(f"found {actual} at {path}, expected a folder", hint="name a folder of this node")
+    if len(real_path) > _LONGEST:
+        raise Refused(f"the path {path} has {len(real_path)} characters, expected at most {_LONGEST}")
     try:
-        flags, size = os.statvfs(real).f_flag, disks.size(real)
+        flags = os.statvfs(real_path).f_flag
+        size = disks.size(real_path)
     except OSError as error:
         raise Refused(f"{path} cannot be looked at: {error.strerror}") from None
     if flags & os.ST_RDONLY or size == 0:
         raise Refused(f"the file system of {path} takes no files", hint="name a folder on a disk")
-    if not os.access(real, os.W_OK | os.X_OK):
+    if not os.access(real_path, os.W_OK | os.X_OK):
         raise Refused(
             f"this peer may not write to {path}: it lacks the permission, or the capability CAP_DAC_OVERRIDE",
             hint="start the peer as root, or give its user the folder",
         )
-    if place := disks.hidden(real):
+    if mount_point := disks.hidden(real_path):
         raise Refused(
-            f"this peer does not see what is mounted on {place}: it would use {disks.below(real)} instead",
+            f"this peer does not see what is mounted on {mount_point}: it would use {disks.below(real_path)} instead",
             hint="start the peer again: it has a mount namespace of its own, and that was mounted after its start",
         )
-    if not disks.takes_files(real):
-        raise Refused(f"{disks.below(real)} has no inode left for a file", hint="remove some files there")
-    return real
+    if not disks.takes_files(real_path):
+        raise Refused(f"{disks.below(real_path)} has no inode left for a file", hint="remove some files there")
+    return real_path
 
 
 def target(path: str) -> str:
-    """`path:<folder>`."""
+    """Return the target name of a directory."""
     return _PREFIX + path
 
 
 def path_of(name: str) -> str:
-    """The folder of a target."""
+    """Return the directory that a target name refers to."""
     return name.removeprefix(_PREFIX)

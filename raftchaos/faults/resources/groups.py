@@ -1,4 +1,7 @@
-"""A control group for each load, where this machine lets us make one: all processes in it can be killed at once."""
+"""Find control groups (cgroups), create them for stressors, and limit their disk I/O.
+
+Where the machine allows it, each stressor gets its own cgroup, so that all of its processes can be killed at once.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ _LOOK: Final = 0.01
 
 
 def mount() -> Path | None:
-    """Where cgroup v2 is mounted, also beside v1; None if it is not."""
+    """Return the mount point of cgroup v2, even if v1 is mounted too, or None if there is none."""
     with contextlib.suppress(OSError):
         for line in Path("/proc/self/mounts").read_text().splitlines():
             fields = line.split(" ")
@@ -26,41 +29,44 @@ def mount() -> Path | None:
 
 
 def planned(token: str) -> str | None:
-    """The path for a load's group, below the peer's own so that its limits apply too; None if it may make none."""
-    own = own_groups.above(own_groups.UNIFIED)
-    return str(own[0] / f"{_NAME}{token}") if own and os.access(own[0], os.W_OK) else None
+    """Return the path for a stressor's cgroup, or None if the peer may not create one.
+
+    The cgroup lies below the peer's, so the peer's limits apply to it too.
+    """
+    ancestry = own_groups.above(own_groups.UNIFIED)
+    return str(ancestry[0] / f"{_NAME}{token}") if ancestry and os.access(ancestry[0], os.W_OK) else None
 
 
 def make(path: str) -> None:
-    """Make the group; without one the load runs in the group of the peer."""
+    """Create a cgroup if possible. Without one, the stressor runs in the peer's cgroup."""
     if path:
         with contextlib.suppress(OSError):
             os.mkdir(path)
 
 
 def join(path: str) -> None:
-    """Put this process into a group. Raises OSError."""
+    """Move the current process into a cgroup. Raises `OSError`."""
     with open(f"{path}/cgroup.procs", "w") as file:
         file.write("0")
 
 
 def kill(path: str) -> None:
-    """SIGKILL to everything in the group. Older kernels cannot do this; the marks still find the processes."""
+    """Kill all processes in a cgroup. On older kernels this does nothing, and they are found by their token."""
     if path:
         with contextlib.suppress(OSError), open(f"{path}/cgroup.kill", "w") as file:
             file.write("1")
 
 
 def remove(path: str) -> None:
-    """Remove the group, once the killed processes have left it. Raises OSError if something stays in it."""
-    until = time.monotonic() + _EMPTY_WITHIN
+    """Remove a cgroup once its killed processes have left it. Raises `OSError` if it does not become empty."""
+    deadline = time.monotonic() + _EMPTY_WITHIN
     while path:
         try:
             os.rmdir(path)
         except FileNotFoundError:
             return
         except OSError:
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 raise
             time.sleep(_LOOK)
         else:

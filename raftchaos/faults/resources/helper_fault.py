@@ -1,4 +1,7 @@
-"""A fault made by a helper process: main starts it, sends it the end of the lease, and ends it."""
+"""The base class of the faults that run a stressor in a worker process.
+
+The main process starts the worker, sends it each new end of the lease, and stops it.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ from raftchaos.model.parameters import Parameters
 from raftchaos.model.resolved import Pod
 from raftchaos.subprocesses import starting
 
-_HELPER_STOP: Final = 0.6  # a process that runs a load has ended this long after it was asked, else it is killed
+_HELPER_STOP: Final = 0.6  # A worker that takes longer to stop is killed.
 
 P = TypeVar("P", bound=Parameters)
 _LOOK: Final = 0.02
@@ -35,33 +38,33 @@ _HELPER: Final = "raftchaos.faults.resources.helper"
 
 @dataclass(slots=True)
 class _Load:
-    """One use of the fault."""
+    """The state of one injection of a stressor."""
 
     step: Step
-    """What ends it."""
+    """The undo step that stops the stressor."""
     beside: Process | None = None
-    """A process of the container that it runs in."""
+    """A process of the container in which the stressor runs, if the target is a pod."""
     process: starting.Process | None = None
     effect: dict[str, int] | None = None
-    """What it did, once it is over."""
+    """The final counters, once the stressor has been stopped."""
 
     @property
     def folder(self) -> Path:
-        """The folder of its counts."""
+        """The directory of the progress file."""
         return Path(self.step["folder"])
 
     def end(self) -> None:
-        """End it and keep its counts, even if the caller is cancelled. Raises `RevertFailed`."""
+        """Run the undo step and store its result, even if the awaiting task is canceled. Raises `RevertFailed`."""
         self.effect = {"touched": 0, **undo.end(self.step)}
 
 
-def named(what: str, pod: Pod | None) -> str:
-    """A target that a node or a pod has one of."""
-    return what if pod is None else selecting.target(what, f"pod={pod}")
+def named(resource_name: str, pod: Pod | None) -> str:
+    """Return the target name of a resource, such as the CPU, that exists once per node or pod."""
+    return resource_name if pod is None else selecting.target(resource_name, f"pod={pod}")
 
 
 class HelperFault(CatalogueFault[P], Generic[P]):
-    """Subclasses define the targets, the helper's parameters, and the files that it makes."""
+    """A fault that runs a stressor. Subclasses define its targets, its parameters and the files that it creates."""
 
     holds_deadline = True
 
@@ -72,39 +75,43 @@ class HelperFault(CatalogueFault[P], Generic[P]):
         self._beside: Recent[Process | None] = Recent()
 
     @abstractmethod
-    def order(self, wanted: P, target: str, files: list[str]) -> dict[str, Any]:
-        """The parameters for the load of `resources.loads`; `files` are those from `files_of`."""
+    def order(self, parameters: P, target: str, files: list[str]) -> dict[str, Any]:
+        """Return the parameters for the stressor. `files` is the result of `created_paths`."""
 
-    def targets(self, node: NodeContext, look: Callable[[Pod | None], str]) -> tuple[str, ...]:
-        """The target on the node, or that of each pod. `look` names it once it has measured the room there; it may
-        refuse."""
+    def targets(self, node: NodeContext, check_target: Callable[[Pod | None], str]) -> tuple[str, ...]:
+        """Return the node's target, or one target per pod.
+
+        `check_target` is called under the limits of the node (with None) or of each pod. It checks the headroom there
+        and returns the target's name, or raises `Refused`.
+        """
         if not node.pods:
-            return (look(None),)
-        found = []
+            return (check_target(None),)
+        names = []
         for pod in node.pods:
-            beside = process(first_of(pods.processes_of(pod)))
-            if beside is None:  # without it the groups of this peer would be meant
+            container_process = process(first_of(pods.processes_of(pod)))
+            if container_process is None:  # Otherwise the peer's own cgroups would be measured.
                 raise NotFound(f"the pod {pod} has ended at this moment", hint="submit the task again")
-            with own_groups.beside(beside.pid):
+            with own_groups.beside(container_process.pid):
                 if not own_groups.joined():
                     raise Refused(f"found no control group of the pod {pod}", hint="start the peer with hostPID")
-                found.append(look(pod))
-            self._beside[found[-1]] = beside
-        return tuple(sorted(found))
+                names.append(check_target(pod))
+            self._beside[names[-1]] = container_process
+        return tuple(sorted(names))
 
     def room_of(self, target: str) -> contextlib.AbstractContextManager[None]:
-        """Within it, room and limits are those of the target."""
-        beside = self._beside.get(target)
-        return own_groups.beside(0 if beside is None else beside.pid)
+        """Return a context in which headroom and limits are measured for the target's cgroups."""
+        container_process = self._beside.get(target)
+        return own_groups.beside(0 if container_process is None else container_process.pid)
 
     def files_of(self, target: str, token: str) -> list[str]:
-        """The files and folders that the load makes and the undo step removes."""
+        """Return the files and directories that the stressor creates and the undo step removes."""
         return []
 
     def undo_steps(self, key: str, target: str) -> list[Step]:
-        """One step, with names still unused: ends the processes with the mark, and removes their files."""
-        token, beside = marks.token_of(self._host.owner, key, target), self._beside.get(target)
-        cgroup = groups.planned(token) if beside is None else None
+        """Return the step that kills the stressor's processes and removes its files, none of which exist yet."""
+        token = marks.token_of(self._host.owner, key, target)
+        container_process = self._beside.get(target)
+        cgroup = groups.planned(token) if container_process is None else None
         step = {
             "do": "resources.end",
             "token": token,
@@ -112,124 +119,138 @@ class HelperFault(CatalogueFault[P], Generic[P]):
             "folder": str(self._root / token),
             "files": self.files_of(target, token),
         }
-        self._loads[key, target] = _Load(step, beside)
+        self._loads[key, target] = _Load(step, container_process)
         return [step]
 
     async def inject(self, key: str, target: str, parameters: P, seed: int, lease_end: float) -> None:
-        """Start the helper, and wait until it works."""
-        load = self._loads[key, target]
-        load.effect = None
+        """Start the worker and wait until its stressor is running."""
+        injection = self._loads[key, target]
+        injection.effect = None
         try:
             with self.room_of(target):
-                order = self.order(parameters, target, list(load.step["files"]))
-                within = own_groups.joined() if load.beside is not None else []
-            for folder in (self._root, load.folder):  # with `parents` the umask would decide the first one's mode
+                stressor_parameters = self.order(parameters, target, list(injection.step["files"]))
+                container_cgroups = own_groups.joined() if injection.beside is not None else []
+            # With `parents=True`, the umask would determine the mode of the outer directory.
+            for folder in (self._root, injection.folder):
                 folder.mkdir(mode=0o700, exist_ok=True)
-            told = {"type": self.type, "key": key, "target": target}
-            undo.append_private(load.folder / "what", json.dumps(told))
-            groups.make(load.step["cgroup"])
-            whole = {"load": self.type, "parameters": order, "deadline": lease_end, "groups": within}
-            load.process = self._start(load, whole)
-            await self._at_work(load)
+            identity = {"type": self.type, "key": key, "target": target}
+            undo.append_private(injection.folder / "what", json.dumps(identity))
+            groups.make(injection.step["cgroup"])
+            config = {
+                "load": self.type,
+                "parameters": stressor_parameters,
+                "deadline": lease_end,
+                "groups": container_cgroups,
+            }
+            injection.process = self._start(injection, config)
+            await self._at_work(injection)
         except OSError as error:
             raise InjectionFailed(f"the process of the load cannot be started: {error}") from None
 
-    def _start(self, load: _Load, order: dict[str, Any]) -> starting.Process:
-        """From the loop's own thread: the helper ends with the thread that started it. Raises OSError."""
+    def _start(self, injection: _Load, config: dict[str, Any]) -> starting.Process:
+        """Start the worker and send it its configuration. Raises `OSError`.
+
+        This must run in the event loop's thread, because the worker is killed when the thread that started it ends.
+        """
         process = starting.start(
             starting.python("-m", _HELPER),
-            starting.inherited({marks.MARK: load.step["token"]}),
+            starting.inherited({marks.MARK: injection.step["token"]}),
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             start_new_session=True,
         )
-        more = {"parent": os.getpid(), "folder": load.step["folder"], "cgroup": load.step["cgroup"]}
-        more["beside"] = 0 if load.beside is None else load.beside.pid
-        _tell(process, json.dumps({**order, **more}))
+        process_config = {"parent": os.getpid(), "folder": injection.step["folder"], "cgroup": injection.step["cgroup"]}
+        process_config["beside"] = 0 if injection.beside is None else injection.beside.pid
+        _tell(process, json.dumps({**config, **process_config}))
         return process
 
-    async def _at_work(self, load: _Load) -> None:
-        assert load.process is not None
-        while not (found := counts.read(load.folder)).on:
-            code = load.process.poll()
-            if code is not None:
-                problem = counts.read(load.folder).problem or f"it ended with exit code {code}"
+    async def _at_work(self, injection: _Load) -> None:
+        assert injection.process is not None
+        while not (progress := counts.read(injection.folder)).on:
+            exit_code = injection.process.poll()
+            if exit_code is not None:
+                problem = counts.read(injection.folder).problem or f"it ended with exit code {exit_code}"
                 raise InjectionFailed(f"the process of the load could not begin: {problem}")
-            if found.problem:
-                raise InjectionFailed(f"the process of the load could not begin: {found.problem}")
+            if progress.problem:
+                raise InjectionFailed(f"the process of the load could not begin: {progress.problem}")
             await asyncio.sleep(_LOOK)
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Let the helper end by itself, so that its counts are complete; then end and remove whatever is left."""
-        load = self._loads.get((key, target))
-        if load is None:
+        """Let the worker exit so that its counters are complete, then kill and remove whatever remains."""
+        injection = self._loads.get((key, target))
+        if injection is None:
             return {"touched": 0}
-        if load.effect is None:
-            if load.process is not None:
-                await _let_end(load.process)
-            await blocking(load.end)
-        if load.process is not None:
-            await blocking(load.process.wait)
-            load.process = None
-        assert load.effect is not None
-        return load.effect
+        if injection.effect is None:
+            if injection.process is not None:
+                await _let_end(injection.process)
+            await blocking(injection.end)
+        if injection.process is not None:
+            await blocking(injection.process.wait)
+            injection.process = None
+        assert injection.effect is not None
+        return injection.effect
 
     async def renew(self, lease_end: float) -> None:
-        """Send the new end of the lease to every helper."""
-        for load in self._loads.values():
-            if load.process is not None and load.effect is None:
-                _tell(load.process, repr(lease_end))
+        """Send the new end of the lease to every worker."""
+        for injection in self._loads.values():
+            if injection.process is not None and injection.effect is None:
+                _tell(injection.process, repr(lease_end))
 
     async def lost(self) -> Lost:
-        """Loads whose helper has ended by itself or was killed; not those that ended with their container."""
+        """Return the injections whose worker has exited or was killed, unless its container ended too."""
         return {
-            use: counts.read(load.folder).problem or f"the process of the load ended with exit code {code}"
-            for use, load in self._loads.items()
-            if load.effect is None and load.process is not None and (code := load.process.poll()) is not None
-            if load.beside is None or load.beside.still_runs()
+            key_and_target: counts.read(injection.folder).problem
+            or f"the process of the load ended with exit code {exit_code}"
+            for key_and_target, injection in self._loads.items()
+            if injection.effect is None
+            and injection.process is not None
+            and (exit_code := injection.process.poll()) is not None
+            if injection.beside is None or injection.beside.still_runs()
         }
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
-        """What it counted up to a moment ago."""
-        load = self._loads.get((key, target))
-        if load is None:
+        """Return the counters that the worker reported last."""
+        injection = self._loads.get((key, target))
+        if injection is None:
             return {"touched": 0}
-        return dict(load.effect) if load.effect is not None else dict(counts.read(load.folder).effect)
+        return dict(injection.effect) if injection.effect is not None else dict(counts.read(injection.folder).effect)
 
     async def forget(self, key: str, target: str) -> None:
-        """Drop what is kept of one use."""
+        """Discard the state of an injection."""
         self._loads.pop((key, target), None)
 
     async def observe(self) -> list[tuple[str, str]] | None:
-        """Every load of this type with a process or a file left, also from an earlier start of the peer."""
+        """Return the injections of this type that still have a process or file, even from before a restart."""
         return await asyncio.to_thread(self._observe)
 
     def _observe(self) -> list[tuple[str, str]]:
-        found, there = [], marks.loads()
-        for what in sorted(self._root.glob("*/what")):
+        active = []
+        pids_by_token = marks.loads()
+        for identity_file in sorted(self._root.glob("*/what")):
             with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
-                said = json.loads(what.read_text())
-                token, target = what.parent.name, str(said["target"])
-                if said["type"] == self.type and (
-                    token in there or any(os.path.exists(path) for path in self.files_of(target, token))
+                identity = json.loads(identity_file.read_text())
+                token = identity_file.parent.name
+                target = str(identity["target"])
+                if identity["type"] == self.type and (
+                    token in pids_by_token or any(os.path.exists(path) for path in self.files_of(target, token))
                 ):
-                    found.append((str(said["key"]), target))
-        return found
+                    active.append((str(identity["key"]), target))
+        return active
 
 
 async def _let_end(process: starting.Process) -> None:
-    """Close its input, and wait a moment for its end."""
+    """Close a worker's input and wait briefly for it to exit."""
     assert process.stdin is not None
     with contextlib.suppress(OSError):
         process.stdin.close()
     loop = asyncio.get_running_loop()
-    end = loop.time() + _HELPER_STOP
-    while process.poll() is None and loop.time() < end:  # noqa: ASYNC110 - the end of a process is no event of the loop
+    deadline = loop.time() + _HELPER_STOP
+    while process.poll() is None and loop.time() < deadline:  # noqa: ASYNC110 - the end of a process is no event of the loop
         await asyncio.sleep(_LOOK)
 
 
 def _tell(process: starting.Process, line: str) -> None:
-    """Send a line to a helper. One that is gone, or does not read, needs none: it ends by itself."""
+    """Send a line to a worker. Failures are ignored, because a worker without new deadlines exits by itself."""
     assert process.stdin is not None
     with contextlib.suppress(OSError, ValueError):
         os.set_blocking(process.stdin.fileno(), False)

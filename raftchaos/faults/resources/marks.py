@@ -1,6 +1,7 @@
-"""Finds the processes of a load again: by a mark in their environment, which the undo record names.
+"""Find, kill and measure the processes of a stressor.
 
-The record is written before the first of them starts, so it cannot name their process numbers, but it can name a mark.
+They are identified by a token in an environment variable, which all descendants inherit. The undo record cannot contain
+PIDs, because it is written before the first process starts.
 """
 
 from __future__ import annotations
@@ -18,75 +19,79 @@ from raftchaos.faults.processes.looking import SharedLook
 from raftchaos.faults.processes.proc import Handle, process
 
 MARK: Final = "RAFTCHAOS_LOAD"
-"""Environment variable that names the load which a process runs."""
+"""The environment variable that holds the token of the stressor to which a process belongs."""
 _LOOK: Final = 0.01
 
 
 def token_of(owner: str, key: str, target: str) -> str:
-    """The name of one use of a fault in environments, files and control groups.
+    """Return the token that identifies an injection in environments, file names and cgroup names.
 
-    `owner` is the peer: two clusters may share a key, since the submitter of a task may choose its id.
+    `owner` identifies the peer. It is included because clients may choose task IDs, so two clusters may use the same
+    key.
     """
     return hashlib.sha256(f"{owner} {key}@{target}".encode()).hexdigest()[:24]
 
 
 def token_in(pid: int) -> str | None:
-    """The token of the load that a process belongs to; None if it belongs to none, is a zombie or gone."""
+    """Return a process's stressor token, or None if it has none or has exited."""
     try:
         environment = Path(f"/proc/{pid}/environ").read_bytes()
     except OSError:
         return None
-    mark = f"{MARK}=".encode()
-    found = next((each for each in environment.split(b"\0") if each.startswith(mark)), mark)
-    return found.removeprefix(mark).decode(errors="replace") or None
+    prefix = f"{MARK}=".encode()
+    assignment = next((entry for entry in environment.split(b"\0") if entry.startswith(prefix)), prefix)
+    return assignment.removeprefix(prefix).decode(errors="replace") or None
 
 
 def _all_loads() -> dict[str, list[int]]:
-    found: dict[str, list[int]] = {}
+    pids_by_token: dict[str, list[int]] = {}
     for name in os.listdir("/proc"):
         if name.isdigit() and (token := token_in(int(name))):
-            found.setdefault(token, []).append(int(name))
-    return found
+            pids_by_token.setdefault(token, []).append(int(name))
+    return pids_by_token
 
 
 loads: Final = SharedLook(_all_loads)
-"""The processes of each load of this machine, by its token."""
+"""Returns the PIDs of all stressors on this machine, by token."""
 
 
 def bearers(token: str) -> list[int]:
-    """The processes of the load with this token."""
+    """Return the PIDs of the stressor with this token."""
     return loads().get(token, [])
 
 
 def end_bearers(token: str, timeout: float) -> list[int]:
-    """SIGKILL to all processes of a load, and those they start meanwhile. Returns those left after `timeout` seconds.
+    """Kill all processes of a stressor, including any that they start in the meantime.
 
-    A process counts as ended when its memory and files are released, not when it has taken the signal.
+    A process counts as ended only when its memory and files have been released.
+
+    Returns:
+        The PIDs that remain after `timeout` seconds.
     """
-    end = time.monotonic() + timeout
+    deadline = time.monotonic() + timeout
     with contextlib.ExitStack() as stack:
         dying: dict[int, Handle] = {}
         while True:
             for pid in bearers(token):
-                found = process(pid)
-                if pid not in dying and found is not None:
-                    handle = stack.enter_context(Handle(pid, found.start))
-                    if token_in(pid) == token:  # asked again, now that the handle holds this very process
+                proc = process(pid)
+                if pid not in dying and proc is not None:
+                    handle = stack.enter_context(Handle(pid, proc.start))
+                    if token_in(pid) == token:  # Check again, now that the handle rules out PID reuse.
                         handle.send(signal.SIGKILL)
                         dying[pid] = handle
-            left = [pid for pid, handle in dying.items() if not handle.ended()]
-            if not left and not bearers(token):
+            survivors = [pid for pid, handle in dying.items() if not handle.ended()]
+            if not survivors and not bearers(token):
                 return []
-            if time.monotonic() > end:
-                return left or bearers(token)  # new ones may start faster than they are killed
-            _wait_for_one([dying[pid].fd for pid in left])
+            if time.monotonic() > deadline:
+                return survivors or bearers(token)  # New processes may start faster than they are killed.
+            _wait_for_one([dying[pid].fd for pid in survivors])
 
 
-def _wait_for_one(handles: list[int]) -> None:
-    if not handles:
+def _wait_for_one(pidfds: list[int]) -> None:
+    if not pidfds:
         time.sleep(_LOOK)
         return
     poll = select.poll()
-    for fd in handles:
+    for fd in pidfds:
         poll.register(fd, select.POLLIN)
     poll.poll(_LOOK * 1000)

@@ -1,9 +1,7 @@
-"""The control groups that this process is in, as it sees them: its own, and those above it, whose limits apply too. Or
-those of a pod that a load is to run in (`beside`).
-
-/proc/self/cgroup names a path, but not where to find it. A container may have its own group mounted as the root, while
-the path is that of the machine outside; a process in a cgroup namespace may see the machine's mount. So every mount is
-tried, and a folder counts only if the kernel says that the process is in it.
+"""The *current* cgroups are those of this process or, within `use_cgroups_of`, those of a container. /proc/PID/cgroup
+gives their paths but not where these are mounted: a container may have its own cgroup mounted as the root, and a
+process in a cgroup namespace may see the host's mount. Every mount is therefore tried, and a directory counts only if
+it lists the process as a member.
 """
 
 from __future__ import annotations
@@ -17,50 +15,54 @@ from pathlib import Path
 from typing import Final
 
 UNIFIED: Final = ""
-"""The name by which cgroup v2 itself is asked for."""
+"""The controller name that selects the cgroup v2 hierarchy itself."""
 _BESIDE: Final[ContextVar[int]] = ContextVar("beside", default=0)
 _FIRST: Final = "/proc/1"
 
 
 @contextlib.contextmanager
 def beside(pid: int) -> Iterator[None]:
-    """Within this, the groups of another process are meant by everything that asks for ours; 0: ours."""
-    before = _BESIDE.set(pid)
+    """Make the cgroups of another process the current ones within this context. 0 means this process."""
+    reset_token = _BESIDE.set(pid)
     try:
         yield
     finally:
-        _BESIDE.reset(before)
+        _BESIDE.reset(reset_token)
 
 
 def foreign() -> bool:
-    """Whether the groups of another process are meant."""
+    """Return whether the current cgroups are those of another process."""
     return _BESIDE.get() != 0
 
 
 def joined() -> list[str]:
-    """The folder of the group in each hierarchy: a process that joins all of them is within all limits."""
-    names = Path(f"/proc/{_BESIDE.get() or 'self'}/cgroup").read_text()
-    chains = [above(line.split(":", 2)[1].partition(",")[0]) for line in names.splitlines()]
-    return [str(chain[0]) for chain in chains if chain]
+    """Return the current cgroup's directory in each hierarchy. Joining all of them applies all limits."""
+    cgroup_text = Path(f"/proc/{_BESIDE.get() or 'self'}/cgroup").read_text()
+    ancestries = [above(line.split(":", 2)[1].partition(",")[0]) for line in cgroup_text.splitlines()]
+    return [str(ancestry[0]) for ancestry in ancestries if ancestry]
 
 
 def above(controller: str) -> tuple[Path, ...]:
-    """The folder of our group for a controller of v1 or v2 (`UNIFIED`: of v2 in any case), then the groups above it, as
-    far as they are visible; none if no mount shows our own."""
-    other = _BESIDE.get()
+    """Return the directories of the current cgroup and its visible ancestors, innermost first.
+
+    `controller` is looked up in cgroup v1 first and then in v2. `UNIFIED` always selects v2. The result is empty if no
+    mount shows the cgroup.
+    """
+    other_pid = _BESIDE.get()
     try:
-        names, mounts = Path(f"/proc/{other or 'self'}/cgroup").read_text(), Path("/proc/self/mountinfo").read_text()
-        found = _found(controller, names, mounts, other or os.getpid())
-        if other and not found:  # in a container, v1 shows only the container's own
+        cgroup_text = Path(f"/proc/{other_pid or 'self'}/cgroup").read_text()
+        mounts = Path("/proc/self/mountinfo").read_text()
+        ancestry = _found(controller, cgroup_text, mounts, other_pid or os.getpid())
+        if other_pid and not ancestry:  # Inside a container, v1 shows only that container's cgroups.
             mounts = Path(f"{_FIRST}/mountinfo").read_text()
-            found = _found(controller, names, mounts, other, f"{_FIRST}/root")
+            ancestry = _found(controller, cgroup_text, mounts, other_pid, f"{_FIRST}/root")
     except OSError:
         return ()
-    return found
+    return ancestry
 
 
 def number(path: Path) -> int | None:
-    """The number in a file of a group; None if there is no such file, or no number in it (`max`)."""
+    """Return the integer in a file, or None if the file is missing or holds something else, such as "max"."""
     try:
         return int(path.read_text())
     except (OSError, ValueError):
@@ -68,39 +70,39 @@ def number(path: Path) -> int | None:
 
 
 @functools.lru_cache(64)
-def _found(controller: str, names: str, mounts: str, pid: int, seen_at: str = "") -> tuple[Path, ...]:
-    """`mounts` are those of a process whose root is `seen_at` from here."""
-    known: dict[str, str] = {}
-    for line in names.splitlines():
+def _found(controller: str, cgroup_text: str, mounts: str, pid: int, root_prefix: str = "") -> tuple[Path, ...]:
+    """Find a cgroup's ancestry in the mountinfo of a process whose root is visible at `root_prefix`."""
+    path_by_controller: dict[str, str] = {}
+    for line in cgroup_text.splitlines():
         _, controllers, path = line.split(":", 2)
-        known |= dict.fromkeys(controllers.split(","), path)
-    first = controller in known and controller != UNIFIED
-    path = known.get(controller if first else UNIFIED, "")
-    chains = []
+        path_by_controller |= dict.fromkeys(controllers.split(","), path)
+    is_v1 = controller in path_by_controller and controller != UNIFIED
+    path = path_by_controller.get(controller if is_v1 else UNIFIED, "")
+    ancestries = []
     for line in mounts.splitlines():
-        mount, _, system = line.partition(" - ")
-        kind, _, options = system.split(" ")[:3]
-        if path and kind == ("cgroup" if first else "cgroup2") and (not first or controller in options.split(",")):
-            root, place = (word.replace("\\040", " ") for word in mount.split(" ")[3:5])
-            chains.append(_chain(Path(seen_at + place), root, path, pid))
-    return max(chains, key=len, default=())  # the mount that shows the most groups above ours
+        mount_fields, _, filesystem_fields = line.partition(" - ")
+        kind, _, options = filesystem_fields.split(" ")[:3]
+        if path and kind == ("cgroup" if is_v1 else "cgroup2") and (not is_v1 or controller in options.split(",")):
+            root, mount_point = (field.replace("\\040", " ") for field in mount_fields.split(" ")[3:5])
+            ancestries.append(_chain(Path(root_prefix + mount_point), root, path, pid))
+    return max(ancestries, key=len, default=())  # Prefer the mount that shows the most ancestors.
 
 
-def _chain(place: Path, root: str, path: str, pid: int) -> tuple[Path, ...]:
-    for folder in _candidates(place, root, path):
+def _chain(mount_point: Path, root: str, path: str, pid: int) -> tuple[Path, ...]:
+    for folder in _candidates(mount_point, root, path):
         try:
-            inside = str(pid) in (folder / "cgroup.procs").read_text().split()
+            is_member = str(pid) in (folder / "cgroup.procs").read_text().split()
         except OSError:
             continue
-        if inside:
-            return (folder, *(each for each in folder.parents if each.is_relative_to(place)))
+        if is_member:
+            return (folder, *(parent for parent in folder.parents if parent.is_relative_to(mount_point)))
     return ()
 
 
-def _candidates(place: Path, root: str, path: str) -> Iterator[Path]:
-    """Where our group may be below a mount that shows the hierarchy from `root` on."""
+def _candidates(mount_point: Path, root: str, path: str) -> Iterator[Path]:
+    """Yield the possible directories of a cgroup below a mount that shows the hierarchy from `root` down."""
     if os.path.commonpath((root, path)) == root:
-        yield place / os.path.relpath(path, root)
-    if root.startswith("/.."):  # the mount begins above our namespace, whose own name is unknown
-        yield from place.glob("/".join("*" for _ in root.strip("/").split("/")) + path.rstrip("/"))
-    yield place
+        yield mount_point / os.path.relpath(path, root)
+    if root.startswith("/.."):  # The mount starts above this cgroup namespace, whose name is unknown.
+        yield from mount_point.glob("/".join("*" for _ in root.strip("/").split("/")) + path.rstrip("/"))
+    yield mount_point

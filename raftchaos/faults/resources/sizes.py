@@ -1,13 +1,15 @@
-"""Sizes as people read them."""
+"""Format byte counts for messages."""
 
 from __future__ import annotations
 
 
 def words(size: int) -> str:
-    """A number of bytes, as `1.5 GiB`."""
-    number, unit = float(size), "bytes"
-    for larger in ("KiB", "MiB", "GiB", "TiB"):
+    """Return a byte count with a binary unit, such as `1.5 GiB`."""
+    number = float(size)
+    unit = "bytes"
+    for larger_unit in ("KiB", "MiB", "GiB", "TiB"):
         if abs(number) < 1024:
             break
-        number, unit = number / 1024, larger
+        number = number / 1024
+        unit = larger_unit
     return f"{number:.3g} {unit}" if abs(number) < 1000 else f"{number:.0f} {unit}"

@@ -1,4 +1,4 @@
-"""What a process and its descendants have used, including those that have ended."""
+"""CPU time and disk I/O are summed over a worker's descendants, including those that have exited."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _TICK: Final = os.sysconf("SC_CLK_TCK")
 
 
 def descendants(pid: int) -> Iterator[int]:
-    """All descendants of a process."""
+    """Yield the PIDs of all descendants of a process."""
     with contextlib.suppress(OSError):
         for task in os.listdir(f"/proc/{pid}/task"):
             with contextlib.suppress(OSError):
@@ -25,16 +25,16 @@ def descendants(pid: int) -> Iterator[int]:
 
 
 def cpu_ms() -> int:
-    """CPU time of everything below this process, in milliseconds."""
-    ended = resource.getrusage(resource.RUSAGE_CHILDREN)
+    """Return the CPU time of all descendants of this process, in milliseconds."""
+    exited_usage = resource.getrusage(resource.RUSAGE_CHILDREN)
     ticks = sum(_ticks(pid) for pid in descendants(os.getpid()))
-    return int((ended.ru_utime + ended.ru_stime) * 1000) + ticks * 1000 // _TICK
+    return int((exited_usage.ru_utime + exited_usage.ru_stime) * 1000) + ticks * 1000 // _TICK
 
 
 def disk_bytes() -> tuple[int, int]:
-    """Bytes that this process and everything below it read from disks and wrote to them."""
-    counted = [_io(pid) for pid in ("self", *map(str, descendants(os.getpid())))]
-    return sum(read for read, _ in counted), sum(written for _, written in counted)
+    """Return the bytes that this process and its descendants have read from and written to disks."""
+    per_process = [_io(pid) for pid in ("self", *map(str, descendants(os.getpid())))]
+    return sum(read for read, _ in per_process), sum(written for _, written in per_process)
 
 
 def _ticks(pid: int) -> int:
@@ -45,6 +45,6 @@ def _ticks(pid: int) -> int:
 def _io(pid: str) -> tuple[int, int]:
     with contextlib.suppress(OSError):
         lines = (line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
-        found = {words[0]: int(words[1]) for words in lines}
-        return found.get("read_bytes", 0), found.get("write_bytes", 0)
+        counters = {fields[0]: int(fields[1]) for fields in lines}
+        return counters.get("read_bytes", 0), counters.get("write_bytes", 0)
     return 0, 0

@@ -1,4 +1,7 @@
-"""The undo steps of the faults of resources. The reaper imports this: standard library only."""
+"""The undo steps of the stress faults.
+
+The reaper imports this module, so it may use only the standard library.
+"""
 
 from __future__ import annotations
 
@@ -16,18 +19,20 @@ from raftchaos.faults.processes.proc import Handle, family
 from raftchaos.faults.resources import counts, groups, io_limits, marks
 
 _ENDS_WITHIN: Final = 1.0
-"""Seconds for the memory of a killed process to be given back; tried again after it."""
+"""The time for a killed process to release its memory. After that, the step fails and is retried."""
 _FAMILY_PASSES: Final = 20
-"""How often the processes that one has started are looked for; each time finds those that were just being started."""
+"""The limit on scans for descendants. Each scan finds those that were forked during the previous one."""
 
 
 def end(step: dict[str, Any]) -> dict[str, int]:
-    """End a load: kill the processes with its `token` or in its `cgroup`, remove the `files` that it made, and its
-    `folder`. Returns what the load counted."""
-    left = marks.end_bearers(str(step["token"]), _ENDS_WITHIN)
-    groups.kill(str(step["cgroup"]))  # it may hold processes without our mark
-    if left:
-        raise RevertFailed(f"the processes {', '.join(map(str, left))} of a load do not end")
+    """Stop a stressor and return its final counters.
+
+    This kills the processes that have the step's `token` or are in its `cgroup`, and removes its `files` and `folder`.
+    """
+    survivors = marks.end_bearers(str(step["token"]), _ENDS_WITHIN)
+    groups.kill(str(step["cgroup"]))  # The cgroup may contain processes without the token.
+    if survivors:
+        raise RevertFailed(f"the processes {', '.join(map(str, survivors))} of a load do not end")
     folder = Path(str(step["folder"]))
     effect = dict(counts.read(folder).effect)
     try:
@@ -41,75 +46,85 @@ def end(step: dict[str, Any]) -> dict[str, int]:
 
 
 def restore_io(step: dict[str, Any]) -> dict[str, int]:
-    """Restore the limits of a control group (`group`, its folder) for one disk (`device`): `before` are the earlier
-    ones. Returns what it read and wrote since. A group or a disk that is gone is a success."""
-    group, device = Path(str(step["group"])), str(step["device"])
+    """Restore a cgroup's I/O limits, and return the bytes that it read and wrote during the fault.
+
+    The step holds the cgroup's directory (`group`), the disk (`device`), the original limits (`before`) and the initial
+    counters (`passed`). A missing cgroup or disk counts as reverted.
+    """
+    cgroup = Path(str(step["group"]))
+    device = str(step["device"])
     try:
-        effect = io_limits.passed(group, device, dict(step["passed"]))
-        io_limits.write(group, device, dict(step["before"]))
+        effect = io_limits.passed(cgroup, device, dict(step["passed"]))
+        io_limits.write(cgroup, device, dict(step["before"]))
     except FileNotFoundError:
         return {}
     except OSError as error:
-        if error.errno in (errno.ENODEV, errno.ENXIO) or not group.is_dir():
+        if error.errno in (errno.ENODEV, errno.ENXIO) or not cgroup.is_dir():
             return {}
-        raise RevertFailed(f"the limits of {group} cannot be reverted: {error}") from None
+        raise RevertFailed(f"the limits of {cgroup} cannot be reverted: {error}") from None
     return effect
 
 
 def note_lowered(step: dict[str, Any], soft: int) -> None:
-    """Note the soft limit that a process is about to get, in the file `lowered` of the undo step: its children inherit
-    it. Raises OSError."""
+    """Append the soft limit that a process is about to get to the step's `lowered` file. Raises `OSError`.
+
+    The undo step uses the file to recognize children that have inherited the limit.
+    """
     path = Path(str(step["lowered"]))
     path.parent.mkdir(mode=0o700, exist_ok=True)
     append_private(path, f"{soft}\n")
 
 
 def append_private(path: Path, text: str) -> None:
-    """Append to a file; if it is new, only its owner may read or write it, whatever the umask. Raises OSError."""
+    """Append to a file, creating it with owner-only access regardless of the umask. Raises `OSError`."""
     with open(os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600), "a") as file:
         file.write(text)
 
 
 def restore_files(step: dict[str, Any]) -> dict[str, int]:
-    """Restore the soft limit of open files (`soft`) of a process (`pid`, `start`, `session`), unless somebody has
-    raised it since; also of its descendants with a limit that the file `lowered` names. A process that is gone is a
-    success."""
-    pid, start, soft = int(step["pid"]), int(step["start"]), int(step["soft"])
-    full = False
-    with contextlib.suppress(OSError):  # it is gone
-        full = is_full(pid, resource.prlimit(pid, resource.RLIMIT_NOFILE)[0])
-    limited = _raise_files(pid, start, soft, range(soft))
+    """Restore the soft limit on open files of a process and of the descendants that inherited the lowered one.
+
+    The step identifies the process by `pid`, `start` and `session`, and holds the original limit in `soft`. A limit
+    that is already at least that high is left alone. A missing process counts as reverted.
+    """
+    pid = int(step["pid"])
+    start = int(step["start"])
+    soft = int(step["soft"])
+    was_exhausted = False
+    with contextlib.suppress(OSError):  # The process is gone.
+        was_exhausted = is_full(pid, resource.prlimit(pid, resource.RLIMIT_NOFILE)[0])
+    was_limited = _raise_files(pid, start, soft, range(soft))
     path = Path(str(step["lowered"]))
     if path.exists():
         lowered = {int(word) for word in path.read_text().split()}
         if not any(_family_is_free(step, soft, lowered) for _ in range(_FAMILY_PASSES)):
             raise RevertFailed(f"child processes of {pid} keep inheriting its lowered open-file limit")
         path.unlink(missing_ok=True)
-    return {"limited": 1, "touched": int(full)} if limited else {}
+    return {"limited": 1, "touched": int(was_exhausted)} if was_limited else {}
 
 
 def is_full(pid: int, limit: int) -> bool:
-    """Whether a process has no descriptor left below a limit. Raises OSError."""
+    """Return whether a process uses every descriptor number below `limit`. Raises `OSError`."""
     return {int(name) for name in os.listdir(f"/proc/{pid}/fd")}.issuperset(range(limit))
 
 
 def _family_is_free(step: dict[str, Any], soft: int, lowered: Container[int]) -> bool:
-    """Raise the lowered limits of a process's descendants. Returns whether there were none."""
-    found = family(int(step["pid"]), int(step["start"]), int(step["session"]))
-    return not [each for each in found if _raise_files(each.pid, each.start, soft, lowered)]
+    """Raise the lowered limits of a process's descendants, and return True if none needed it."""
+    descendants = family(int(step["pid"]), int(step["start"]), int(step["session"]))
+    return not [proc for proc in descendants if _raise_files(proc.pid, proc.start, soft, lowered)]
 
 
 def _raise_files(pid: int, start: int, soft: int, lowered: Container[int]) -> bool:
-    """Raise a process's soft limit if it is one of `lowered`. Returns whether it was."""
+    """Raise a process's soft limit to `soft` if it is one of the `lowered` values, and return whether it was."""
     with Handle(pid, start) as handle:
         if handle.look() is None:
             return False
         try:
-            now, hard = resource.prlimit(pid, resource.RLIMIT_NOFILE)
-            before = min(soft, hard)
-            if now >= before or now not in lowered:
+            current, hard = resource.prlimit(pid, resource.RLIMIT_NOFILE)
+            original = min(soft, hard)
+            if current >= original or current not in lowered:
                 return False
-            resource.prlimit(pid, resource.RLIMIT_NOFILE, (before, hard))
+            resource.prlimit(pid, resource.RLIMIT_NOFILE, (original, hard))
         except ProcessLookupError:
             return False
         except OSError as error:
@@ -118,7 +133,7 @@ def _raise_files(pid: int, start: int, soft: int, lowered: Container[int]) -> bo
 
 
 def _remove(path: str) -> None:
-    """Remove a file or folder of ours, which may be gone or incomplete."""
+    """Remove a file or directory that a stressor created. It may be missing or incomplete."""
     with contextlib.suppress(FileNotFoundError):
         if os.path.isdir(path) and not os.path.islink(path):
             shutil.rmtree(path)

@@ -1,4 +1,11 @@
-"""The loads: what a helper process does until it is told to stop. Their parameters are validated already."""
+"""Stressors: the code that a worker process runs to consume a resource.
+
+The worker calls `start` once, `work` repeatedly, and finally `stop`. Parameters arrive already validated.
+
+- `cpu` and `disk_io` keep CPUs and disks busy, using the subprocesses of `workers`.
+- `memory`, `disk_space` and `descriptors` acquire a resource step by step, and always leave a reserve.
+- `faketime` runs a command with a shifted clock.
+"""
 
 from __future__ import annotations
 
@@ -17,31 +24,31 @@ LOADS: Final = {
 
 
 class LoadFailed(Exception):
-    """A load cannot begin; the message says why."""
+    """A stressor cannot start or continue. The message gives the reason."""
 
 
 class Load(Protocol):
-    """One load of one helper process."""
+    """The interface between a worker process and its stressor."""
 
     def start(self) -> None:
-        """Begin. Raises `LoadFailed` and OSError."""
+        """Start consuming the resource. Raises `StressorError` or `OSError`."""
         ...
 
     def work(self) -> float:
-        """Do a little of the work; returns after how many seconds there is more to do."""
+        """Do a small step of work, and return the seconds to wait before the next step."""
         ...
 
     def stop(self) -> None:
-        """Release everything."""
+        """Release all resources."""
         ...
 
     def effect(self) -> dict[str, int]:
-        """What it has done so far, with the count `touched`."""
+        """Return the counters so far, which include `touched`."""
         ...
 
 
 def make_load(name: str, parameters: Mapping[str, Any]) -> Load:
-    """The load of that name."""
-    module, _, cls = LOADS[name].partition(":")
-    made: Load = getattr(importlib.import_module(module), cls)(parameters)
-    return made
+    """Import and create the stressor for a fault type."""
+    module, _, class_name = LOADS[name].partition(":")
+    stressor: Load = getattr(importlib.import_module(module), class_name)(parameters)
+    return stressor

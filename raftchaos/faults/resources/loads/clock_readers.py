@@ -1,6 +1,5 @@
-"""Whether a process sees the wrong clock of libfaketime: only programs that ask the C library for the time do.
-
-Having loaded the C library proves nothing: programs in Go may do so, and still ask the kernel.
+"""Only programs that get the time from the C library see the shifted clock. Loading the library is no proof of that,
+because Go programs may load it and still call the kernel directly.
 """
 
 from __future__ import annotations
@@ -25,14 +24,17 @@ _LIBRARY: Final = (
     "libresolv",
     "libnss",
 )
-"""The C library itself, which has these functions, and does not ask for who uses it."""
+"""The files of the C library itself. They contain the clock symbols whether or not a program uses them."""
 _CHILD_FAULTS: Final = 8
-"""Field of /proc/PID/stat after its name: page faults of children that have ended, of which each has some."""
+"""The index, after the name, of `cminflt` in /proc/PID/stat. It is nonzero once any child has exited."""
 
 
 def asks(pid: int, library: str) -> bool:
-    """Whether a process has the library, and its program asks the C library for the time, or has started others that
-    have ended by now, as a shell does. Raises OSError if it is gone."""
+    """Return whether a process has loaded libfaketime and is likely to be affected by it.
+
+    That is so if its code refers to a clock function of the C library, or if it has run child processes, as a shell
+    does. Raises `OSError` if the process is gone.
+    """
     lines = Path(f"/proc/{pid}/maps").read_text(errors="replace").splitlines()
     files = {line.split(None, 5)[5] for line in lines if line.count(" ") > 4 and "/" in line}
     if library not in files:
@@ -44,9 +46,9 @@ def asks(pid: int, library: str) -> bool:
 
 @functools.cache
 def _imports(path: str) -> bool:
-    """Whether a program or library names one of these functions, as those do that call it."""
+    """Return whether an ELF file contains the name of a clock function, as every caller of one does."""
     try:
         with open(path, "rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
             return data[:4] == b"\x7fELF" and any(data.find(name) >= 0 for name in _ASKS)
-    except (OSError, ValueError):  # gone, or empty
+    except (OSError, ValueError):  # The file is missing or empty.
         return False

@@ -1,4 +1,4 @@
-"""CPUs are kept busy for a part of their time, by stress-ng where it is installed."""
+"""The stressor that keeps CPUs busy for a percentage of the time, with stress-ng if it is installed."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from raftchaos.faults.resources import tree
 from raftchaos.faults.resources.loads.workers import BusyLoad
 
 _SLICE: Final = 0.05
-"""Seconds within which the part holds."""
+"""The length of one cycle of spinning and sleeping."""
 _ROUNDS: Final = 500
 
 
 class CpuLoad(BusyLoad):
-    """`workers` processes that are busy for `percent` of their time."""
+    """A stressor with `workers` processes that are each busy for `percent` of the time."""
 
     def __init__(self, parameters: Mapping[str, Any]) -> None:
         self._workers = int(parameters["workers"])
@@ -24,29 +24,33 @@ class CpuLoad(BusyLoad):
         self._asked = 0
 
     def start(self) -> None:
-        """Start them."""
+        """Start the processes."""
         self._began = time.monotonic()
         percent = max(round(self._part * 100), 1)
-        # It writes nothing there, but does not start in a folder where it could not, as / is for all but root.
-        words = ["--temp-path", "/tmp", "--cpu", str(self._workers), "--cpu-load", str(percent)]
-        self.begin(words, [self._burn] * self._workers)
+        # stress-ng writes nothing here, but refuses to start without a writable temporary directory.
+        arguments = ["--temp-path", "/tmp", "--cpu", str(self._workers), "--cpu-load", str(percent)]
+        self.begin(arguments, [self._burn] * self._workers)
 
     def work(self) -> float:
-        """Note for how long they have worked."""
+        """Update the CPU time that should have been used by now, and check the processes."""
         self._asked = int((time.monotonic() - self._began) * 1000 * self._workers * self._part)
         return super().work()
 
     def effect(self) -> dict[str, int]:
-        """CPU milliseconds that were asked for, and those burnt."""
-        burnt = tree.cpu_ms()
-        return {"asked": self._asked, "reached": burnt, "touched": (burnt + 999) // 1000}
+        """Return the requested and the consumed CPU time in milliseconds. `touched` is in seconds."""
+        consumed_ms = tree.cpu_ms()
+        return {"asked": self._asked, "reached": consumed_ms, "touched": (consumed_ms + 999) // 1000}
 
     def _burn(self) -> None:
         while True:
-            began, used = time.monotonic(), time.process_time()
-            while time.process_time() - used < self._part * _SLICE and time.monotonic() - began < _SLICE:
+            cycle_start = time.monotonic()
+            cpu_time_at_start = time.process_time()
+            while (
+                time.process_time() - cpu_time_at_start < self._part * _SLICE
+                and time.monotonic() - cycle_start < _SLICE
+            ):
                 for _ in range(_ROUNDS):
                     pass
-            rest = began + _SLICE - time.monotonic()
-            if rest > 0 and self._part < 1:
-                time.sleep(rest)
+            idle_seconds = cycle_start + _SLICE - time.monotonic()
+            if idle_seconds > 0 and self._part < 1:
+                time.sleep(idle_seconds)

@@ -1,4 +1,4 @@
-"""File descriptors of the host are held."""
+"""The stressor that uses up the host's file descriptors."""
 
 from __future__ import annotations
 
@@ -15,8 +15,7 @@ _LOOK: Final = 0.5
 
 
 class DescriptorLoad:
-    """Holds `count` open files; they count towards the machine's `fs.file-max`, and half of what is left of it stays
-    free."""
+    """A stressor that holds `count` open files, but leaves half of what remains of `fs.file-max` free."""
 
     def __init__(self, parameters: Mapping[str, Any]) -> None:
         self._count = int(parameters["count"])
@@ -24,7 +23,7 @@ class DescriptorLoad:
         self._most = 0
 
     def start(self) -> None:
-        """Open the first of them."""
+        """Raise this process's limit and open the first batch of files."""
         hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
         self.work()
@@ -32,22 +31,22 @@ class DescriptorLoad:
             raise LoadFailed("no file could be opened")
 
     def work(self) -> float:
-        """Open some more. If the machine has no more, wait until another process closes some."""
-        portion = min(_PORTION, self._count - len(self._held), host_room.files())
+        """Open another batch. If the machine has no descriptors to spare, try again later."""
+        batch_size = min(_PORTION, self._count - len(self._held), host_room.files())
         try:
-            for _ in range(portion):
+            for _ in range(batch_size):
                 self._held.append(os.open("/dev/null", os.O_RDONLY | os.O_CLOEXEC))
         except OSError:
             return _LOOK
         finally:
             self._most = max(self._most, len(self._held))
-        return 0.0 if portion and len(self._held) < self._count else _LOOK
+        return 0.0 if batch_size and len(self._held) < self._count else _LOOK
 
     def stop(self) -> None:
-        """Close them."""
+        """Close all files."""
         while self._held:
             os.close(self._held.pop())
 
     def effect(self) -> dict[str, int]:
-        """How many were held."""
+        """Return the requested and the peak number of open files."""
         return {"asked": self._count, "reached": self._most, "touched": self._most}

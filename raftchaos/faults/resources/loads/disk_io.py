@@ -1,4 +1,4 @@
-"""A disk is kept busy with writes that are synced and with reads past the cache, by stress-ng where it is installed."""
+"""The stressor that keeps a disk busy with synced writes and uncached reads, with stress-ng if it is installed."""
 
 from __future__ import annotations
 
@@ -16,29 +16,32 @@ _SYNC_EVERY: Final = 4
 
 
 class DiskIoLoad(BusyLoad):
-    """`workers` processes that write, sync and read in the new folder `folder`, which the undo step removes."""
+    """A stressor with `workers` processes that write, sync and read files in the new directory `folder`.
+
+    The undo step removes the directory.
+    """
 
     def __init__(self, parameters: Mapping[str, Any]) -> None:
         self._workers = int(parameters["workers"])
         self._folder = str(parameters["folder"])
 
     def start(self) -> None:
-        """Make the folder, start them. Fails if the folder exists: then it is not ours."""
+        """Create the directory and start the processes. An existing directory is an error, as it is not ours."""
         os.mkdir(self._folder, 0o700)
         size = str(limits.FAULT_IO_FILE)
         self.begin(
             ["--temp-path", self._folder, "--hdd", str(self._workers), "--hdd-bytes", size, "--hdd-opts", "fsync"],
-            [functools.partial(self._churn, number) for number in range(self._workers)],
+            [functools.partial(self._churn, worker_index) for worker_index in range(self._workers)],
         )
 
     def effect(self) -> dict[str, int]:
-        """What the disk read and wrote for them, in bytes."""
+        """Return the bytes that the processes have read from and written to the disk."""
         read, written = tree.disk_bytes()
         return {"read_bytes": read, "written_bytes": written, "touched": read + written}
 
-    def _churn(self, number: int) -> None:
+    def _churn(self, worker_index: int) -> None:
         block = os.urandom(_BLOCK)
-        fd = os.open(f"{self._folder}/{number}", os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        fd = os.open(f"{self._folder}/{worker_index}", os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         while True:
             for index in range(limits.FAULT_IO_FILE // _BLOCK):
                 os.pwrite(fd, block, index * _BLOCK)

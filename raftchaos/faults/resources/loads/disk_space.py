@@ -1,4 +1,4 @@
-"""One file takes the space of a file system, except for what stays free."""
+"""The stressor that fills a file system with one large file, leaving a reserve free."""
 
 from __future__ import annotations
 
@@ -11,13 +11,15 @@ from raftchaos.faults.resources.loads import LoadFailed
 
 _CHUNK: Final = 64 * 1024 * 1024
 _LAST: Final = 64 * 1024
-_SECTOR: Final = 512  # of st_blocks, whatever the file system's blocks are
+_SECTOR: Final = 512  # The unit of `st_blocks`, regardless of the file system's block size.
 _LOOK: Final = 0.2
 
 
 class DiskSpaceLoad:
-    """Grows the new file `file` to `bytes`, as long as `floor` bytes stay free. Others may fill the rest, unless the
-    floor is `kept`: then the file shrinks as they write."""
+    """A stressor that grows the new file `file` to `bytes`, as long as `floor` bytes remain free.
+
+    Other processes may use up the floor, unless `kept` is true. In that case the file shrinks as they write.
+    """
 
     def __init__(self, parameters: Mapping[str, Any]) -> None:
         self._file = str(parameters["file"])
@@ -32,21 +34,21 @@ class DiskSpaceLoad:
         self._problem = f"{self._floor} bytes are to stay free"
 
     def start(self) -> None:
-        """Make the file. Fails if it exists: then it is not ours."""
+        """Create the file and allocate the first chunk. An existing file is an error, as it is not ours."""
         self._fd = os.open(self._file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
         self._asked = min(self._wanted, disks.free(os.path.dirname(self._file)) - self._floor)
         while not self._held and self.work() == 0:
-            pass  # a quota may allow less than a chunk
+            pass  # A quota may allow less than a full chunk.
         if not self._held:
             raise LoadFailed(f"no space can be filled: {self._problem}")
 
     def work(self) -> float:
-        """Take one more chunk, if there is room. Space that others free is taken too."""
-        room = disks.free(os.path.dirname(self._file)) - self._floor
-        if room < 0 and self._kept:
-            self._shrink(max(self._held + room, 0))
+        """Allocate another chunk if there is space, including space that other processes have freed."""
+        spare_bytes = disks.free(os.path.dirname(self._file)) - self._floor
+        if spare_bytes < 0 and self._kept:
+            self._shrink(max(self._held + spare_bytes, 0))
             return _LOOK
-        size = min(self._chunk, self._wanted - self._held, room)
+        size = min(self._chunk, self._wanted - self._held, spare_bytes)
         if size < _LAST:
             return _LOOK
         try:
@@ -55,7 +57,8 @@ class DiskSpaceLoad:
             self._problem = str(error.strerror)
             self._shrink(self._held)
             self._chunk = size // 2
-            if self._chunk < _LAST:  # a limit that the file system does not report, such as a quota of this user
+            # There is a limit that the file system does not report, such as a user quota.
+            if self._chunk < _LAST:
                 self._wanted = max(self._held - self._floor, 0)
                 self._shrink(self._wanted)
             return 0.0
@@ -71,7 +74,7 @@ class DiskSpaceLoad:
             self._fd = -1
 
     def effect(self) -> dict[str, int]:
-        """The bytes for which there was room, and those that were taken."""
+        """Return the bytes that could be allocated at the start, and the peak allocation."""
         return {"asked": self._asked, "reached": self._most, "touched": self._most}
 
     def _shrink(self, size: int) -> None:

@@ -1,4 +1,7 @@
-"""clock_offset: a command under libfaketime. Its count `touched` is of processes that see the wrong clock."""
+"""The stressor of `clock_offset`, which runs a command under libfaketime.
+
+Its `touched` counter is the number of processes that see the shifted clock.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ _STOPS_WITHIN: Final = 0.3
 
 
 class FaketimeLoad:
-    """`Load`. Parameters: `command` (words), `offsetSeconds`, `library` (path of libfaketime)."""
+    """A stressor that runs `command` with its clock shifted by `offsetSeconds`. `library` is libfaketime's path."""
 
     def __init__(self, parameters: Mapping[str, Any]) -> None:
         self._command = [str(word) for word in parameters["command"]]
@@ -31,7 +34,7 @@ class FaketimeLoad:
         self._seen: set[int] = set()
 
     def start(self) -> None:
-        """Start the command; it has begun once it has the library, or has ended."""
+        """Start the command, and wait briefly until it has loaded the library or has exited."""
         parent = os.getpid()
         self._process = starting.start(
             self._command,
@@ -41,36 +44,36 @@ class FaketimeLoad:
             process_group=0,
             preexec_fn=lambda: end_with(parent),
         )
-        until = time.monotonic() + _BEGINS_WITHIN
-        while not self._seen and self._process.poll() is None and time.monotonic() < until:
+        deadline = time.monotonic() + _BEGINS_WITHIN
+        while not self._seen and self._process.poll() is None and time.monotonic() < deadline:
             time.sleep(_LOOK)
             self._look()
         if self._process.poll():
             raise LoadFailed(f"{self._command[0]} ended with exit code {self._process.returncode}")
 
     def work(self) -> float:
-        """See which processes of the command have the library."""
+        """Record which of the command's processes see the shifted clock."""
         self._look()
         if self._process is not None:
             self._process.poll()
         return _LOOK_AGAIN
 
     def stop(self) -> None:
-        """End the command; what does not end in time is killed by the undo step."""
+        """Terminate the command. The undo step kills whatever does not exit in time."""
         self._look()
         if self._process is None or self._process.poll() is not None:
             return
         os.killpg(self._process.pid, signal.SIGTERM)
-        until = time.monotonic() + _STOPS_WITHIN
-        while self._process.poll() is None and time.monotonic() < until:
+        deadline = time.monotonic() + _STOPS_WITHIN
+        while self._process.poll() is None and time.monotonic() < deadline:
             time.sleep(_LOOK)
 
     def effect(self) -> dict[str, int]:
-        """How many processes saw the wrong clock. One that does not ask the C library for the time does not."""
+        """Return how many processes have seen the shifted clock."""
         return {"touched": len(self._seen), "processes": len(self._seen)}
 
     def _environment(self) -> dict[str, str]:
-        """See faketime(1). Monotonic clocks stay right, or waits might never end."""
+        """Return the variables of faketime(1). Monotonic clocks are not shifted, or waits might never end."""
         return {
             "LD_PRELOAD": self._library,
             "FAKETIME": f"{self._offset:+f}",
@@ -85,4 +88,4 @@ class FaketimeLoad:
                     if clock_readers.asks(pid, self._library):
                         self._seen.add(pid)
                 except OSError:
-                    continue  # it has ended
+                    continue  # The process has exited.

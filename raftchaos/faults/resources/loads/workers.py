@@ -1,4 +1,7 @@
-"""Child processes of a helper: copies of it that do one thing, or stress-ng. They end with it, however it ends."""
+"""The subprocesses that generate load for a stressor: either stress-ng or forks of the worker process.
+
+The kernel kills them when the worker exits, for whatever reason.
+"""
 
 from __future__ import annotations
 
@@ -22,20 +25,20 @@ _CHECK: Final = 0.2
 
 
 def end_with(parent: int) -> None:
-    """Let the kernel kill this process when its parent ends. Ends at once if that has happened already."""
+    """Have the kernel kill this process when its parent exits. Exit at once if the parent is already gone."""
     _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     if os.getppid() != parent:
         os._exit(1)
 
 
 class Workers:
-    """Copies of this process, which must have one thread."""
+    """A group of forks of the current process, which must be single-threaded."""
 
     def __init__(self) -> None:
         self._pids: list[int] = []
 
     def add(self, work: Callable[[], None]) -> None:
-        """One more; it runs `work`, which never returns unless it fails."""
+        """Fork a process that runs `work`, a function that returns only if it fails."""
         parent = os.getpid()
         pid = os.fork()
         if pid:
@@ -48,7 +51,7 @@ class Workers:
             os._exit(1)
 
     def check(self) -> None:
-        """Raises `LoadFailed` if one has ended."""
+        """Raise `StressorError` if a process has exited."""
         for pid in list(self._pids):
             with contextlib.suppress(ChildProcessError):
                 if os.waitpid(pid, os.WNOHANG)[0]:
@@ -56,7 +59,7 @@ class Workers:
                     raise LoadFailed(f"process {pid} of the load has ended")
 
     def stop(self) -> None:
-        """End them all, and wait until they have, so that what they used is counted."""
+        """Kill all processes and reap them, so that their resource usage is counted."""
         for pid in self._pids:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
@@ -67,10 +70,10 @@ class Workers:
 
 
 class StressNg:
-    """stress-ng with its own workers."""
+    """A running stress-ng process, which manages its own children."""
 
     def __init__(self, arguments: Sequence[str]) -> None:
-        """Start it; it ends with this process. Raises OSError."""
+        """Start stress-ng so that it dies with this process. Raises `OSError`."""
         parent = os.getpid()
         self._process = starting.start(
             ["stress-ng", "--quiet", *arguments],
@@ -80,25 +83,25 @@ class StressNg:
         )
 
     def check(self) -> None:
-        """Raises `LoadFailed` if it has ended."""
+        """Raise `StressorError` if stress-ng has exited."""
         if self._process.poll() is not None:
             raise LoadFailed(f"stress-ng has ended with exit code {self._process.returncode}")
 
     def stop(self) -> None:
-        """Let it end its workers; what does not end in time is killed with this process."""
+        """Ask stress-ng to stop. If it does not exit in time, it is killed when this process exits."""
         self._process.terminate()
-        until = time.monotonic() + _STOPS_WITHIN
-        while self._process.poll() is None and time.monotonic() < until:
+        deadline = time.monotonic() + _STOPS_WITHIN
+        while self._process.poll() is None and time.monotonic() < deadline:
             time.sleep(_LOOK)
 
 
 class BusyLoad:
-    """A load whose processes work by themselves."""
+    """The base class of the stressors whose work is done by subprocesses."""
 
     _below: Workers | StressNg | None = None
 
     def begin(self, arguments: Sequence[str], tasks: Sequence[Callable[[], None]]) -> None:
-        """Start stress-ng with these arguments where it is installed, otherwise a process for each task."""
+        """Start stress-ng with `arguments` if it is installed, or else fork one process per task."""
         if starting.find("stress-ng") is not None:
             self._below = StressNg(arguments)
             return
@@ -107,12 +110,12 @@ class BusyLoad:
             workers.add(task)
 
     def work(self) -> float:
-        """They work by themselves. Raises `LoadFailed` if one has ended."""
+        """Check the subprocesses. Raises `StressorError` if one has exited."""
         if self._below is not None:
             self._below.check()
         return _CHECK
 
     def stop(self) -> None:
-        """End them."""
+        """Stop the subprocesses."""
         if self._below is not None:
             self._below.stop()
