@@ -1,4 +1,29 @@
-"""raftchaos: a chaos-engineering cluster of equal peers."""
+"""raftchaos: chaos engineering with a cluster of equal peers.
+
+An *experiment* is a document that says which faults to inject, where, and for how long, and which objectives the
+service must still meet. Any *peer* accepts it as a *task*. The peers agree on the task through a Raft log, inject its
+faults on their own machines, probe the service, and reach a *verdict*. A node keeps faults active only while it holds a
+*lease* from the leader, and a watchdog process, the *reaper*, reverts them if the peer dies.
+
+To use raftchaos from Python, start with one of these:
+
+- `DistributedCoordinator` starts a local cluster and runs an `OrchestratedScenario` on it.
+- `Client` calls the API of a running cluster.
+- `raftchaos.testing` injects faults from pytest.
+- `ChaosAnalytics` records events, and `AdvancedAnalyticsEngine` analyzes them.
+
+To read the code, follow an experiment through these packages:
+
+- `model` defines and validates documents.
+- `api` receives them, and `consensus` replicates the resulting commands.
+- `core` makes all decisions, as pure functions of the replicated state.
+- `agent` makes each node do what that state says.
+- `faults` and `proxy` inject faults into the machine and into network traffic.
+- `probes` checks the service, and `report` presents the outcome.
+- `peer` wires these parts into a running process, and `cli` is the command line.
+
+`docs/architecture.md` describes the design, and `docs/style.md` is the glossary.
+"""
 
 from typing import TYPE_CHECKING, Any
 
@@ -31,7 +56,7 @@ _HOMES = {
 
 
 def __getattr__(name: str) -> Any:
-    """Imports the public classes on first use: `raftchaos --help` must not pay for them."""
+    """Import a public class on first use, so that `raftchaos --help` starts quickly."""
     if name in _HOMES:
         import importlib
 

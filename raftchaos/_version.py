@@ -1,3 +1,3 @@
-"""The one place that names the release."""
+"""The version of raftchaos. It is defined only here."""
 
 VERSION = "0.1.0"

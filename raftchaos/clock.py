@@ -1,7 +1,8 @@
-"""The two clocks of a peer, injected everywhere so that a simulation can replace both, and pauses between tries.
+"""A peer's clocks, and exponential backoff.
 
-Durations and leases use CLOCK_BOOTTIME: it never steps and counts the time that the machine was suspended.
-Schedules and deadlines use the time that the leader puts into its commands: `core/log_clock.py`.
+Components receive a `Clock` as an argument, so that a simulation can replace it. Durations and leases use
+CLOCK_BOOTTIME, which never jumps and keeps counting while the machine is suspended. Schedules and deadlines instead use
+the time that the leader puts into its commands; see `raftchaos.core.log_clock`.
 """
 
 from __future__ import annotations
@@ -12,37 +13,39 @@ from typing import Protocol
 
 
 class Clock(Protocol):
-    """What every part that measures time is given."""
+    """A monotonic clock and a wall clock."""
 
     def boot(self) -> float:
-        """Seconds since this machine started, suspends included. Comparable only on the same machine."""
+        """Return the seconds since boot, including suspensions. Values are comparable only on one machine."""
 
     def wall(self) -> float:
-        """Seconds since 1970-01-01 UTC. May step."""
+        """Return the seconds since the Unix epoch. This clock may jump."""
 
 
 class SystemClock:
-    """The clocks of this machine."""
+    """The real clocks of this machine."""
 
-    boot = staticmethod(partial(time.clock_gettime, time.CLOCK_BOOTTIME))  # without a frame: asked for each read
+    # `partial` avoids a Python stack frame, which matters because the clock is called for every socket read.
+    boot = staticmethod(partial(time.clock_gettime, time.CLOCK_BOOTTIME))
     wall = staticmethod(time.time)
 
 
 class Backoff:
-    """The pauses between tries of something that fails: each twice as long as the one before, up to a limit.
+    """Exponential backoff: each delay is twice the previous one, up to a limit.
 
-    It only counts seconds. The caller waits, on a loop, in a `select` or on virtual time.
+    This class only computes delays. The caller does the waiting, on an event loop, in `select` or in virtual time.
     """
 
-    def __init__(self, first: float, longest: float) -> None:
-        self._first = self._next = min(first, longest)
-        self._longest = longest
+    def __init__(self, initial_delay: float, max_delay: float) -> None:
+        self._first = self._next = min(initial_delay, max_delay)
+        self._longest = max_delay
 
     def next(self) -> float:
-        """Seconds to wait after one more failure."""
-        pause, self._next = self._next, min(2 * self._next, self._longest)
-        return pause
+        """Return the seconds to wait after another failure."""
+        delay = self._next
+        self._next = min(2 * self._next, self._longest)
+        return delay
 
     def reset(self) -> None:
-        """Begin with the first pause again."""
+        """Start again from the initial delay."""
         self._next = self._first

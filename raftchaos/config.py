@@ -1,6 +1,6 @@
-"""A peer's settings: flags and the config file, checked and merged.
+"""The settings of a peer, merged from its flags and its config file, and validated.
 
-The config file is YAML with the names of the flags, and the peer's proxies:
+The config file is YAML. Its keys are the names of the flags, plus the peer's proxies:
 
     name: node-1
     listen: 127.0.0.1:7480
@@ -8,7 +8,7 @@ The config file is YAML with the names of the flags, and the peer's proxies:
     proxies:
       - {name: payments, listen: "127.0.0.1:9101", upstream: "127.0.0.1:9001"}
 
-A flag wins over the file, and the file over the default.
+A flag overrides the file, and the file overrides the default.
 """
 
 from __future__ import annotations
@@ -34,8 +34,10 @@ if TYPE_CHECKING:
     from raftchaos.model.violations import Violation
 
 _OPTIONAL: Final = "certificate", "key", "ca", "clientCertificate", "tls", "cluster"
-_CERTIFICATE: Final = 7 * 24 * 3600.0  # renewed when half of it is over: a cluster may be down for three days
-_CERTIFICATE_LONGEST: Final = 30 * 24 * 3600.0  # callers take that of a removed node until it ends
+# Certificates are renewed after half of their lifetime, so a cluster can be down for three days.
+_CERTIFICATE: Final = 7 * 24 * 3600.0
+# Clients accept the certificate of a removed node until it expires.
+_CERTIFICATE_LONGEST: Final = 30 * 24 * 3600.0
 
 DEFAULT_RAFT_LISTEN: Final = "127.0.0.1:7481"
 LOG_LEVELS: Final = ("debug", "info", "warning", "error")
@@ -44,8 +46,10 @@ LOG_FORMATS: Final = ("console", "json")
 
 @dataclass(frozen=True, slots=True)
 class PeerSettings:
-    """All settings of a peer, complete and checked; its flag and its key in the config file have the name of the field.
-    Addresses are `HOST:PORT`."""
+    """The complete, validated settings of a peer.
+
+    Each field has a flag and a config key of the same name. Addresses have the form `HOST:PORT`.
+    """
 
     name: str
     data_dir: Path
@@ -54,69 +58,74 @@ class PeerSettings:
     advertise: str | None = None
     label: dict[str, str] = field(default_factory=dict)
     environment: str = ""
-    """It takes experiments that say this environment only; empty: all."""
+    """If set, the peer accepts only experiments that name this environment."""
     join: str | None = None
     insecure: bool = False
     proxies: tuple[tuple[str, ...], ...] = ()
-    """Name, address to listen on, that of the service, paths of `TlsFiles`, ports of a cluster; empty for none."""
+    """For each proxy: its name, listen address, upstream, `TlsFiles` values and cluster ports. Unset values are empty.
+    """
     log_level: str = "info"
     observer: bool = False
-    """A new peer asks to receive the log, but not to vote."""
+    """Whether a new peer joins as an observer, which receives the log but does not vote."""
     token_file: Path | None = None
-    """Where the join token is, if not in the environment."""
+    """The file that holds the join token, unless the token is in the environment."""
     tls_cert: Path | None = None
-    """The user's own certificate, key and CA, all or none: the cluster then makes no CA."""
+    """The user's own certificate. It requires `tls_key` and `tls_ca`, and the cluster then creates no CA."""
     tls_key: Path | None = None
     tls_ca: Path | None = None
     certificate_seconds: float = _CERTIFICATE
-    """How long a certificate that this peer signs is valid."""
+    """The lifetime of the certificates that this peer signs."""
     metrics_allow: tuple[str, ...] = ()
-    """Networks (CIDR) from which /metrics needs no token."""
+    """The networks (in CIDR notation) from which /metrics can be read without a token."""
     toxiproxy_listen: str | None = None
-    """Where it answers toxiproxy's API; None: nowhere."""
+    """The address of the toxiproxy-compatible API, or None to disable it."""
     plugins: Path | None = None
-    """Folder of the executables that experiments may use as faults and probes; None allows none."""
+    """The directory of executables that experiments may use as faults and probes, or None to allow none."""
     secrets: Path | None = None
-    """Folder with one for each host, which has the secrets that requests of probes to this host may carry."""
+    """The directory of probe secrets. Its subdirectory for a host holds the secrets that may be sent to that host."""
     probe_link_local: bool = False
-    """Probes may reach link-local addresses, and with them the metadata of a cloud."""
+    """Whether probes may connect to link-local addresses, which include cloud metadata services."""
     log_format: str = "console"
     notifiers: tuple[NotifierSettings, ...] = ()
-    """Receivers of its notices while it leads."""
+    """The receivers to which this peer sends notices while it is the leader."""
 
     @property
     def own_ports(self) -> frozenset[int]:
-        """Those on which the peer itself serves: nothing that it does for others connects to them."""
-        own = (self.listen, self.raft_listen, self.toxiproxy_listen)
-        return frozenset(parse_address(address, any_port=True)[1] for address in own if address)
+        """The ports on which the peer itself listens. It never connects to them on behalf of a caller."""
+        addresses = (self.listen, self.raft_listen, self.toxiproxy_listen)
+        return frozenset(parse_address(address, any_port=True)[1] for address in addresses if address)
 
 
-_KINDS: Final = {one.name.replace("_", "-"): str(one.type) for one in fields(PeerSettings)}
+_KINDS: Final = {setting.name.replace("_", "-"): str(setting.type) for setting in fields(PeerSettings)}
 KEYS: Final = tuple(_KINDS)
 
 
 def peer_settings(flags: Mapping[str, Any], config: Mapping[str, Any] | None = None) -> PeerSettings:
-    """The settings of a peer from its flags and its config file; both have the names of the flags as keys.
+    """Merge a peer's flags and config file into validated settings.
 
-    What is None or empty was not given. Raises `UsageError` that names the wrong value.
+    Both mappings are keyed by flag name. Values that are None or empty count as not given.
+
+    Raises:
+        UsageError: A value is invalid.
     """
     from raftchaos.model.notifiers import notifier_settings
 
-    both = (*(config or {}).items(), *flags.items())
-    said = {key: value for key, value in both if value not in (None, "", (), [])}
-    name = said.setdefault("name", default_name())
+    entries = (*(config or {}).items(), *flags.items())
+    values = {key: value for key, value in entries if value not in (None, "", (), [])}
+    name = values.setdefault("name", default_name())
     check_name(name, "--name")
-    if "data-dir" not in said:  # a user without a home has no default
-        said["data-dir"] = default_data_dir(name)
-    reads: dict[str, Callable[[Any], object]] = {
-        **{key: absolute for key, kind in _KINDS.items() if kind.startswith("Path")},
+    # Compute the default only when needed, because it fails for a user without a home directory.
+    if "data-dir" not in values:
+        values["data-dir"] = default_data_dir(name)
+    converters: dict[str, Callable[[Any], object]] = {
+        **{key: absolute for key, type_name in _KINDS.items() if type_name.startswith("Path")},
         "label": _labels,
         "proxies": _proxies,
         "metrics-allow": tuple,
         "notifiers": notifier_settings,
     }
-    read = {key: reads[key](value) if key in reads else value for key, value in said.items()}
-    settings = PeerSettings(**{key.replace("-", "_"): value for key, value in read.items()})  # type: ignore[arg-type]
+    converted = {key: converters[key](value) if key in converters else value for key, value in values.items()}
+    settings = PeerSettings(**{key.replace("-", "_"): value for key, value in converted.items()})  # type: ignore[arg-type]
     _check(settings)
     return settings
 
@@ -165,62 +174,79 @@ def _check_toxiproxy(settings: PeerSettings) -> None:
         )
 
 
-def _proxies(said: list[dict[str, str]]) -> tuple[tuple[str, ...], ...]:
-    return tuple((p["name"], p["listen"], p["upstream"], *(p.get(key, "") for key in _OPTIONAL)) for p in said)
+def _proxies(proxies: list[dict[str, str]]) -> tuple[tuple[str, ...], ...]:
+    return tuple(
+        (proxy["name"], proxy["listen"], proxy["upstream"], *(proxy.get(key, "") for key in _OPTIONAL))
+        for proxy in proxies
+    )
 
 
 def _check_identity(settings: PeerSettings) -> None:
-    own = (settings.tls_cert, settings.tls_key, settings.tls_ca)
-    if any(own) and not all(own):
+    tls_files = (settings.tls_cert, settings.tls_key, settings.tls_ca)
+    if any(tls_files) and not all(tls_files):
         raise UsageError("found some of --tls-cert, --tls-key and --tls-ca, expected all of them or none")
-    if any(own) and settings.insecure:
+    if any(tls_files) and settings.insecure:
         raise UsageError("found --tls-cert and --insecure, expected one of them")
     if not 1 <= settings.certificate_seconds <= _CERTIFICATE_LONGEST:
         raise UsageError(
             f"found certificate-seconds {settings.certificate_seconds:g}, expected 1 to {_CERTIFICATE_LONGEST:g}"
         )
-    for text in settings.metrics_allow:
+    for network in settings.metrics_allow:
         try:
-            ipaddress.ip_network(text, strict=False)
+            ipaddress.ip_network(network, strict=False)
         except ValueError:
-            raise UsageError(f"found {text!r} for --metrics-allow, expected a network such as 10.0.0.0/8") from None
+            raise UsageError(f"found {network!r} for --metrics-allow, expected a network such as 10.0.0.0/8") from None
 
 
 def default_name() -> str:
-    """The default name of a peer: the host's name, as far as it is valid."""
+    """Return the default name of a peer, which is derived from the host name."""
     return name_from(socket.gethostname().partition(".")[0]) or "node-1"
 
 
 def name_from(text: str) -> str:
-    """What a valid name can keep of a text; may be empty."""
+    """Reduce a text to a valid name. The result may be empty."""
     return re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")[: limits.NAME].strip("-")
 
 
 def default_data_dir(name: str) -> Path:
-    """The default data directory of a peer: a folder with its name in the user's state directory. Raises
-    MachineUnusable if the user has none."""
-    state = os.environ.get("XDG_STATE_HOME") or "~/.local/state"
-    return absolute(state) / "raftchaos" / name
+    """Return the default data directory of a peer, which lies in the user's XDG state directory.
+
+    Raises:
+        HostEnvironmentError: The user has no home directory.
+    """
+    state_home = os.environ.get("XDG_STATE_HOME") or "~/.local/state"
+    return absolute(state_home) / "raftchaos" / name
 
 
 def data_dir_here() -> Path:
-    """The data directory of this user's peer on this machine: the only one, else that of the peer with the host's name.
-    Raises UsageError if that does not identify one."""
-    own = default_data_dir(default_name())
-    found = sorted(path for path in own.parent.glob("*") if path.is_dir())
-    if len(found) == 1 or own in found:
-        return own if own in found else found[0]
-    names = ", ".join(path.name for path in found)
-    raise UsageError(
-        f"found {f'the peers {names}' if found else 'no peer'} in {own.parent}, expected one",
-        hint=f"give the peer's folder{f', such as --data-dir {found[0]}' if found else ' with --data-dir'}",
-    )
+    """Return the data directory of this user's peer on this machine.
+
+    If there are several, this is the directory of the peer with the default name.
+
+    Raises:
+        UsageError: There is no data directory, or the choice is ambiguous.
+    """
+    default_dir = default_data_dir(default_name())
+    data_dirs = sorted(path for path in default_dir.parent.glob("*") if path.is_dir())
+    if default_dir in data_dirs:
+        return default_dir
+    if len(data_dirs) == 1:
+        return data_dirs[0]
+    if data_dirs:
+        actual = "the peers " + ", ".join(path.name for path in data_dirs)
+        hint = f"give the peer's folder, such as --data-dir {data_dirs[0]}"
+    else:
+        actual = "no peer"
+        hint = "give the peer's folder with --data-dir"
+    raise UsageError(f"found {actual} in {default_dir.parent}, expected one", hint=hint)
 
 
 def read_config(path: Path) -> dict[str, Any]:
-    """The content of a config file, checked: known keys, each of its kind, proxies complete.
+    """Read a config file, and check its keys, the types of its values, and its proxies.
 
-    Raises `UsageError` if the file cannot be read and `InvalidDocument` with every problem, each with its line.
+    Raises:
+        UsageError: The file cannot be read.
+        InvalidDocument: The content is invalid. The error lists every problem with its line.
     """
     from raftchaos.model.problems import Problems
     from raftchaos.model.violations import WrongType
@@ -245,7 +271,7 @@ def read_config(path: Path) -> dict[str, Any]:
 
 
 def _tell(problems: Problems) -> None:
-    """Raises InvalidDocument with all problems; its own hint is about experiments."""
+    """Raise InvalidDocument if there are problems, replacing its default hint, which is about experiments."""
     try:
         problems.raise_if_any()
     except InvalidDocument as error:
@@ -267,7 +293,9 @@ def _check_keys(data: Mapping[str, Any], origin: Origin, problems: Problems) -> 
             problems.add(origin, (key,), shown(value), WrongType("true or false"))
         elif _KINDS[key] == "float" and (isinstance(value, bool) or not isinstance(value, int | float)):
             problems.add(origin, (key,), shown(value), WrongType("a number of seconds"))
-        elif key == "metrics-allow" and not (isinstance(value, list) and all(isinstance(one, str) for one in value)):
+        elif key == "metrics-allow" and not (
+            isinstance(value, list) and all(isinstance(network, str) for network in value)
+        ):
             problems.add(origin, (key,), shown(value), WrongType("a list of networks"))
         elif key == "label" and not isinstance(value, dict | list):
             problems.add(origin, (key,), shown(value), WrongType("a mapping such as {zone: eu-1}"))
@@ -282,33 +310,33 @@ def _check_proxies(value: object, origin: Origin, problems: Problems) -> None:
     from raftchaos.model.problems import shown
     from raftchaos.model.violations import DuplicateName, InvalidValue, UnknownField, WrongType
 
-    fields = "name", "listen", "upstream"
+    required_keys = "name", "listen", "upstream"
     if not isinstance(value, list):
         problems.add(origin, ("proxies",), shown(value), WrongType("a list of {name, listen, upstream}"))
         return
-    taken: set[str] = set()
-    for number, proxy in enumerate(value):
-        here = ("proxies", number)
+    used_names: set[str] = set()
+    for index, proxy in enumerate(value):
+        proxy_path = ("proxies", index)
         if not isinstance(proxy, dict):
-            problems.add(origin, here, shown(proxy), WrongType("{name, listen, upstream}"))
+            problems.add(origin, proxy_path, shown(proxy), WrongType("{name, listen, upstream}"))
             continue
-        known = (*fields, *_OPTIONAL)
-        for key in proxy.keys() - set(known):
-            problems.add(origin, (*here, key), "an unknown field", UnknownField(known), word=key)
-        for key in (*fields, *(proxy.keys() & set(_OPTIONAL))):
+        known_keys = (*required_keys, *_OPTIONAL)
+        for key in proxy.keys() - set(known_keys):
+            problems.add(origin, (*proxy_path, key), "an unknown field", UnknownField(known_keys), word=key)
+        for key in (*required_keys, *(proxy.keys() & set(_OPTIONAL))):
             text = proxy.get(key)
             if isinstance(text, str) and key in _OPTIONAL and not (key == "cluster" and text):
                 continue
             if not isinstance(text, str):
-                problems.add(origin, (*here, key), shown(text), WrongType("a text"))
+                problems.add(origin, (*proxy_path, key), shown(text), WrongType("a text"))
             elif key == "name" and not is_proxy_name(text):
-                problems.add(origin, (*here, key), shown(text), InvalidValue(PROXY_NAME_RULE))
-            elif key == "name" and text in taken:
-                problems.add(origin, (*here, key), f"{text} again", DuplicateName("each name once"))
+                problems.add(origin, (*proxy_path, key), shown(text), InvalidValue(PROXY_NAME_RULE))
+            elif key == "name" and text in used_names:
+                problems.add(origin, (*proxy_path, key), f"{text} again", DuplicateName("each name once"))
             elif key == "name":
-                taken.add(text)
+                used_names.add(text)
             elif violation := _validate_address(key, text):
-                problems.add(origin, (*here, key), shown(text), violation)
+                problems.add(origin, (*proxy_path, key), shown(text), violation)
 
 
 def _validate_address(key: str, text: str) -> Violation | None:
@@ -326,39 +354,39 @@ def _validate_address(key: str, text: str) -> Violation | None:
     return None
 
 
-def _labels(said: Mapping[str, Any] | list[Any] | tuple[Any, ...]) -> dict[str, str]:
-    """Labels from a mapping or from `KEY=VALUE` words."""
+def _labels(labels: Mapping[str, Any] | list[Any] | tuple[Any, ...]) -> dict[str, str]:
+    """Parse labels from a mapping or from a list of `KEY=VALUE` strings."""
     from raftchaos.model.names import LABEL_RULE, is_label
 
-    if isinstance(said, Mapping):
-        pairs = list(said.items())
+    if isinstance(labels, Mapping):
+        pairs = list(labels.items())
     else:
-        pairs = [str(text).partition("=")[::2] for text in said]
-        for text in said:
+        pairs = [str(text).partition("=")[::2] for text in labels]
+        for text in labels:
             if "=" not in str(text):
                 raise UsageError(f"found the label {text!r}, expected KEY=VALUE, for example zone=eu-1")
     if len(pairs) > limits.LABELS:
         raise UsageError(f"found {len(pairs)} labels, expected at most {limits.LABELS}")
     for key, value in pairs:
         for part in (key, value):
-            if not isinstance(part, str):  # YAML reads 1 as a number
+            if not isinstance(part, str):  # YAML parses an unquoted 1 as a number.
                 raise UsageError(f"found {part!r} in the label {key}={value}, expected a text, in quotes")
             if not is_label(part):
                 raise UsageError(f"found {part!r} in the label {key}={value}, expected {LABEL_RULE}")
     return dict(pairs)
 
 
-def check_name(name: str, what: str) -> None:
-    """Raises `UsageError` if this is not a valid name of a peer or an environment; `what` names the flag."""
+def check_name(name: str, flag: str) -> None:
+    """Raise `UsageError` if a name is not valid for a peer or an environment."""
     from raftchaos.model.names import NAME_RULE, is_name
 
     if not is_name(name):
-        raise UsageError(f"found {name!r} for {what}, expected {NAME_RULE}", hint="for example --name node-1")
+        raise UsageError(f"found {name!r} for {flag}, expected {NAME_RULE}", hint="for example --name node-1")
 
 
 def join_command(token: str, address: str) -> str:
-    """The command to type on another machine, so that a peer there joins at this API address."""
-    words = f"RAFTCHAOS_JOIN_TOKEN={token} raftchaos peer --join {address}"
+    """Return the shell command that starts a new peer and joins it through this API address."""
+    command = f"RAFTCHAOS_JOIN_TOKEN={token} raftchaos peer --join {address}"
     if is_loopback(parse_address(address, what="the address of a peer")[0]):
-        return words
-    return f"{words} --listen HOST:7480 --raft-listen HOST:7481"
+        return command
+    return f"{command} --listen HOST:7480 --raft-listen HOST:7481"

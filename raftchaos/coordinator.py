@@ -1,11 +1,12 @@
-"""The Python quick start: a cluster on this machine and an experiment in a few lines.
+"""The Python quick start, which runs an experiment on a local cluster in a few lines.
 
     async with DistributedCoordinator("node-1") as coordinator:
         await coordinator.register_node("node-2")
         task = await coordinator.create_task(OrchestratedScenario("test").add_step(ScenarioStep("slow", "latency")))
         print((await task.wait()).verdict)
 
-Thin: peers are child processes, everything else is said to them by `Client`, which `coordinator.client` gives.
+This is a thin layer. It starts the peers as child processes and does everything else through `Client`, which is
+available as `coordinator.client`.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ _POLL = 0.1
 
 @dataclass(frozen=True, slots=True)
 class ScenarioStep:
-    """One step: a fault type or a built-in scenario, for this many seconds, with parameters by their document names."""
+    """A step that applies a fault type or a built-in scenario. `parameters` uses the same keys as a document."""
 
     name: str
     scenario: str
@@ -38,7 +39,7 @@ class ScenarioStep:
     continue_on_failure: bool = False
 
     def to_document(self) -> Json:
-        """The step as a ChaosOrchestration has it."""
+        """Return the step as it appears in a ChaosOrchestration document."""
         return {
             "name": self.name,
             "scenario": self.scenario,
@@ -50,7 +51,7 @@ class ScenarioStep:
 
 
 class OrchestratedScenario:
-    """An experiment that is put together step by step."""
+    """A builder for an experiment."""
 
     def __init__(
         self,
@@ -62,7 +63,11 @@ class OrchestratedScenario:
         steady_state: list[dict[str, Any]] | None = None,
         safety: dict[str, Any] | None = None,
     ) -> None:
-        """Everything as in a document. Without `steady_state` nobody is told whether the service survived."""
+        """Create an experiment without steps.
+
+        The arguments correspond to the fields of a document. Without `steady_state`, the task does not check whether
+        the service survived.
+        """
         self.name = name
         self.mode = mode
         self.description = description
@@ -72,12 +77,12 @@ class OrchestratedScenario:
         self.steps: list[ScenarioStep] = []
 
     def add_step(self, step: ScenarioStep) -> Self:
-        """Adds a step behind the others; returns itself, so that calls can be chained."""
+        """Append a step and return `self`, so that calls can be chained."""
         self.steps.append(step)
         return self
 
     def to_document(self) -> Json:
-        """The ChaosOrchestration: what `raftchaos run` takes as a file. It is checked when it is submitted."""
+        """Return the ChaosOrchestration document, as `raftchaos run` accepts it. It is validated on submission."""
         spec: Json = {"coordinationMode": self.mode, "steps": [step.to_document() for step in self.steps]}
         if self.description:
             spec["description"] = self.description
@@ -103,24 +108,31 @@ class TaskHandle:
         self.id = task
 
     async def view(self) -> TaskView:
-        """The task as it is now, with its steps and runs."""
+        """Return the current state of the task, with its steps and runs."""
         return await self._client.task(self.id)
 
     async def wait(self, *, timeout: float | None = None) -> TaskView:
-        """Waits until the task has ended and returns it. Raises TimeoutError after `timeout` seconds; it continues."""
+        """Wait until the task has ended and return it.
+
+        Raises:
+            TimeoutError: The task did not end within `timeout` seconds. It keeps running.
+        """
         return await self._client.wait(self.id, timeout=timeout)
 
     async def cancel(self, reason: str = "") -> TaskView:
-        """Reverts its faults and ends it."""
+        """Revert the task's faults and end it."""
         return await self._client.cancel(self.id, reason=reason)
 
 
 class DistributedCoordinator:
-    """A cluster to run experiments on.
+    """A cluster on which to run experiments.
 
-    Without `address` it starts a peer called `name` as a child process, on free loopback ports, with its data in
-    `directory` (default: a temporary folder that is removed at the end); `register_node` starts more of them. With
-    `address` (`HOST:PORT[,…]`, API addresses) it talks to a cluster that runs already, and starts and ends nothing.
+    Without `address`, the coordinator starts a peer called `name` as a child process on free loopback ports, and
+    `register_node` starts more peers. Their data is stored in `directory`, or by default in a temporary directory that
+    is removed at the end.
+
+    With `address` (API addresses as `HOST:PORT[,…]`), it connects to a running cluster and neither starts nor stops any
+    peer.
     """
 
     def __init__(self, name: str, *, address: str | None = None, directory: str | Path | None = None) -> None:
@@ -133,7 +145,7 @@ class DistributedCoordinator:
 
     @property
     def client(self) -> Client:
-        """The client of the cluster, for everything else. Raises UsageError before `start`."""
+        """The cluster's API client, for all other operations. Raises UsageError before `start`."""
         if self._client is None:
             raise UsageError(f"the coordinator {self.name} is not started", hint="await its start() first")
         return self._client
@@ -146,9 +158,11 @@ class DistributedCoordinator:
         await self.stop()
 
     async def start(self) -> None:
-        """Starts the first peer and waits until it is ready, or looks whether the given cluster answers.
+        """Start the first peer and wait until it is ready, or check that the cluster at `address` responds.
 
-        Raises `MachineUnusable` if the peer cannot start, `Unreachable` if nobody answers.
+        Raises:
+            HostEnvironmentError: The peer cannot start.
+            Unreachable: No peer responds at the address.
         """
         if self._client is not None:
             return
@@ -168,10 +182,12 @@ class DistributedCoordinator:
             raise
 
     async def register_node(self, name: str) -> NodeView:
-        """Starts another peer that joins the cluster, and returns its node once it is active.
+        """Start another peer that joins the cluster, and return its node once it is active.
 
-        Raises `UsageError` for a cluster that was given by its address (start peers there with `raftchaos peer`) and
-        for a name that is taken, `MachineUnusable` if the peer cannot start.
+        Raises:
+            UsageError: The name is taken, or the coordinator was created with `address`. Peers of such a cluster are
+                started with `raftchaos peer`.
+            HostEnvironmentError: The peer cannot start.
         """
         client = self.client
         if self._address is not None:
@@ -185,20 +201,28 @@ class DistributedCoordinator:
         return await self._active(name)
 
     async def create_task(self, scenario: OrchestratedScenario) -> TaskHandle:
-        """Submits the experiment. Raises `InvalidDocument` with all problems, `Refused` and its kinds, `NoQuorum`."""
-        accepted = await self.client.submit(scenario.to_document())
-        return TaskHandle(self.client, accepted.id)
+        """Submit an experiment.
+
+        Raises:
+            InvalidDocument: The experiment is invalid. The error lists all problems.
+            Refused: The cluster declined the experiment.
+            NoQuorum: The cluster has no leader or no majority.
+        """
+        task = await self.client.submit(scenario.to_document())
+        return TaskHandle(self.client, task.id)
 
     async def stop(self) -> None:
-        """Ends the peers that were started here, the youngest first, and removes their temporary folder."""
+        """Stop the peers that this coordinator started, newest first, and remove their temporary directory."""
         if self._client is not None:
-            client, self._client = self._client, None
+            client = self._client
+            self._client = None
             await client.close()
         while self._peers:
             _, peer = self._peers.popitem()
             await peer.stop()
         if self._temporary is not None:
-            temporary, self._temporary = self._temporary, None
+            temporary = self._temporary
+            self._temporary = None
             await asyncio.to_thread(temporary.cleanup)
 
     async def _start_peer(self, name: str, join: str | None) -> None:

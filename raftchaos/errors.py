@@ -1,9 +1,9 @@
-"""One tree of errors.
+"""The exception hierarchy of raftchaos.
 
-Every error that a user can meet is a subclass of `RaftchaosError` and has an entry of data: a stable code, the HTTP
-status, the exit code of the command line, a hint that says what to do next, and whether it is *definite*. A definite
-error says that the operation certainly did not happen; after any other nobody can tell, and the caller repeats it with
-the same request id.
+Every error that a user can encounter is a subclass of `RaftchaosError`. Its `ErrorSpec` gives a stable code, an HTTP
+status, an exit code for the command line, a hint on what to do next, and whether the error is *definite*. A definite
+error guarantees that the operation did not happen. After any other error the outcome is unknown, and the caller retries
+with the same request id.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ START_A_PEER: Final = RunCommand(
 
 
 class ErrorSpec(NamedTuple):
-    """What is the same for every error of one class."""
+    """The properties that all errors of one class share."""
 
     code: str
     http_status: int
@@ -31,10 +31,12 @@ class ErrorSpec(NamedTuple):
 
 
 class RaftchaosError(Exception):
-    """Base of all errors with a message for people.
+    """The base class of all errors whose message is meant for users.
 
-    `message` says what was found and what was expected; `hint` what to do next (the class has a default);
-    `details` is data for programs and travels in the problem+json answer.
+    Attributes:
+        message: The problem, usually as the actual and the expected value.
+        hint: The next step for the user. It defaults to the hint of the class.
+        details: Data for programs, which is included in the problem+json response.
     """
 
     spec: ClassVar[ErrorSpec] = ErrorSpec("internal", 500, 1, False, "this is a defect of raftchaos; please report it")
@@ -50,11 +52,11 @@ class RaftchaosError(Exception):
 
     @property
     def has_specific_hint(self) -> bool:
-        """Whether the hint is this error's own, and not the general one of its class."""
+        """Whether this error has its own hint rather than the default of its class."""
         return self.hint != self.spec.hint
 
     def problem(self) -> dict[str, Any]:
-        """The error as problem+json (RFC 9457) says it."""
+        """Return the error as a problem+json object (RFC 9457)."""
         return {
             "type": f"urn:raftchaos:problem:{self.spec.code}",
             "title": self.spec.code.replace("-", " "),
@@ -68,7 +70,7 @@ class RaftchaosError(Exception):
 
 
 class InvalidDocument(RaftchaosError):
-    """A document that cannot be accepted. `details["problems"]` lists every problem found, as dicts."""
+    """A document failed validation. `details["problems"]` lists every problem as a dict."""
 
     spec = ErrorSpec(
         "invalid-document", 422, 2, True, RunCommand("correct the file, then check it", "raftchaos validate FILE")
@@ -76,13 +78,13 @@ class InvalidDocument(RaftchaosError):
 
 
 class UsageError(RaftchaosError):
-    """A request or a command line whose words are wrong."""
+    """A request or a command line is malformed."""
 
-    spec = ErrorSpec("usage", 400, 2, True, "")  # the command line names its --help
+    spec = ErrorSpec("usage", 400, 2, True, "")  # The command line adds a pointer to its --help.
 
 
 class TooLarge(UsageError):
-    """A request that is larger than any that makes sense."""
+    """A request exceeds a size limit."""
 
     spec = ErrorSpec("too-large", 413, 2, True, "split it, or leave out what is not needed")
 
@@ -94,13 +96,13 @@ class NotFound(RaftchaosError):
 
 
 class Conflict(RaftchaosError):
-    """The request contradicts what is there: a name that is taken, a task id that belongs to another document."""
+    """The request conflicts with existing state: a name is taken, or a task id belongs to another document."""
 
     spec = ErrorSpec("conflict", 409, 5, True, "use another name, or remove what is there first")
 
 
 class Refused(RaftchaosError):
-    """The cluster understood and declined: limits, halted, drained, live runs."""
+    """The cluster declined a valid request, because of a limit, a halt, a drained node or active runs."""
 
     spec = ErrorSpec(
         "refused", 409, 5, True, "check `raftchaos status` and `raftchaos node list`, and fix what the message names"
@@ -108,7 +110,7 @@ class Refused(RaftchaosError):
 
 
 class Unauthenticated(RaftchaosError):
-    """No credentials, or unknown, expired or revoked ones."""
+    """The credentials are missing, unknown, expired or revoked."""
 
     spec = ErrorSpec(
         "unauthenticated",
@@ -121,7 +123,7 @@ class Unauthenticated(RaftchaosError):
 
 
 class Forbidden(RaftchaosError):
-    """The caller is known and may not do this."""
+    """The caller is authenticated but lacks permission."""
 
     spec = ErrorSpec(
         "forbidden", 403, 5, True, RunCommand("an admin can give a token of another role", "raftchaos token create")
@@ -129,25 +131,25 @@ class Forbidden(RaftchaosError):
 
 
 class TooManyFailures(RaftchaosError):
-    """Too many requests from this address have failed to say who makes them."""
+    """Too many requests from this address have failed authentication."""
 
     spec = ErrorSpec("too-many-failures", 429, 5, True, "wait a minute, and check your token")
 
 
 class Halted(Refused):
-    """Nothing starts while the cluster is halted."""
+    """The cluster is halted, so nothing can start."""
 
     spec = ErrorSpec("halted", 409, 5, True, RunCommand("`raftchaos status` shows why; to lift it", "raftchaos resume"))
 
 
 class NoQuorum(RaftchaosError):
-    """No leader or no majority; the write certainly did not enter the log."""
+    """The cluster has no leader or no majority. The write did not enter the log."""
 
     spec = ErrorSpec("no-quorum", 503, 3, True, "start the missing peers; reads and `raftchaos halt` work meanwhile")
 
 
 class OutcomeUnknown(RaftchaosError):
-    """The write may or may not be committed: the leader changed or the time ran out."""
+    """The write may or may not be committed, because the leader changed or the request timed out."""
 
     spec = ErrorSpec(
         "outcome-unknown", 503, 3, False, "check whether it took effect, or repeat it with the same id, which is safe"
@@ -173,7 +175,7 @@ class Unreachable(RaftchaosError):
 
 
 class MachineUnusable(RaftchaosError):
-    """This machine cannot run the peer: a port is taken, a directory cannot be written."""
+    """This machine cannot run the peer, for example because a port is taken or a directory is not writable."""
 
     spec = ErrorSpec(
         "machine-unusable",
@@ -185,7 +187,7 @@ class MachineUnusable(RaftchaosError):
 
 
 class DataCorrupt(MachineUnusable):
-    """A file of the data directory does not pass its checks. The peer never starts empty in its place."""
+    """A file in the data directory is damaged. The peer never falls back to starting with empty state."""
 
     spec = ErrorSpec(
         "data-corrupt",
@@ -203,19 +205,19 @@ class UnsupportedFormat(MachineUnusable):
 
 
 class FaultRefused(Refused):
-    """The proxy process did not begin a fault: the lease has ended, the run is over, a parameter is unusable."""
+    """The proxy process rejected a fault: the lease has expired, the run is over, or a parameter is invalid."""
 
     spec = ErrorSpec("fault-refused", 409, 5, True, "the message says why; nothing was changed")
 
 
 class ProxyUnavailable(RaftchaosError):
-    """The proxy process does not answer; whether it did what it was asked nobody can tell."""
+    """The proxy process did not respond, so it is unknown whether it carried out the request."""
 
     spec = ErrorSpec("proxy-unavailable", 503, 3, False, "the peer restarts it automatically; repeat the request")
 
 
 class AnalystUnavailable(RaftchaosError):
-    """The analyst process does not answer; it only looks, so nothing has happened."""
+    """The analyst process did not respond. Its queries are read-only, so nothing has changed."""
 
     spec = ErrorSpec(
         "analyst-unavailable", 503, 3, True, "the peer restarts it automatically; repeat the request in a few seconds"
@@ -231,40 +233,41 @@ class RevertFailed(RaftchaosError):
 
 
 class InjectionFailed(RaftchaosError):
-    """A fault could not be injected. What its run had injected already is reverted."""
+    """A fault could not be injected. The faults that its run had already injected are reverted."""
 
     spec = ErrorSpec("injection-failed", 500, 1, False, "the message names the fault, its target and what went wrong")
 
 
 class ApiServerFailed(RaftchaosError):
-    """The API server of Kubernetes refused a request, or did not answer."""
+    """The Kubernetes API server rejected a request or did not respond."""
 
     spec = ErrorSpec("kubernetes", 502, 3, False, "check that it answers, and what the role of its caller allows")
 
     def __init__(
         self, message: str, status: int = 0, *, hint: Hint | None = None, details: Mapping[str, Any] | None = None
     ) -> None:
-        """`status` is its HTTP status, 0 without an answer."""
+        """Create the error with the HTTP status of the response, or with 0 if there was no response."""
         super().__init__(message, hint=hint, details=details)
         self.status = status
 
 
 def all_errors() -> dict[str, type[RaftchaosError]]:
-    """Every error class by its code."""
-    found: dict[str, type[RaftchaosError]] = {}
+    """Return all error classes, keyed by their code."""
+    classes_by_code: dict[str, type[RaftchaosError]] = {}
     pending: list[type[RaftchaosError]] = [RaftchaosError]
     while pending:
-        cls = pending.pop()
-        found[cls.spec.code] = cls
-        pending.extend(cls.__subclasses__())
-    return found
+        error_class = pending.pop()
+        classes_by_code[error_class.spec.code] = error_class
+        pending.extend(error_class.__subclasses__())
+    return classes_by_code
 
 
 def error_of_problem(data: bytes) -> RaftchaosError:
-    """The error in a problem+json answer of a peer. Raises ValueError for anything else."""
+    """Rebuild the error from a peer's problem+json response. Raises ValueError if the data is not one."""
     try:
         problem = json.loads(data)
-        code, detail = str(problem["code"]), str(problem["detail"])
+        code = str(problem["code"])
+        detail = str(problem["detail"])
         return error_of_code(code, detail, hint=decode_hint(problem), details=problem.get("details"))
     except (KeyError, TypeError) as error:
         raise ValueError(f"it is no problem+json of a peer: {error!r}") from None
@@ -273,8 +276,8 @@ def error_of_problem(data: bytes) -> RaftchaosError:
 def error_of_code(
     code: str, message: str, *, hint: Hint | None = None, details: Mapping[str, Any] | None = None
 ) -> RaftchaosError:
-    """The error of that code. A code that this release does not know gives a plain `RaftchaosError`."""
-    cls = all_errors().get(code)
-    if cls is None:
+    """Create the error that has this code, or a plain `RaftchaosError` if this release does not know the code."""
+    error_class = all_errors().get(code)
+    if error_class is None:
         return RaftchaosError(message, hint=hint or f"its code is {code!r}", details=details)
-    return cls(message, hint=hint, details=details)
+    return error_class(message, hint=hint, details=details)

@@ -1,5 +1,4 @@
-"""Small files that must survive any crash: written whole or not at all, and checked before they are believed.
-And files that a person named: looked at before they are read."""
+"""File system helpers: atomic and durable writes, bounded reads of user-supplied paths, and lock files."""
 
 from __future__ import annotations
 
@@ -17,13 +16,16 @@ from raftchaos.errors import DataCorrupt, MachineUnusable, UsageError
 from raftchaos.hints import RunCommand
 
 NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT)
-"""No bytes, no inodes, or a quota that is used up."""
-_SOCKET_NAME: Final = 107  # bytes that the kernel takes
+"""The error numbers for a full disk (no blocks or no inodes) and for an exhausted quota."""
+_SOCKET_NAME: Final = 107  # The kernel's limit for the path of a Unix socket.
 
 
 def absolute(path: Path | str) -> Path:
-    """The path as seen from anywhere, ~ being the home directory of this user. Raises MachineUnusable where ~ is
-    nothing, as for a user id without a name in a container."""
+    """Return the absolute path, with `~` expanded.
+
+    Raises:
+        HostEnvironmentError: The user has no home directory, as with a nameless user id in a container.
+    """
     try:
         return Path(path).expanduser().absolute()
     except RuntimeError:
@@ -34,25 +36,28 @@ def absolute(path: Path | str) -> Path:
 
 
 def write_atomically(path: Path, data: bytes) -> None:
-    """Replace `path` by `data`: after a crash at any moment the file holds the old bytes or the new ones.
+    """Replace a file atomically: after a crash at any moment, it holds either the old or the new content.
 
-    The bytes and the name are on stable storage when this returns, and only the file's owner may read it. Raises
-    MachineUnusable if it cannot be written.
+    When this returns, the content and the name are on stable storage. Only the owner can read the file.
+
+    Raises:
+        HostEnvironmentError: The file cannot be written.
     """
     temporary = path.with_name(path.name + ".new")
     try:
-        temporary.unlink(missing_ok=True)  # left by a crash, or made by somebody who wants to read what comes
+        # A crash may have left this file, or an attacker may have created it in order to read the data.
+        temporary.unlink(missing_ok=True)
         write_new(temporary, data, os.O_EXCL | os.O_NOFOLLOW)
         os.replace(temporary, path)
         sync_folder(path.parent)
     except OSError as error:
         with contextlib.suppress(OSError):
-            temporary.unlink(missing_ok=True)  # a full disk needs the room
+            temporary.unlink(missing_ok=True)  # The disk may be full, so free the space.
         raise MachineUnusable(f"cannot write {path}: {error.strerror}") from error
 
 
 def write_new(path: Path, data: bytes, flags: int = os.O_TRUNC) -> None:
-    """Write a whole file of mode 0600; its content is on the disk afterwards, its name may not be. Raises OSError."""
+    """Write a file with mode 0600 and sync its content, but not its directory entry. Raises OSError."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | flags, 0o600)
     try:
         write_all(descriptor, data)
@@ -62,25 +67,29 @@ def write_new(path: Path, data: bytes, flags: int = os.O_TRUNC) -> None:
 
 
 def write_all(descriptor: int, data: bytes) -> None:
-    """write(2) until everything is in the kernel: it then survives the death of the process. Raises OSError."""
+    """Call write(2) until the kernel has all data, which then survives a crash of the process. Raises OSError."""
     view = memoryview(data)
     while view:
         view = view[os.write(descriptor, view) :]
 
 
-def read_regular(path: Path, most: int) -> bytes:
-    """At most this many bytes from the beginning of a file that somebody else has named, and may have made: it never
-    waits, as for a FIFO that nobody writes. Raises OSError, also for what is no regular file.
+def read_regular(path: Path, max_bytes: int) -> bytes:
+    """Read up to `max_bytes` from the start of a file whose path is not trusted.
+
+    Unlike a plain `open`, this does not block on a FIFO without a writer.
+
+    Raises:
+        OSError: The file cannot be read or is not a regular file.
     """
     descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
     with open(descriptor, "rb") as file:
         if not stat.S_ISREG(os.fstat(descriptor).st_mode):
             raise OSError(errno.EINVAL, "it is no regular file", str(path))
-        return file.read(most)
+        return file.read(max_bytes)
 
 
 def read_text(path: Path) -> str:
-    """The text of a file that a person named; see `read_bytes`. Raises `UsageError` also for what is not UTF-8."""
+    """Read a user-supplied file as UTF-8. Raises `UsageError` as `read_bytes` does, and for invalid UTF-8."""
     data = read_bytes(path)
     try:
         return data.decode("utf-8-sig")
@@ -92,9 +101,10 @@ def read_text(path: Path) -> str:
 
 
 def read_bytes(path: Path) -> bytes:
-    """The content of a file that a person named. Its size is looked at before it is read.
+    """Read a user-supplied file, after checking its size.
 
-    Raises `UsageError` for a file that is missing, a folder, larger than `limits.DOCUMENT`, or unreadable.
+    Raises:
+        UsageError: The path is missing, unreadable, a directory, or larger than `limits.MAX_DOCUMENT_BYTES`.
     """
     hint = "split it into several files"
     try:
@@ -104,8 +114,8 @@ def read_bytes(path: Path) -> bytes:
         if size > limits.DOCUMENT:
             raise UsageError(f"{path} has {size:,} bytes, expected at most {limits.DOCUMENT:,}", hint=hint)
         with path.open("rb") as file:
-            data = file.read(limits.DOCUMENT + 1)  # a pipe or a device tells no size
-    except (OSError, ValueError) as error:  # ValueError: a null character in the name
+            data = file.read(limits.DOCUMENT + 1)  # Pipes and devices do not report a size.
+    except (OSError, ValueError) as error:  # A null character in the path raises ValueError.
         reason = getattr(error, "strerror", None) or str(error)
         raise UsageError(f"{path} cannot be read: {reason}", hint="check the path and its permissions") from None
     if len(data) > limits.DOCUMENT:
@@ -114,30 +124,33 @@ def read_bytes(path: Path) -> bytes:
 
 
 def identity_of(folder: Path) -> str:
-    """What tells a folder from every other one of this machine, for names that others there can see too.
+    """Return a string that identifies a directory on this machine, for use in machine-wide names.
 
-    Its path does not: containers that share a network, processes or /run may each have one at the same path.
+    The path is not enough: containers that share a network, a process namespace or /run may each have their own
+    directory at the same path.
     """
-    found = folder.stat()
-    return f"{found.st_dev}:{found.st_ino}"
+    status = folder.stat()
+    return f"{status.st_dev}:{status.st_ino}"
 
 
 @contextlib.contextmanager
 def socket_name(path: Path) -> Iterator[str]:
-    """A name by which the kernel finds this socket file, however long its path is. Raises OSError."""
+    """Yield a path to a Unix socket that fits the kernel's length limit. Raises OSError."""
     if len(os.fsencode(path)) <= _SOCKET_NAME:
         yield str(path)
         return
-    folder = os.open(path.parent, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    directory_fd = os.open(path.parent, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        yield f"/proc/self/fd/{folder}/{path.name}"
+        yield f"/proc/self/fd/{directory_fd}/{path.name}"
     finally:
-        os.close(folder)
+        os.close(directory_fd)
 
 
 def open_lock(path: Path) -> int:
-    """A file for flock, made with its folder if need be. One that exists is opened also where nothing can be written,
-    and without a wait for a disk that hangs in its writes. Raises OSError."""
+    """Open a file for flock(2), creating it and its directory if necessary. Raises OSError.
+
+    An existing file is opened even on a read-only file system, and without waiting for a disk whose writes hang.
+    """
     try:
         return _open_existing(path)
     except FileNotFoundError:
@@ -146,7 +159,7 @@ def open_lock(path: Path) -> int:
 
 
 def is_locked(path: Path) -> bool:
-    """Whether a process holds the lock of a file. Raises OSError if there is a file that cannot be opened."""
+    """Return whether a process holds the lock on a file. Raises OSError if the file exists but cannot be opened."""
     try:
         fd = _open_existing(path)
     except FileNotFoundError:
@@ -170,7 +183,7 @@ def _open_existing(path: Path) -> int:
 
 
 def sync_folder(folder: Path) -> None:
-    """Make the names in `folder` durable."""
+    """Flush the entries of a directory to stable storage."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)
@@ -179,5 +192,5 @@ def sync_folder(folder: Path) -> None:
 
 
 def corrupt(path: Path | str, reason: str) -> DataCorrupt:
-    """The error that names a damaged file."""
+    """Return the error that reports a damaged file."""
     return DataCorrupt(f"{path} is damaged: {reason}", details={"file": str(path)})

@@ -1,7 +1,8 @@
 """The asynchronous HTTP client, built on aiohttp, which sends each request once. See also `blocking_http`.
 
-aiohttp sends GET, PUT, DELETE and others a second time when a connection ends without an answer. Code that counts
-attempts, or wants to know whether his own did something, must not be deceived so; who wants a repeat makes it himself.
+By default, aiohttp silently resends GET, PUT, DELETE and other idempotent requests when a connection closes without a
+response. That would mislead code that counts attempts or needs to know whether its request took effect. Callers that
+want a retry do it themselves.
 """
 
 from __future__ import annotations
@@ -14,13 +15,13 @@ import aiohttp
 
 
 class NoAnswer(aiohttp.ClientConnectionError):
-    """The connection ended before an answer came; whether the request did something is not known."""
+    """The connection closed before a response arrived, so it is unknown whether the request took effect."""
 
 
 def http_session(base_url: str | None = None, **options: Any) -> aiohttp.ClientSession:
-    """A session that sends each request once. `options` are those of `aiohttp.ClientSession`.
+    """Create a session that never retries. `options` are passed to `aiohttp.ClientSession`.
 
-    Its requests raise `aiohttp.ClientError` as always, `NoAnswer` where aiohttp would have sent again.
+    Requests raise `aiohttp.ClientError` as usual, and `NoResponseError` where aiohttp would have retried.
     """
     return aiohttp.ClientSession(base_url, middlewares=(_once,), **options)
 
@@ -29,16 +30,16 @@ async def _once(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType)
     try:
         return await send(request)
     except aiohttp.ClientConnectorError:
-        raise  # nothing was sent, and nothing is sent again
+        raise  # Nothing was sent, and aiohttp does not retry this.
     except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
         raise NoAnswer(str(error) or "the connection was closed without an answer") from error
 
 
 def words_of(error: Exception) -> str:
-    """In a few words why a request failed; its URL, which may be a secret, is not in them."""
+    """Describe briefly why a request failed. The URL is omitted, because it may be a secret."""
     if isinstance(error, aiohttp.ClientConnectorCertificateError | aiohttp.ClientConnectorSSLError):
-        inner = getattr(error, "certificate_error", None) or error.os_error
-        return f"its certificate is not trusted, or TLS failed: {getattr(inner, 'verify_message', '') or 'not TLS'}"
+        cause = getattr(error, "certificate_error", None) or error.os_error
+        return f"its certificate is not trusted, or TLS failed: {getattr(cause, 'verify_message', '') or 'not TLS'}"
     if isinstance(error, aiohttp.ClientConnectorError):
         return f"cannot connect to it: {reason_of(error.os_error)}"
     if isinstance(error, aiohttp.ClientHttpProxyError):
@@ -51,7 +52,10 @@ def words_of(error: Exception) -> str:
 
 
 def reason_of(error: OSError) -> str:
-    """Why there is no connection, as the system says it; without the address, which asyncio and others add."""
+    """Return the system's reason for a failed connection, without the address that asyncio and others add."""
     if isinstance(error, socket.gaierror):
         return "its host name cannot be resolved"
-    return os.strerror(error.errno) if error.errno else str(error) or "the connection ended"  # within a handshake
+    if error.errno:
+        return os.strerror(error.errno)
+    # A connection that closes during a handshake raises an error without any text.
+    return str(error) or "the connection ended"

@@ -1,4 +1,7 @@
-"""JSONPath (RFC 9535). Loading this module takes a while: few documents have one."""
+"""JSONPath queries (RFC 9535).
+
+Import this module lazily: it is slow to load, and few documents contain a JSONPath.
+"""
 
 from __future__ import annotations
 
@@ -11,26 +14,26 @@ from raftchaos.patterns import problem_of, search
 
 
 class _Matches(FilterFunction):
-    """`match` and `search` of filters: the library would compile their expressions with an engine that backtracks."""
+    """The filter functions `match` and `search`, implemented with RE2 because the library's engine backtracks."""
 
-    arg_types = [ExpressionType.VALUE, ExpressionType.VALUE]  # noqa: RUF012 - as its base declares it
+    arg_types = [ExpressionType.VALUE, ExpressionType.VALUE]  # noqa: RUF012 - the base class declares it this way
     return_type = ExpressionType.LOGICAL
 
-    def __init__(self, *, whole: bool) -> None:
-        self._whole = whole
+    def __init__(self, *, full_match: bool) -> None:
+        self._whole = full_match
 
     def __call__(self, value: object, pattern: object) -> bool:
         if not (isinstance(value, str) and isinstance(pattern, str)) or problem_of(pattern):
-            return False  # as the RFC wants it
-        return search(pattern, value, whole=self._whole)
+            return False  # The RFC requires false rather than an error.
+        return search(pattern, value, full_match=self._whole)
 
 
 _ENVIRONMENT: Final = JSONPathEnvironment(strict=True)
-_ENVIRONMENT.function_extensions |= {"match": _Matches(whole=True), "search": _Matches(whole=False)}
+_ENVIRONMENT.function_extensions |= {"match": _Matches(full_match=True), "search": _Matches(full_match=False)}
 
 
 def problem_of_path(path: str) -> str | None:
-    """What is wrong with a JSONPath; None if nothing is."""
+    """Return the reason why a JSONPath is invalid, or None if it is valid."""
     try:
         _ENVIRONMENT.compile(path)
     except (JSONPathError, RecursionError) as error:
@@ -39,5 +42,9 @@ def problem_of_path(path: str) -> str | None:
 
 
 def find(path: str, data: Any) -> list[Any]:
-    """All values at a valid JSONPath. Raises `patterns.TooLong`."""
+    """Return all values that a valid JSONPath selects.
+
+    Raises:
+        TextTooLongError: A string is too long for a regular expression in the path.
+    """
     return list(_ENVIRONMENT.findall(path, data))

@@ -1,7 +1,7 @@
-"""The API server of Kubernetes, asked by a process that runs in one of its pods, under the pod's service account.
+"""A minimal client for the Kubernetes API server, which authenticates with the pod's service account.
 
-Every request goes through `Kubernetes.ask`, and is sent once. It blocks and uses the standard library only,
-since the reaper reverts faults with it; whoever has a loop calls it in a thread.
+Every request goes through `Kubernetes.request` and is sent exactly once. The client blocks and uses only the standard
+library, because the reaper reverts faults with it. Asynchronous code calls it in a thread.
 """
 
 from __future__ import annotations
@@ -22,134 +22,143 @@ if TYPE_CHECKING:
     from raftchaos.model.mandate import Mandate
 
 SERVICE_ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
-"""Where a pod finds who it is: `token`, which is renewed, and `ca.crt`."""
+"""The directory with a pod's credentials: `token`, which Kubernetes rotates, and `ca.crt`."""
 GONE: Final = 404
-"""The HTTP status for what is not there."""
+"""The HTTP status for a resource that does not exist."""
 JSON_PATCH: Final = "application/json-patch+json"
 NODE_LABEL: Final = "kubernetes-node"
-"""The label by which a peer says on which node of Kubernetes it is."""
+"""The label with which a peer names the Kubernetes node that it runs on."""
 CONSENT: Final = "raftchaos.io/chaos"
-"""The annotation that says whether faults are `enabled`: of a namespace, of a pod, or of a node."""
+"""The annotation with which a namespace, a pod or a node opts in to faults, by the value `enabled`."""
 REVIEWS: Final = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
-"""Where the API server says what somebody may do."""
+"""The path of the SubjectAccessReview API, which checks a user's permissions."""
 
-_ANSWER: Final = 5.0  # seconds; it mostly answers within milliseconds
-_BYTES: Final = 32 * 1024 * 1024  # of an answer: some thousand pods
+_ANSWER: Final = 5.0  # The API server usually responds within milliseconds.
+_BYTES: Final = 32 * 1024 * 1024  # This is enough for a few thousand pods.
 
 Json = dict[str, Any]
 
 
 def server_of_pod() -> str:
-    """The URL of the API server, as a pod is told it. Raises UsageError elsewhere."""
-    host, port = os.environ.get("KUBERNETES_SERVICE_HOST", ""), os.environ.get("KUBERNETES_SERVICE_PORT", "443")
+    """Return the URL of the API server from the pod's environment. Raises UsageError outside a pod."""
+    host = os.environ.get("KUBERNETES_SERVICE_HOST", "")
+    port = os.environ.get("KUBERNETES_SERVICE_PORT", "443")
     if not host:
         raise UsageError(
             "found no API server: this is not a pod of Kubernetes",
             hint="start `kubectl proxy`, and say --kubernetes http://127.0.0.1:8001",
         )
-    return f"https://{f'[{host}]' if ':' in host else host}:{port}"
+    if ":" in host:
+        host = f"[{host}]"
+    return f"https://{host}:{port}"
 
 
 def pods_with(server: Kubernetes, namespace: str, labels: Mapping[str, str]) -> list[Json]:
-    """The pods of a namespace that have all these labels. Raises ApiServerFailed."""
+    """Return the pods in a namespace that have all of these labels. Raises ApiServerFailed."""
     return _with(server, f"/api/v1/namespaces/{namespace}/pods", labels)
 
 
 def nodes_with(server: Kubernetes, labels: Mapping[str, str]) -> frozenset[str]:
-    """The names of the nodes that have all these labels. Raises ApiServerFailed."""
+    """Return the names of the nodes that have all of these labels. Raises ApiServerFailed."""
     return frozenset(node["metadata"]["name"] for node in _with(server, "/api/v1/nodes", labels))
 
 
 def _with(server: Kubernetes, path: str, labels: Mapping[str, str]) -> list[Json]:
-    found: list[Json] = server.get(f"{path}?{urlencode({'labelSelector': labels_text(labels)})}")["items"]
-    return found
+    resources: list[Json] = server.get(f"{path}?{urlencode({'labelSelector': labels_text(labels)})}")["items"]
+    return resources
 
 
 def labels_text(labels: Mapping[str, str]) -> str:
-    """Labels as kubectl takes them."""
+    """Format labels as a selector, in the syntax of kubectl."""
     return ",".join(f"{key}={value}" for key, value in sorted(labels.items()))
 
 
 def consent(resource: Json, default: str = "") -> str:
-    """What a resource says about faults; `enabled` allows them."""
+    """Return the value of a resource's consent annotation. The value `enabled` allows faults."""
     return str((resource["metadata"].get("annotations") or {}).get(CONSENT, default))
 
 
 def maker_of(metadata: Json) -> tuple[str, str]:
-    """Kind and name of what has made a resource, and makes it again; "" if nothing has."""
+    """Return the kind and name of the controller that owns and recreates a resource, or two empty strings."""
     owners = (owner for owner in metadata.get("ownerReferences", []) if owner.get("controller"))
     return next(((owner["kind"], owner["name"]) for owner in owners), ("", ""))
 
 
-def review_of(who: Mandate, namespace: str) -> Json:
-    """Asks at `REVIEWS` whether a user may create ChaosOrchestrations in a namespace; "" stands for all of them, and so
-    for the nodes."""
-    wanted = {"verb": "create", "group": "raftchaos.io", "resource": "chaosorchestrations", "namespace": namespace}
-    user = {"user": who.user, "uid": who.uid, "groups": list(who.groups), "extra": dict(who.extra)}
+def review_of(impersonation: Mandate, namespace: str) -> Json:
+    """Build a SubjectAccessReview that checks whether a user may create ChaosOrchestrations in a namespace.
+
+    An empty namespace stands for all namespaces, which is the permission that faults on nodes require.
+    """
+    attributes = {"verb": "create", "group": "raftchaos.io", "resource": "chaosorchestrations", "namespace": namespace}
+    user = {
+        "user": impersonation.user,
+        "uid": impersonation.uid,
+        "groups": list(impersonation.groups),
+        "extra": dict(impersonation.extra),
+    }
     return {
         "apiVersion": "authorization.k8s.io/v1",
         "kind": "SubjectAccessReview",
-        "spec": {**user, "resourceAttributes": wanted},
+        "spec": {**user, "resourceAttributes": attributes},
     }
 
 
-def is_allowed(answer: Json) -> bool:
-    """What the API server answers to such a question."""
-    found = answer.get("status")
-    return isinstance(found, dict) and found.get("allowed") is True
+def is_allowed(review: Json) -> bool:
+    """Return whether the response to a SubjectAccessReview grants the permission."""
+    status = review.get("status")
+    return isinstance(status, dict) and status.get("allowed") is True
 
 
 def may_not(user: str, namespace: str) -> str:
-    """In words, that a user may not."""
-    where = f"the namespace {namespace}" if namespace else "all namespaces, which is needed for what belongs to a node"
-    return f"{user} may not create ChaosOrchestrations in {where}"
+    """Return the message for a user who failed the access review."""
+    scope = f"the namespace {namespace}" if namespace else "all namespaces, which is needed for what belongs to a node"
+    return f"{user} may not create ChaosOrchestrations in {scope}"
 
 
 def refusal(status: int, data: bytes) -> ApiServerFailed:
-    """The error for an answer with a status of failure."""
+    """Return the error for a response with a failure status."""
     try:
-        told = json.loads(data)["message"]
+        message = json.loads(data)["message"]
     except (ValueError, TypeError, KeyError):
-        told = f"it answers with the HTTP status {status}"
-    return ApiServerFailed(f"the API server: {told}", status)
+        message = f"it answers with the HTTP status {status}"
+    return ApiServerFailed(f"the API server: {message}", status)
 
 
 def parsed(data: bytes) -> Json:
-    """An answer, or one event of a watch. Raises ApiServerFailed."""
+    """Parse a response body or one event of a watch. Raises ApiServerFailed unless it is a JSON object."""
     try:
-        found = json.loads(data)
+        document = json.loads(data)
     except ValueError:
-        found = None
-    if not isinstance(found, dict):
+        document = None
+    if not isinstance(document, dict):
         raise ApiServerFailed("the API server: it answers, but not with an object in JSON")
-    return found
+    return document
 
 
 @dataclass(frozen=True, slots=True)
 class Kubernetes:
-    """One API server, and the service account that asks it."""
+    """A client for one API server."""
 
     url: str
     account: Path | None = SERVICE_ACCOUNT
-    """Its folder. None: no TLS and no token, as for `kubectl proxy`, which knows its user itself."""
+    """The service account's directory. None disables TLS and the token, as for `kubectl proxy`, which adds its own."""
     patience: float = _ANSWER
-    """Seconds for an answer."""
+    """The seconds to wait for a response."""
     largest: int = _BYTES
-    """Bytes of an answer."""
 
     def get(self, path: str) -> Json:
-        """A resource or a list. Raises ApiServerFailed."""
+        """Return a resource or a list of resources. Raises ApiServerFailed."""
         return self.ask("GET", path)
 
-    def ask(self, method: str, path: str, body: object = None, kind: str = "application/json") -> Json:
-        """Send one request, with a body of plain data; returns the answer. Raises ApiServerFailed."""
+    def ask(self, method: str, path: str, body: object = None, content_type: str = "application/json") -> Json:
+        """Send one request with an optional JSON body, and return the parsed response. Raises ApiServerFailed."""
         try:
             url = urlsplit(self.url)
             response = fetch(
                 HttpEndpoint(url.netloc, self.tls()),
                 method,
                 url.path + path,
-                headers={**self.credentials(), "Content-Type": kind},
+                headers={**self.credentials(), "Content-Type": content_type},
                 body=None if body is None else json.dumps(body).encode(),
                 timeout=self.patience,
                 max_bytes=self.largest,
@@ -161,15 +170,15 @@ class Kubernetes:
         return parsed(response.body)
 
     def credentials(self) -> dict[str, str]:
-        """The headers that say who asks; read each time, as the token is renewed every hour. Raises OSError."""
+        """Return the authentication headers. The token is read each time, because it rotates hourly. Raises OSError."""
         if self.account is None:
             return {}
         return {"Authorization": f"Bearer {(self.account / 'token').read_text().strip()}"}
 
     def tls(self) -> ssl.SSLContext | None:
-        """What verifies the server; None without an account. Raises OSError."""
+        """Return the TLS context that verifies the server, or None without a service account. Raises OSError."""
         return None if self.account is None else ssl.create_default_context(cafile=self.account / "ca.crt")
 
-    def failed(self, why: str) -> ApiServerFailed:
-        """The error for a request without an answer."""
-        return ApiServerFailed(f"the API server at {self.url}: {why}")
+    def failed(self, reason: str) -> ApiServerFailed:
+        """Return the error for a request that got no response."""
+        return ApiServerFailed(f"the API server at {self.url}: {reason}")

@@ -1,5 +1,7 @@
-"""The pytest plug-in, see docs/pytest.md. Each pytest that finds raftchaos installed loads this module, so it loads
-nothing but pytest itself."""
+"""The pytest plug-in; see docs/pytest.md.
+
+pytest loads this module in every environment where raftchaos is installed, so it imports only pytest at the top level.
+"""
 
 from __future__ import annotations
 
@@ -15,23 +17,24 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="session")
 def raftchaos(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chaos]:
-    """Proxies in front of what the tests depend on, with faults as context managers; a peer injects them.
+    """Put proxies in front of the tests' dependencies, and inject faults with context managers.
 
-    The whole test run, with all its processes, has one peer. It starts when a test first needs it.
+    All processes of a test run share one peer, which starts when a test first needs it.
     """
     from raftchaos.testing.chaos import Chaos
     from raftchaos.testing.shared_peer import joined
 
     folder = tmp_path_factory.getbasetemp()
-    if hasattr(pytestconfig, "workerinput"):  # a process of pytest-xdist
-        folder = folder.parent  # which they have in common
+    if hasattr(pytestconfig, "workerinput"):
+        # The workers of pytest-xdist share the parent of their temporary directories.
+        folder = folder.parent
     with joined(folder / "raftchaos") as member:
         yield Chaos(member)
 
 
 def pytest_assertrepr_compare(op: str, left: object, right: object) -> list[str] | None:
-    """Shows each weak spot with its error in `assert raftchaos.explore(call) == []`."""
-    exploring = sys.modules.get("raftchaos.testing.exploring")
-    if exploring is None or op != "==" or not isinstance(left, exploring.WeakSpots):
+    """Show each weak spot with its error when `assert raftchaos.explore(call) == []` fails."""
+    explore_module = sys.modules.get("raftchaos.testing.exploring")
+    if explore_module is None or op != "==" or not isinstance(left, explore_module.WeakSpots):
         return None
     return [f"{left!r} == {right!r}", *left.lines()]

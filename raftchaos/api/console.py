@@ -33,7 +33,7 @@ _HEADERS: Final = {
     "Cache-Control": "no-cache",  # a browser asks each time whether its copy is still good, so a new release shows
 }
 
-_TIMES: Final = Times(part=0.05, at_once=0.1)
+_TIMES: Final = Times(cpu_share=0.05, burst_seconds=0.1)
 """Nobody knows who asks for the files, and TLS for a large one takes a millisecond."""
 
 

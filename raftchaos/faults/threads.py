@@ -1,4 +1,4 @@
-"""Runs blocking calls in a thread, so that the event loop continues."""
+"""`run_blocking` runs the blocking calls of faults in their own thread pool, and `Batcher` combines such calls."""
 
 from __future__ import annotations
 
@@ -14,58 +14,72 @@ T = TypeVar("T")
 A = TypeVar("A")
 
 _THREADS: Final = ThreadPoolExecutor(limits.RUN_ACTIONS, "faults")
-"""Not the loop's own: all of those may wait for a disk that hangs, and what reverts must not wait for them."""
+"""The thread pool for faults. The event loop's default pool may be stuck on a hung disk, which must not delay reverts.
+"""
 
 
 async def blocking(function: Callable[..., T], *arguments: Any) -> T:
-    """Run it in a thread. A cancellation waits for its end, with all locks held, so that nothing runs on unnoticed."""
-    work = asyncio.get_running_loop().run_in_executor(_THREADS, function, *arguments)
+    """Run a function in the thread pool for faults.
+
+    If the caller is cancelled, it first waits for the function to return. It thus keeps its locks, and the function
+    never continues unnoticed.
+    """
+    future = asyncio.get_running_loop().run_in_executor(_THREADS, function, *arguments)
     try:
-        return await shielded(work)
+        return await shielded(future)
     except asyncio.CancelledError:
-        await asyncio.wait([work])
+        await asyncio.wait([future])
         raise
 
 
 class Together(Generic[A, T]):
-    """Batches work that costs hardly more for many parts than for one: parts wait for the end of the present batch."""
+    """A batcher for blocking work that costs about the same for many items as for one.
 
-    def __init__(self, work: Callable[[Sequence[A]], Sequence[T | Exception]]) -> None:
-        """`work` blocks, and returns for each part its result or an exception."""
-        self._work = work
+    Items that arrive while a batch is running form the next batch.
+    """
+
+    def __init__(self, process_batch: Callable[[Sequence[A]], Sequence[T | Exception]]) -> None:
+        """Create a batcher from a blocking function that returns a result or an exception for each item."""
+        self._work = process_batch
         self._waiting: list[tuple[A, asyncio.Future[T]]] = []
         self._task: asyncio.Task[None] | None = None
 
-    async def do(self, part: A) -> T:
-        """Do this in the next batch; returns or raises its result. A cancellation waits for a batch that has begun."""
-        mine = part, asyncio.get_running_loop().create_future()
-        self._waiting.append(mine)
+    async def do(self, item: A) -> T:
+        """Add an item to the next batch, and return its result or raise its exception.
+
+        If the caller is cancelled after the batch has started, it first waits for the batch to finish.
+        """
+        future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+        entry = item, future
+        self._waiting.append(entry)
         if self._task is None:
             self._task = asyncio.create_task(self._do_all())
         try:
-            return await shielded(mine[1])
+            return await shielded(future)
         except asyncio.CancelledError:
-            if mine in self._waiting:
-                self._waiting.remove(mine)
+            if entry in self._waiting:
+                self._waiting.remove(entry)
             else:
-                await asyncio.wait([mine[1]])
+                await asyncio.wait([future])
             raise
 
     async def _do_all(self) -> None:
-        some: list[tuple[A, asyncio.Future[T]]] = []
+        batch: list[tuple[A, asyncio.Future[T]]] = []
         try:
             while self._waiting:
-                some, self._waiting = self._waiting, []
+                batch = self._waiting
+                self._waiting = []
                 try:
-                    results = await blocking(self._work, [part for part, _ in some])
-                except Exception as error:  # noqa: BLE001 - it is raised where it was asked for
-                    results = [error] * len(some)
-                for (_, done), result in zip(some, results, strict=True):
+                    results = await blocking(self._work, [item for item, _ in batch])
+                except Exception as error:  # noqa: BLE001 - `submit` raises it
+                    results = [error] * len(batch)
+                for (_, future), result in zip(batch, results, strict=True):
                     if isinstance(result, Exception):
-                        done.set_exception(result)
+                        future.set_exception(result)
                     else:
-                        done.set_result(result)
+                        future.set_result(result)
         finally:
             self._task = None
-            for _, done in (*some, *self._waiting):
-                done.cancel()  # only if this was cancelled, with the loop: otherwise all have a result
+            for _, future in (*batch, *self._waiting):
+                # Futures are still pending only if this task was cancelled because the event loop is closing.
+                future.cancel()

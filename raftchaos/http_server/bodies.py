@@ -1,4 +1,4 @@
-"""Reads the bodies of requests, for who has said who calls."""
+"""Reading of request bodies within limits on size and time, once the caller is authenticated."""
 
 from __future__ import annotations
 
@@ -10,20 +10,26 @@ from raftchaos import limits
 from raftchaos.errors import TooLarge, UsageError
 
 
-async def data_of(request: web.Request, most: int = limits.HTTP_BODY) -> bytes:
-    """The body. Raises UsageError for a compressed one, TooLarge for one of more than `most` bytes, and aiohttp's 408
-    for one that does not arrive in time."""
+async def data_of(request: web.Request, max_bytes: int = limits.HTTP_BODY) -> bytes:
+    """Read the body of a request.
+
+    Raises:
+        UsageError: The body is compressed.
+        TooLarge: The body exceeds `max_bytes`.
+        web.HTTPRequestTimeout: The body did not arrive in time.
+    """
     if "Content-Encoding" in request.headers:
         raise UsageError("found a compressed body, expected a plain one", hint="send it without Content-Encoding")
     content = request.content
-    data = content.read_nowait() if content.is_eof() else b""  # it came with the head: no need to wait
+    # A body that arrived together with the headers needs no waiting.
+    data = content.read_nowait() if content.is_eof() else b""
     try:
         if not content.at_eof():
             async with asyncio.timeout(limits.HTTP_BODY_TIME):
-                while len(data) <= most and (piece := await content.readany()):
-                    data += piece
+                while len(data) <= max_bytes and (chunk := await content.readany()):
+                    data += chunk
     except TimeoutError:
         raise web.HTTPRequestTimeout from None
-    if len(data) > most:
-        raise TooLarge(f"found a body of more than {most:,} bytes")
+    if len(data) > max_bytes:
+        raise TooLarge(f"found a body of more than {max_bytes:,} bytes")
     return data

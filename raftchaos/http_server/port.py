@@ -1,4 +1,4 @@
-"""An HTTP port with a limited number of connections. If it is full, unauthenticated ones are closed first."""
+"""An HTTP server with a connection limit. When it is full, it closes unauthenticated connections first."""
 
 from __future__ import annotations
 
@@ -19,16 +19,19 @@ from raftchaos import limits
 from raftchaos.http_server.shares import leaving
 from raftchaos.identity.tls_listener import TlsListener
 
-_HTTP_IDLE: Final = 75.0  # a kept-alive connection without a request
-_REST: Final = 1.0  # seconds for the rest of a body that was refused, so that its sender reads the answer
+_HTTP_IDLE: Final = 75.0
+# The rest of a rejected body is drained for this long, so that the client can read the response.
+_REST: Final = 1.0
 
 log = logging.getLogger(__name__)
 
-SHUTDOWN: Final = 2.0  # seconds for requests in progress when the port closes
+SHUTDOWN: Final = 2.0  # Requests in progress get this long to finish when the server closes.
 BACKLOG: Final = 512
-HANDSHAKES: Final = 256  # TLS handshakes at the same time
-_PART: Final = 8  # of the file descriptors: a full port leaves enough for other ports, Raft and files
-_NEWCOMERS: Final = 16  # one in this many places is for connections that have not had time to say who calls
+HANDSHAKES: Final = 256  # The limit on concurrent TLS handshakes.
+# A server uses at most 1/8 of the file descriptors, which leaves enough for other ports, Raft and files.
+_PART: Final = 8
+# 1/16 of the connections is reserved for new ones that have not had time to authenticate.
+_NEWCOMERS: Final = 16
 
 _WORDS: Final = b"this port speaks TLS: ask https://, not http://\n"
 NO_TLS: Final = (
@@ -40,7 +43,7 @@ NO_TLS: Final = (
 class HttpPort:
     """An aiohttp application behind a listener that limits its connections.
 
-    Add the routes to `router`, then call `listen` or `listen_local` once, and `close` once.
+    Add the routes to `router`, then call `listen` or `listen_unix` once, and `close` once.
     """
 
     def __init__(self, middleware: Middleware) -> None:
@@ -49,22 +52,23 @@ class HttpPort:
         self._runner: web.AppRunner | None = None
         self._server: web.Server | None = None
         self._listener: TlsListener | None = None
-        self._callers: dict[web.RequestHandler, str] = {}  # whose connection it is, the most recently used last
+        self._callers: dict[web.RequestHandler, str] = {}  # The most recently used connection comes last.
 
-    def remember(self, request: web.Request, who: str) -> None:
-        """Mark the connection of this request as that of a caller: all unauthenticated ones are closed before it."""
+    def remember(self, request: web.Request, caller: str) -> None:
+        """Record the caller of a request's connection, so that unauthenticated connections are closed before it."""
         self._callers.pop(request.protocol, None)
-        self._callers[request.protocol] = who
+        self._callers[request.protocol] = caller
 
     async def listen(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> int:
-        """Serve at every address of `host`; returns the port, which is chosen if it was 0. Raises OSError."""
-        return await (await self._open(tls)).start(host, port, backlog=BACKLOG)
+        """Listen on every address of `host` and return the port, which the kernel chooses for 0. Raises OSError."""
+        listener = await self._open(tls)
+        return await listener.start(host, port, backlog=BACKLOG)
 
     async def listen_local(self, path: Path) -> None:
-        """Serve at a Unix socket that only this user can open. Raises OSError."""
+        """Listen on a Unix socket that only this user can open. Raises OSError."""
         listener = await self._open(None)
         sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
-        before = os.umask(0o177)
+        previous_umask = os.umask(0o177)
         try:
             sock.bind(os.fspath(path))
             sock.listen(BACKLOG)
@@ -72,11 +76,11 @@ class HttpPort:
             sock.close()
             raise
         finally:
-            os.umask(before)
+            os.umask(previous_umask)
         listener.take(sock)
 
     async def close(self) -> None:
-        """Stop listening; answers in progress may finish within `SHUTDOWN` seconds."""
+        """Stop listening, and give requests in progress `SHUTDOWN_TIMEOUT_SECONDS` to finish."""
         if self._listener is not None:
             self._listener.close()
             await self._listener.wait_closed()
@@ -98,60 +102,68 @@ class HttpPort:
         self._listener = TlsListener(
             tls,
             self._connected,
-            complain=_no_tls,
-            most=min(HANDSHAKES, _places()),
-            make_room=partial(self._make_room, 1),
-            plain=NO_TLS if tls is not None else b"",
+            on_handshake_error=_no_tls,
+            max_handshakes=min(HANDSHAKES, _places()),
+            free_descriptor=partial(self._make_room, 1),
+            plaintext_response=NO_TLS if tls is not None else b"",
         )
         return self._listener
 
     def _connected(self) -> web.RequestHandler:
-        """The protocol for a new connection."""
+        """Return the protocol for a new connection, after evicting others if the server is full."""
         assert self._server is not None
         self._make_room(0)
         return self._server()
 
-    def _make_room(self, least: int) -> None:
-        """Close enough connections for a new one, and at least `least`: first unauthenticated ones, oldest first, then
-        those of the caller who has most. The newest unauthenticated ones are spared: they may be callers'."""
+    def _make_room(self, min_count: int) -> None:
+        """Close enough connections to admit a new one, and at least `min_count`.
+
+        Unauthenticated connections go first, oldest first, followed by those of the caller that has the most. The
+        newest unauthenticated connections go last, because they may be about to authenticate.
+        """
         assert self._server is not None
-        found = {one: one.transport for one in self._server.connections if one.transport is not None}
-        found = {one: transport for one, transport in found.items() if not transport.is_closing()}
-        self._callers = {one: who for one, who in self._callers.items() if one in found}
-        strangers = [one for one in found if one not in self._callers]
-        newest = max(len(strangers) - _places() // _NEWCOMERS, 0)
-        order = [*strangers[:newest], *leaving(self._callers), *strangers[newest:]]
-        for one in order[: max(len(found) + 1 - _places(), least)]:
-            found[one].abort()
+        transports = {
+            connection: connection.transport
+            for connection in self._server.connections
+            if connection.transport is not None and not connection.transport.is_closing()
+        }
+        self._callers = {connection: caller for connection, caller in self._callers.items() if connection in transports}
+        anonymous = [connection for connection in transports if connection not in self._callers]
+        first_spared = max(len(anonymous) - _places() // _NEWCOMERS, 0)
+        order = [*anonymous[:first_spared], *leaving(self._callers), *anonymous[first_spared:]]
+        excess = len(transports) + 1 - _places()
+        for connection in order[: max(excess, min_count)]:
+            transports[connection].abort()
 
 
 def _places() -> int:
-    """Connections that a port may have."""
+    """Return the connection limit of one server."""
     return min(limits.HTTP_CONNECTIONS, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // _PART)
 
 
 class _NoHttp(logging.Filter):
-    """Keeps invalid HTTP and broken connections out of the log: strangers could fill it with tracebacks."""
+    """A log filter for invalid HTTP and broken connections, with which any client could flood the log."""
 
     def filter(self, record: logging.LogRecord) -> bool:
-        """False for a request that could not be parsed, or whose connection has ended."""
+        """Return False for a request that could not be parsed or whose connection has closed."""
         error = record.exc_info[1] if record.exc_info else None
         if isinstance(error, HttpProcessingError):
-            # Not its text: that may quote a header, and so a token.
+            # Log only the type, because the message may quote a header that holds a token.
             log.debug("closed a connection to the API that sent no HTTP: %s", type(error).__name__)
             return False
-        if isinstance(error, ConnectionResetError) and error.errno is None:  # from aiohttp, not from the kernel
+        # Without an errno, the error comes from aiohttp rather than from the kernel.
+        if isinstance(error, ConnectionResetError) and error.errno is None:
             log.debug("a caller of the API left in the middle of its request")
             return False
         return True
 
 
 def http_log() -> logging.Logger:
-    """The logger for errors of aiohttp."""
-    found = logging.getLogger(f"{__name__}.http")
-    if not found.filters:
-        found.addFilter(_NoHttp())
-    return found
+    """Return the logger for aiohttp's errors."""
+    logger = logging.getLogger(f"{__name__}.http")
+    if not logger.filters:
+        logger.addFilter(_NoHttp())
+    return logger
 
 
 def _no_tls(address: object, error: BaseException) -> None:

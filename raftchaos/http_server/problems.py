@@ -1,4 +1,4 @@
-"""The API answers every error with problem+json (RFC 9457), never with a traceback."""
+"""Middleware that turns every error into a problem+json response (RFC 9457), never into a traceback."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ RETRY_AFTER = "1"
 
 
 def problem_response(error: RaftchaosError, *, status: int = 0) -> web.Response:
-    """The answer for an error. `status` replaces the HTTP status of its class."""
-    code = status or error.spec.http_status
-    body = {**error.problem(), "status": code}
+    """Return the response for an error. A nonzero `status` overrides the HTTP status of the error's class."""
+    http_status = status or error.spec.http_status
+    body = {**error.problem(), "status": http_status}
     headers = {"Retry-After": RETRY_AFTER} if isinstance(error, NoQuorum | Busy) else None
-    return web.Response(body=json.dumps(body).encode(), status=code, content_type=CONTENT_TYPE, headers=headers)
+    return web.Response(body=json.dumps(body).encode(), status=http_status, content_type=CONTENT_TYPE, headers=headers)
 
 
 @web.middleware
 async def problems(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Turns whatever a handler raises into an answer."""
+    """Convert the exceptions of a handler into responses."""
     try:
         return await handler(request)
     except RaftchaosError as error:
@@ -37,24 +37,25 @@ async def problems(request: web.Request, handler: Handler) -> web.StreamResponse
         return _of_http(request, error)
     except (ConnectionResetError, TimeoutError):
         raise
-    except Exception:  # a defect: it is logged with its traceback, and the caller gets no internal details
+    except Exception:
+        # This is a bug. The traceback goes to the log, and the caller gets no internal details.
         log.exception("the answer to %s %s failed", request.method, request.path)
         return problem_response(RaftchaosError("the peer failed to answer; its log has the details"))
 
 
 def _of_http(request: web.Request, error: web.HTTPException) -> web.StreamResponse:
-    """The answer for what aiohttp itself refuses: unknown paths, wrong methods, bodies that are too large."""
-    shown = request.path[:200]
+    """Return the response for an error of aiohttp itself, such as an unknown path, a wrong method or a large body."""
+    path = request.path[:200]
     if isinstance(error, web.HTTPMethodNotAllowed):
         allowed = ", ".join(sorted(error.allowed_methods))
         hint = f"use one of: {allowed}"
         response = problem_response(
-            UsageError(f"found {error.method} {shown}, expected {allowed}", hint=hint), status=405
+            UsageError(f"found {error.method} {path}, expected {allowed}", hint=hint), status=405
         )
         response.headers["Allow"] = allowed
         return response
     if isinstance(error, web.HTTPNotFound):
-        return problem_response(NotFound(f"there is no {shown} in this API", hint="GET /api/v1/openapi.json lists it"))
+        return problem_response(NotFound(f"there is no {path} in this API", hint="GET /api/v1/openapi.json lists it"))
     if error.status >= 400:
         return problem_response(UsageError(f"{error.status}: {error.reason}"), status=error.status)
     return error

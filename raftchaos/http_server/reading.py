@@ -1,8 +1,8 @@
-"""Reads the documents of callers where nobody waits for it: in processes that are ended if one
-takes too long.
+"""Validation of callers' documents in worker processes, which are killed if they exceed their limits.
 
-Another process forks them, with all modules loaded. It is started by the first document, or by `prepare`. What main
-sends and gets is plain data.
+A document can be expensive to validate, and must not stall the main process. The workers are forked by a *fork server*
+that has all modules loaded; `prepare` or the first document starts it. The main process exchanges only length-prefixed
+JSON with the workers.
 """
 
 from __future__ import annotations
@@ -32,104 +32,121 @@ T = TypeVar("T")
 
 _TEXT: Final = "text"
 _PIECE: Final = 65_536
-SIZE: Final = 4  # bytes before a message that say how long it is
-_KEPT: Final = 2  # processes that wait for the next document
-GOOD, BAD, DEFECT = b"+", b"-", b"!"
+SIZE: Final = 4
+_KEPT: Final = 2
+# The first byte of a response says whether it holds a result, a validation error, or the report of a bug.
+GOOD = b"+"
+BAD = b"-"
+DEFECT = b"!"
 
 log = logging.getLogger(__name__)
 
 
 class Submission(Record, frozen=True):
-    """What a document asks for."""
+    """A validated experiment, with its schedule if it has one."""
 
     orchestration: ResolvedOrchestration
     schedule: Schedule | None
-    """None if it is to run at once; its orchestration has its first step only."""
+    """The schedule, whose copy of the experiment has only the first step, or None to run the experiment at once."""
 
 
 class Reader:
-    """Has documents read, for each caller one at a time: who sends many waits for himself."""
+    """A validator that handles one document per caller at a time, so that a busy caller delays only itself."""
 
     def __init__(self) -> None:
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
-    async def submission(self, who: str, source: str, document: object, others: Sequence[object] = ()) -> Submission:
-        """A ChaosOrchestration that came as data, with the documents that its steps name; messages call it `source`.
-        Raises InvalidDocument, and what `read` raises."""
-        return await self.read(who, Submission, submission, source, document, others)
+    async def submission(self, caller: str, source: str, document: object, others: Sequence[object] = ()) -> Submission:
+        """Validate and resolve a parsed ChaosOrchestration.
 
-    async def scenario(self, who: str, source: str, document: object) -> None:
-        """Check a ChaosScenario that came as data. Raises as `submission` does."""
-        await self.read(who, type(None), check_scenario, document, source)
+        Args:
+            source: The name of the document in error messages.
+            others: The documents that its steps refer to.
 
-    async def text(self, who: str, text: str) -> CheckAnswer:
-        """What is wrong with a text, or what it asks for."""
-        return await self.read(who, CheckAnswer, checked, text)
+        Raises:
+            InvalidDocument: The document is invalid. See `run_in_worker` for other errors.
+        """
+        return await self.read(caller, Submission, submission, source, document, others)
 
-    async def read(self, who: str, kind: type[T], function: Callable[..., T], *data: object) -> T:
-        """What a function of a module returns for plain data, in a process of its own. Raises its error, Busy if the
-        caller's turn does not come, and TooLarge if the process needs more than it may have, or says more
-        than a command may."""
-        turn = self._turns.setdefault(who, asyncio.Lock())
+    async def scenario(self, caller: str, source: str, document: object) -> None:
+        """Validate a parsed ChaosScenario. Raises the same errors as `validate_submission`."""
+        await self.read(caller, type(None), check_scenario, document, source)
+
+    async def text(self, caller: str, text: str) -> CheckAnswer:
+        """Validate YAML text, and return either its problems or its experiments."""
+        return await self.read(caller, CheckAnswer, checked, text)
+
+    async def read(self, caller: str, result_type: type[T], function: Callable[..., T], *arguments: object) -> T:
+        """Call a module-level function in a worker process, and return its result or raise its error.
+
+        The arguments must be plain data.
+
+        Raises:
+            Busy: The caller's earlier documents, or the load on the machine, delayed the call for too long.
+            TooLarge: The worker exceeded its resource limits, or its result is larger than a command may be.
+        """
+        caller_lock = self._turns.setdefault(caller, asyncio.Lock())
         try:
             async with asyncio.timeout(limits.READING_TURN):
-                await turn.acquire()
+                await caller_lock.acquire()
         except TimeoutError:
             raise Busy(
                 "other documents of yours are still being read here", hint="ask again, or another peer"
             ) from None
         try:
             async with asyncio.timeout(limits.READING_WAIT):
-                said = await _answer_to(msgspec.json.encode([f"{function.__module__}:{function.__name__}", data]))
+                response = await _answer_to(
+                    msgspec.json.encode([f"{function.__module__}:{function.__name__}", arguments])
+                )
         except TimeoutError:
             raise Busy("this machine is too busy to read a document", hint="ask again, or another peer") from None
         finally:
-            turn.release()
-        if not said:
+            caller_lock.release()
+        if not response:
             raise TooLarge(
                 f"found a document that takes more than {limits.READING_TIME} s of CPU time or "
                 f"{limits.READING_MEMORY >> 20} MiB to read, expected a simpler one"
             )
-        if said.startswith(DEFECT):
-            log.error("a document could not be read: %s", said[1:].decode())
+        if response.startswith(DEFECT):
+            log.error("a document could not be read: %s", response[1:].decode())
             raise RaftchaosError("the peer failed to read the document; its log has the details")
-        if said.startswith(BAD):
-            raise error_of_problem(said[1:])
-        return msgspec.json.decode(said[1:], type=kind)
+        if response.startswith(BAD):
+            raise error_of_problem(response[1:])
+        return msgspec.json.decode(response[1:], type=result_type)
 
 
-# ---- main's side
+# ---- code that runs in the main process
 
 _forker: tuple[starting.Process, socket.socket] | None = None
-"""The process that forks, and the line to it; all readers of this process share them."""
+"""The fork server and the socket to it, which all pools in this process share."""
 _idle: Final[list[socket.socket]] = []
-"""Connections to processes that have answered."""
+"""The connections to workers that are ready for another document."""
 
 
 def prepare() -> None:
-    """Start a process for the first document now, without waiting for it."""
-    with contextlib.suppress(OSError):  # the first document tries again, and its caller hears why not
+    """Start a worker ahead of the first document, without waiting for it."""
+    with contextlib.suppress(OSError):  # The first document tries again and reports the error to its caller.
         _idle.append(_forked())
 
 
-async def _answer_to(question: bytes) -> bytes:
-    """Empty if the process ended without one."""
+async def _answer_to(request: bytes) -> bytes:
+    """Send a request to a worker and return its response, which is empty if the worker died."""
     loop = asyncio.get_running_loop()
     connection = None
     while connection is None:
         connection = _idle.pop() if _idle else _forked()
         try:
-            await loop.sock_sendall(connection, len(question).to_bytes(SIZE) + question)
-        except ConnectionError:  # it was killed since
+            await loop.sock_sendall(connection, len(request).to_bytes(SIZE) + request)
+        except ConnectionError:  # The worker was killed while it was idle.
             connection.close()
             connection = None
-    said = bytearray()
+    response = bytearray()
     try:
-        while len(said) < SIZE or len(said) < SIZE + int.from_bytes(said[:SIZE]):
-            piece = await loop.sock_recv(connection, _PIECE)
-            if not piece:
+        while len(response) < SIZE or len(response) < SIZE + int.from_bytes(response[:SIZE]):
+            chunk = await loop.sock_recv(connection, _PIECE)
+            if not chunk:
                 return b""
-            said += piece
+            response += chunk
         if len(_idle) < _KEPT:
             _idle.append(connection)
             connection = None
@@ -138,52 +155,59 @@ async def _answer_to(question: bytes) -> bytes:
     finally:
         if connection is not None:
             connection.close()
-    return bytes(said[SIZE:])
+    return bytes(response[SIZE:])
 
 
 def _forked() -> socket.socket:
-    """A connection to a new process."""
+    """Fork a new worker and return the connection to it. Start the fork server first if it is not running."""
     global _forker
-    ours, theirs = socket.socketpair()
-    ours.setblocking(False)
-    with theirs:
+    connection, worker_end = socket.socketpair()
+    connection.setblocking(False)
+    with worker_end:
         if _forker is not None:
+            process, control_socket = _forker
             with contextlib.suppress(ConnectionError):
-                socket.send_fds(_forker[1], [GOOD], [theirs.fileno()])
-                return ours
-            _forker[1].close()
-            _forker[0].wait()
-        line, its = socket.socketpair()
-        with its:
-            command = starting.python("-m", "raftchaos.peer.reading", "--socket", str(its.fileno()))
-            process = starting.start(command, starting.sparse(), pass_fds=[its.fileno()], start_new_session=True)
-        _forker = process, line
-        socket.send_fds(line, [GOOD], [theirs.fileno()])
-    return ours
+                socket.send_fds(control_socket, [GOOD], [worker_end.fileno()])
+                return connection
+            control_socket.close()
+            process.wait()
+        control_socket, server_end = socket.socketpair()
+        with server_end:
+            server_fd = server_end.fileno()
+            command = starting.python("-m", "raftchaos.peer.reading", "--socket", str(server_fd))
+            process = starting.start(command, starting.sparse(), pass_fds=[server_fd], start_new_session=True)
+        _forker = process, control_socket
+        socket.send_fds(control_socket, [GOOD], [worker_end.fileno()])
+    return connection
 
 
-# ---- what a process of its own does
+# ---- code that runs in a worker
 
 
 def submission(source: str, document: object, others: Sequence[object]) -> Submission:
-    """See `Reader.submission`."""
+    """Implement `ValidatorPool.validate_submission`."""
     check_size(len(msgspec.json.encode([document, others])), source)
-    found = parse_submission(document, source, others)
-    said = parse_schedule(document)
-    return Submission(found, None if said is None else said.of(replace(found, steps=found.steps[:1])))
+    orchestration = parse_submission(document, source, others)
+    schedule_spec = parse_schedule(document)
+    if schedule_spec is None:
+        return Submission(orchestration, None)
+    first_step_only = replace(orchestration, steps=orchestration.steps[:1])
+    return Submission(orchestration, schedule_spec.of(first_step_only))
 
 
 def checked(text: str) -> CheckAnswer:
-    """See `Reader.text`."""
+    """Implement `ValidatorPool.validate_text`."""
     try:
         documents = load_files([(_TEXT, text)])
     except InvalidDocument as error:
-        return CheckAnswer(tuple(_problem(one) for one in error.details["problems"]), ())
-    found = [
-        PreviewBody(dict(one.written), [dict(other.data) for other in documents_used(one, documents)])
-        for one in experiments(documents)
+        return CheckAnswer(tuple(_problem(problem) for problem in error.details["problems"]), ())
+    previews = [
+        PreviewBody(
+            dict(experiment.written), [dict(dependency.data) for dependency in documents_used(experiment, documents)]
+        )
+        for experiment in experiments(documents)
     ]
-    return CheckAnswer((), tuple(found))
+    return CheckAnswer((), tuple(previews))
 
 
 def _problem(problem: Mapping[str, Any]) -> ProblemView:

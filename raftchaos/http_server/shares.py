@@ -1,4 +1,8 @@
-"""What a caller may have of a peer. Who takes much takes it from himself: others get their part at once."""
+"""Fair sharing of a peer's resources among API callers, so that a greedy caller delays only itself.
+
+`SlotPool` shares a fixed number of slots, `CpuBudget` shares CPU time, and `SingleFlight` coalesces concurrent reads. A
+*claimant* is a pair of whether a caller is privileged, that is, may do more than read, and the caller's name.
+"""
 
 from __future__ import annotations
 
@@ -17,42 +21,55 @@ P = TypeVar("P")
 T = TypeVar("T")
 
 _PART: Final = 0.2
-"""Of the time of main's thread, for all callers together who may only read."""
-_AT_ONCE: Final = 0.5  # seconds of that time that they may use before they wait
-_MOST: Final = 2.5  # seconds that count: streams of events continue meanwhile, and nobody waits for ever
+"""The fraction of the main thread's time that all read-only callers may use together."""
+_AT_ONCE: Final = 0.5  # Callers may use this much CPU time in a burst before they have to wait.
+# Event streams keep using CPU time while requests wait, so the debt is capped to keep the wait finite.
+_MOST: Final = 2.5
 
 
 class Look(Generic[T]):
-    """Reads something back from the machine, once for all who ask meanwhile: so what reverts faults with the same means
-    waits for one look, however many ask. Nobody gets what was seen before he asked."""
+    """A read of the machine's state that concurrent callers share (request coalescing).
 
-    def __init__(self, look: Callable[[], Awaitable[T]]) -> None:
-        self._look, self._turn = look, asyncio.Lock()
-        self._newest: tuple[int, T] | None = None  # when the last look began, and what it found
+    However many callers there are, a revert that needs the same tools waits for only one read. A caller never gets the
+    result of a read that started before its call.
+    """
+
+    def __init__(self, read: Callable[[], Awaitable[T]]) -> None:
+        self._look = read
+        self._turn = asyncio.Lock()
+        self._newest: tuple[int, T] | None = None  # The start time and the result of the last read.
 
     async def __call__(self) -> T:
-        """What `look` returns; not to be changed."""
-        asked = time.monotonic_ns()
+        """Return the result of a fresh read. The result is shared and must not be mutated."""
+        called_at = time.monotonic_ns()
         async with self._turn:
-            if self._newest is None or self._newest[0] <= asked:
+            if self._newest is None or self._newest[0] <= called_at:
                 self._newest = time.monotonic_ns(), await self._look()
             return self._newest[1]
 
 
-def leaving(held: Mapping[P, Hashable]) -> list[P]:
-    """Places in the order in which they are given up. `held` says whose each is, those that were used last at its end:
-    who has most gives first, and of his the one that was idle longest."""
+def leaving(owners: Mapping[P, Hashable]) -> list[P]:
+    """Return slots in the order in which to evict them.
+
+    The owner with the most slots loses one first, starting with its least recently used slot.
+
+    Args:
+        owners: The owner of each slot, ordered from least to most recently used.
+    """
     counts: Counter[Hashable] = Counter()
     ranks = {}
-    for place in reversed(list(held)):
-        counts[held[place]] += 1
-        ranks[place] = counts[held[place]]
-    return sorted(held, key=lambda place: -ranks[place])
+    for slot in reversed(list(owners)):
+        counts[owners[slot]] += 1
+        ranks[slot] = counts[owners[slot]]
+    return sorted(owners, key=lambda slot: -ranks[slot])
 
 
 class Places:
-    """What a peer has few of, such as event streams. If all are taken, a caller who only reads gives up one for an
-    operator, and the caller who has most for others."""
+    """A pool of scarce slots, such as event streams, with preemption.
+
+    When the pool is full, a privileged caller preempts a read-only one. Among equals, the caller with the most slots
+    loses one.
+    """
 
     def __init__(self) -> None:
         self._held: dict[Callable[[], object], tuple[bool, str]] = {}
@@ -61,108 +78,137 @@ class Places:
         return len(self._held)
 
     @contextmanager
-    def taken(self, most: int, mine: tuple[bool, str], end: Callable[[], object]) -> Iterator[None]:
-        """One of this many places; `mine` says whether the caller may do more than read, and who it is. `end` is called
-        when another caller needs the place. Raises Busy if there is none."""
-        if len(self._held) >= most:
-            counts = Counter(self._held.values())
-            wanted = mine[0], -counts[mine] - 1
-            less = (one for one in leaving(self._held) if (self._held[one][0], -counts[self._held[one]]) < wanted)
-            if (first := next(less, None)) is None:
-                raise _busy(most)
-            del self._held[first]
-            first()
-        self._held[end] = mine
+    def taken(self, capacity: int, claimant: tuple[bool, str], on_preempt: Callable[[], object]) -> Iterator[None]:
+        """Hold a slot for the duration of the block.
+
+        Args:
+            capacity: The number of slots in the pool.
+            claimant: Whether the caller is privileged, and its name.
+            on_preempt: Called if another caller takes the slot away.
+
+        Raises:
+            Busy: The pool is full, and no slot can be preempted.
+        """
+        if len(self._held) >= capacity:
+            self._preempt_for(claimant, capacity)
+        self._held[on_preempt] = claimant
         try:
             yield
         finally:
-            self._held.pop(end, None)
+            self._held.pop(on_preempt, None)
 
-    async def answer(self, most: int, mine: tuple[bool, str], work: Coroutine[Any, Any, T]) -> T:
-        """The result of this work in a place. Raises Busy if there is none, or when another caller needs it."""
-        working = asyncio.ensure_future(work)
+    def _preempt_for(self, claimant: tuple[bool, str], capacity: int) -> None:
+        """Free a slot whose owner has a lower priority than the claimant would have with one more slot."""
+        slot_counts = Counter(self._held.values())
+        # Privilege counts first, and then holding fewer slots.
+        claimant_priority = claimant[0], -slot_counts[claimant] - 1
+        for on_preempt in leaving(self._held):
+            owner = self._held[on_preempt]
+            owner_priority = owner[0], -slot_counts[owner]
+            if owner_priority < claimant_priority:
+                del self._held[on_preempt]
+                on_preempt()
+                return
+        raise _busy(capacity)
+
+    async def answer(self, capacity: int, claimant: tuple[bool, str], coroutine: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine while holding a slot. Raises Busy if no slot is available or the slot is preempted."""
+        task = asyncio.ensure_future(coroutine)
         try:
-            with self.taken(most, mine, working.cancel):
-                await asyncio.wait([working])
+            with self.taken(capacity, claimant, task.cancel):
+                await asyncio.wait([task])
         finally:
-            working.cancel()
-        if working.cancelled():
-            raise _busy(most)
-        return working.result()
+            task.cancel()
+        if task.cancelled():
+            raise _busy(capacity)
+        return task.result()
 
 
-def _busy(most: int) -> Busy:
-    found = f"found {most} requests of this kind, which is as many as this peer serves at once"
-    return Busy(found, hint="repeat it when one of yours has ended, or ask another peer")
+def _busy(capacity: int) -> Busy:
+    message = f"found {capacity} requests of this kind, which is as many as this peer serves at once"
+    return Busy(message, hint="repeat it when one of yours has ended, or ask another peer")
 
 
 class Times:
-    """Makes callers wait if together they use more than their part of main's thread, in which a peer also keeps its
-    leases. They take turns: each has one request in the queue."""
+    """A leaky bucket that delays callers once they use more than their share of a thread's CPU time.
 
-    def __init__(self, part: float = _PART, at_once: float = _AT_ONCE) -> None:
-        self._part, self._at_once = part, at_once
+    It protects the main thread, on which a peer also renews its leases. Callers take turns: each has at most one
+    request in the queue.
+    """
+
+    def __init__(self, cpu_share: float = _PART, burst_seconds: float = _AT_ONCE) -> None:
+        self._part = cpu_share
+        self._at_once = burst_seconds
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._queue = asyncio.Lock()
-        self._seconds, self._at = 0.0, time.monotonic()
+        self._seconds = 0.0
+        self._at = time.monotonic()
 
-    async def fair(self, who: str, answer: Awaitable[T]) -> T:
-        """The answer, once this caller may have it."""
-        async with self._turns.setdefault(who, asyncio.Lock()), self._queue:
+    async def fair(self, caller: str, awaitable: Awaitable[T]) -> T:
+        """Wait for the caller's turn, then await the awaitable and charge its CPU time to the budget."""
+        async with self._turns.setdefault(caller, asyncio.Lock()), self._queue:
             await self._rest()
-        return await _Measured(answer, self)
+        return await _Measured(awaitable, self)
 
-    async def aside(self, mine: tuple[bool, str], function: Callable[..., T], *arguments: Any) -> T:
-        """What a function returns that takes long; `mine` as for `Places`. All callers share one thread, in which each
-        has one at a time: what the peer itself does in threads, such as writing down a halt, waits for none of them."""
-        hurries, who = mine
-        async with self._turns.setdefault(who, asyncio.Lock()), nullcontext() if hurries else self._queue:
-            if not hurries:
+    async def aside(self, claimant: tuple[bool, str], function: Callable[..., T], *arguments: Any) -> T:
+        """Run a slow function in the callers' worker thread, and charge its CPU time to the budget.
+
+        Each caller has one call at a time, and privileged callers do not wait for the budget. All callers share a
+        single thread, so they never delay the peer's own threaded work, such as saving a halt.
+        """
+        is_privileged, caller = claimant
+        async with self._turns.setdefault(caller, asyncio.Lock()), nullcontext() if is_privileged else self._queue:
+            if not is_privileged:
                 await self._rest()
-            spent, found = await asyncio.get_running_loop().run_in_executor(_THREAD, _timed, function, arguments)
-            self.used(spent)
-            return found
+            cpu_seconds, result = await asyncio.get_running_loop().run_in_executor(_THREAD, _timed, function, arguments)
+            self.used(cpu_seconds)
+            return result
 
     async def _rest(self) -> None:
-        if (over := self.used() - self._at_once) > 0:
-            await asyncio.sleep(over / self._part)
+        if (excess_seconds := self.used() - self._at_once) > 0:
+            await asyncio.sleep(excess_seconds / self._part)
 
-    def used(self, more: float = 0.0) -> float:
-        """Seconds that they have used recently, with these."""
+    def used(self, cpu_seconds: float = 0.0) -> float:
+        """Add CPU seconds to the debt, which drains at the rate of the share, and return the new debt."""
         now = time.monotonic()
-        self._seconds = min(max(self._seconds - self._part * (now - self._at), 0.0) + more, _MOST)
+        remaining_debt = max(self._seconds - self._part * (now - self._at), 0.0)
+        self._seconds = min(remaining_debt + cpu_seconds, _MOST)
         self._at = now
         return self._seconds
 
 
 class _Measured(Generic[T]):
-    """An awaitable whose steps are counted."""
+    """A wrapper that charges the CPU time of each step of an awaitable to a budget."""
 
-    def __init__(self, inner: Awaitable[T], times: Times) -> None:
-        self._inner, self._times = inner.__await__(), times
+    def __init__(self, inner: Awaitable[T], budget: Times) -> None:
+        self._inner = inner.__await__()
+        self._times = budget
 
     def __await__(self) -> Generator[Any, Any, T]:
-        step, told = self._inner.send, None
+        resume = self._inner.send
+        resume_value = None
         while True:
-            began = time.thread_time()
+            started_at = time.thread_time()
             try:
-                waiting = step(told)
-            except StopIteration as end:
-                return end.value  # type: ignore[no-any-return]
+                yielded = resume(resume_value)
+            except StopIteration as stop:
+                return stop.value  # type: ignore[no-any-return]
             finally:
-                self._times.used(time.thread_time() - began)
+                self._times.used(time.thread_time() - started_at)
             try:
-                told, step = (yield waiting), self._inner.send
-            except BaseException as error:  # noqa: BLE001 - it is for who waits inside
-                told, step = error, self._inner.throw
+                resume_value = yield yielded
+                resume = self._inner.send
+            except BaseException as error:  # noqa: BLE001 - it is thrown into the wrapped awaitable
+                resume_value = error
+                resume = self._inner.throw
 
 
 def _timed(function: Callable[..., T], arguments: tuple[Any, ...]) -> tuple[float, T]:
-    began = time.thread_time()
-    found = function(*arguments)
-    return time.thread_time() - began, found
+    started_at = time.thread_time()
+    result = function(*arguments)
+    return time.thread_time() - started_at, result
 
 
 _THREAD: Final = ThreadPoolExecutor(1, "callers")
 ASIDE: Final = Times()
-"""Of that thread: it holds main's up while it computes."""
+"""The budget of the worker thread, which holds the GIL and so stalls the main thread while it computes."""

@@ -1,4 +1,7 @@
-"""The keys of a peer on disk: read only where nobody else can, replaced as whole files."""
+"""The storage of a peer's keys and certificates on disk.
+
+Files are replaced atomically, and are read only if no other user can access them.
+"""
 
 from __future__ import annotations
 
@@ -21,11 +24,14 @@ AUTHORITIES: Final = "authorities.pem"
 
 
 class KeyFolder:
-    """`identity` in a data directory. Every method raises MachineUnusable if a file cannot be read or others may read
-    it, and DataCorrupt if it is not a valid certificate or key."""
+    """The `identity` directory inside a data directory.
+
+    All methods raise HostEnvironmentError if a file is unreadable or accessible to other users, and DataCorrupt if it
+    does not hold a valid certificate or key.
+    """
 
     def __init__(self, data_dir: Path) -> None:
-        """Makes the folder, or checks its mode."""
+        """Create the directory if necessary, and check its permissions."""
         self.path = data_dir / FOLDER
         try:
             self.path.mkdir(mode=0o700, exist_ok=True)
@@ -37,61 +43,61 @@ class KeyFolder:
 
     @property
     def peer(self) -> Path:
-        """Its key, its certificate and the certificate of the CA that signed it, in one file."""
+        """The file that holds the peer's key, its certificate, and the certificate of the issuing CA."""
         return self.path / PEER
 
     def certificate(self) -> x509.Certificate | None:
-        """The peer's certificate; None if it has none yet."""
+        """Return the peer's certificate, or None if it has none yet."""
         data = self._read(PEER)
         return None if data is None else split(data, str(self.peer))[0]
 
     def issuer(self) -> str | None:
-        """Fingerprint of the CA that signed the peer's certificate; None if it has none."""
+        """Return the fingerprint of the CA that signed the peer's certificate, or None if there is none."""
         data = self._read(PEER)
-        found = [] if data is None else split(data, str(self.peer))
-        return fingerprint_of(found[1]) if len(found) > 1 else None
+        chain = [] if data is None else split(data, str(self.peer))
+        return fingerprint_of(chain[1]) if len(chain) > 1 else None
 
     def key(self) -> ec.EllipticCurvePrivateKey:
-        """The peer's key: one for the life of the data directory, made at the first call."""
+        """Return the peer's key. The first call creates it, and it lasts as long as the data directory."""
         data = self._read(PEER) or self._read(KEY)
         if data is None:
-            made = new_key()
-            write_atomically(self.path / KEY, key_bytes(made))
-            return made
+            key = new_key()
+            write_atomically(self.path / KEY, key_bytes(key))
+            return key
         return load_key(data, f"{self.path}")
 
     def write_peer(self, chain: bytes) -> None:
-        """Store a new certificate."""
+        """Store a new certificate chain together with the peer's key."""
         write_atomically(self.peer, key_bytes(self.key()) + chain)
         (self.path / KEY).unlink(missing_ok=True)
 
     # ---- the CAs
 
     def authorities(self) -> list[x509.Certificate]:
-        """The CAs that this peer trusts, the newest last."""
+        """Return the CAs that this peer trusts, oldest first."""
         data = self._read(AUTHORITIES)
         return [] if data is None else split(data, str(self.path / AUTHORITIES))
 
     def write_authorities(self, trusted: list[x509.Certificate]) -> None:
-        """Trust these CAs from now on, and forget the keys of others."""
+        """Replace the list of trusted CAs, and delete the keys of all other CAs."""
         write_atomically(self.path / AUTHORITIES, b"".join(map(pem_of, trusted)))
         self.keep_keys(trusted)
 
     def authority(self, certificate: x509.Certificate) -> Authority | None:
-        """This CA with its key; None if the key is not here."""
+        """Return a CA together with its private key, or None if this peer does not have the key."""
         file = self._key(fingerprint_of(certificate))
         data = self._read(file.name)
         return None if data is None else Authority.load(certificate, data, str(file))
 
     def write_authority(self, authority: Authority) -> None:
-        """Keep the key of a CA."""
+        """Store the private key of a CA."""
         write_atomically(self._key(authority.fingerprint), key_bytes(authority.key))
 
     def keep_keys(self, trusted: Sequence[x509.Certificate] = ()) -> None:
-        """Forget the keys of all CAs but these."""
-        kept = {self._key(fingerprint_of(certificate)) for certificate in trusted}
+        """Delete the private keys of all CAs except the trusted ones."""
+        trusted_files = {self._key(fingerprint_of(certificate)) for certificate in trusted}
         for file in self.path.glob("authority-*.key"):
-            if file not in kept:
+            if file not in trusted_files:
                 file.unlink(missing_ok=True)
 
     def _key(self, fingerprint: str) -> Path:

@@ -1,5 +1,8 @@
-"""The certificates with which a proxy stands in for services that a pod calls. The pod's init container makes them in a
-volume of the pod, so no other pod trusts them, and the pod starts without any peer."""
+"""The certificates with which a proxy impersonates the services that a Kubernetes pod calls.
+
+The pod's init container creates them in one of the pod's volumes. No other pod trusts them, and the pod can start
+without a peer.
+"""
 
 from __future__ import annotations
 
@@ -18,62 +21,75 @@ from raftchaos.identity.stand_in import PROBLEMS, stand_in
 from raftchaos.identity.tls_termination import wrong
 
 TRUSTED: Final = "trusted"
-"""The folder in the volume that the application mounts."""
+"""The directory in the volume that the application mounts."""
 _KEYS: Final = "keys"
-"""The one that only the peer reads."""
+"""The directory in the volume that only the peer reads."""
 _SERVICES: Final = "authorities"
-"""The file there with the CAs of the real services."""
-_LARGEST: Final = 1024 * 1024  # bytes of that file
-_CHAIN: Final = 8 * 1024  # bytes of a key with its certificates
+"""The file in the keys directory that holds the CAs of the real services."""
+_LARGEST: Final = 1024 * 1024
+_CHAIN: Final = 8 * 1024  # The limit for a key together with its certificates.
 _BEGIN: Final = b"-----BEGIN CERTIFICATE-----"
-_KEY: Final = 256  # bytes of a key: enough for EC P-256
+_KEY: Final = 256  # This is enough for an EC P-256 key.
 
 
 def make(volume: Path, hosts: Sequence[str], authorities: bytes) -> bytes:
-    """Make keys and certificates for these hosts anew. Returns the certificates to trust (PEM). `authorities` are the
-    CAs with which the proxy verifies the real hosts. Raises MachineUnusable, and UsageError for a bad name."""
-    keys = volume / _KEYS
-    shutil.rmtree(keys, ignore_errors=True)
-    trusted = "".join(stand_in(keys, host)[1] for host in hosts)
+    """Create new keys and certificates for these hosts, and return the certificates to trust (PEM).
+
+    Args:
+        authorities: The CAs with which the proxy verifies the real hosts.
+
+    Raises:
+        HostEnvironmentError: The volume cannot be written.
+        UsageError: A host name is invalid.
+    """
+    keys_dir = volume / _KEYS
+    shutil.rmtree(keys_dir, ignore_errors=True)
+    trusted = "".join(stand_in(keys_dir, host)[1] for host in hosts)
     try:
-        write_new(keys / _SERVICES, authorities)
+        write_new(keys_dir / _SERVICES, authorities)
     except OSError as error:
-        raise MachineUnusable(f"cannot write to {keys}: {error.strerror}") from None
+        raise MachineUnusable(f"cannot write to {keys_dir}: {error.strerror}") from None
     return trusted.encode()
 
 
 def read(volume: Path, host: str) -> dict[str, bytes]:
-    """The files for a host in a pod's volume, by name; none if it lacks one.
+    """Return the content of a host's files in a pod's volume by name, or an empty dict if any is missing.
 
-    The pod may have put anything there. No link is followed: it might lead to a key of this peer.
+    The pod controls the volume, so symbolic links are not followed: one could point to a key of this peer.
     """
-    own = Path(f"{host}.pem")
-    names = [_SERVICES, own.name, *(wrong(own, problem).name for problem in PROBLEMS)]
-    found = {}
+    host_file = Path(f"{host}.pem")
+    names = [_SERVICES, host_file.name, *(wrong(host_file, problem).name for problem in PROBLEMS)]
+    contents = {}
     with contextlib.suppress(OSError, DataCorrupt), contextlib.ExitStack() as stack:
-        folder = os.open(volume / _KEYS, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
-        stack.callback(os.close, folder)
+        directory_fd = os.open(volume / _KEYS, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+        stack.callback(os.close, directory_fd)
         for name in names:
-            handle = os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=folder)  # a device is not even opened
-            stack.callback(os.close, handle)
-            if stat.S_ISREG(os.fstat(handle).st_mode):
-                with open(f"/proc/self/fd/{handle}", "rb") as file:
-                    found[name] = file.read(_LARGEST) if name == _SERVICES else _anew(file.read(_CHAIN))
-    return found if len(found) == len(names) else {}
+            # O_PATH does not open the file itself, which might be a device.
+            path_fd = os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=directory_fd)
+            stack.callback(os.close, path_fd)
+            if stat.S_ISREG(os.fstat(path_fd).st_mode):
+                with open(f"/proc/self/fd/{path_fd}", "rb") as file:
+                    contents[name] = file.read(_LARGEST) if name == _SERVICES else _anew(file.read(_CHAIN))
+    return contents if len(contents) == len(names) else {}
 
 
 def _anew(pem: bytes) -> bytes:
-    """A key as `make` writes them, and its certificates. One process uses the keys of all pods of a node, and a huge or
-    an encrypted one would hold it up for minutes. Raises DataCorrupt."""
-    return key_bytes(load_key(pem.partition(_BEGIN)[0][:_KEY], "the file")) + b"".join(map(pem_of, split(pem)))
+    """Re-encode a key and its certificates, accepting only a small, unencrypted EC key. Raises DataCorrupt.
+
+    One process loads the keys of all pods on a node, and a huge or encrypted key could stall it for minutes.
+    """
+    key_pem = pem.partition(_BEGIN)[0][:_KEY]
+    return key_bytes(load_key(key_pem, "the file")) + b"".join(map(pem_of, split(pem)))
 
 
 def keep(files: dict[str, bytes], host: str, folder: Path) -> tuple[str, str, str]:
-    """Put what `read` has found into a folder of this peer, where the pod cannot change it. Returns the files of the
-    certificate, of its key, and of the CAs of the real host. Raises OSError."""
+    """Write the result of `read_from_volume` to a directory of this peer, where the pod cannot change it.
+
+    Returns the paths of the certificate, its key, and the CAs of the real host. Raises OSError.
+    """
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     for name, content in files.items():
         with open(folder / name, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
             file.write(content)
-    own = str(folder / f"{host}.pem")
-    return own, own, str(folder / _SERVICES)
+    host_file = str(folder / f"{host}.pem")
+    return host_file, host_file, str(folder / _SERVICES)

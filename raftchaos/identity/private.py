@@ -1,4 +1,4 @@
-"""Files and folders with secrets: refused while others may read them."""
+"""The `check_` functions reject secret files and directories that other users can access."""
 
 from __future__ import annotations
 
@@ -11,36 +11,38 @@ from raftchaos.errors import MachineUnusable
 
 
 def check_private(file: Path) -> None:
-    """Raises MachineUnusable with the command to type if others than its owner may read or write this file."""
+    """Raise HostEnvironmentError, with a command that fixes it, if other users can read or write a file."""
     _check(file, 0o600)
 
 
 def check_folder(folder: Path) -> None:
-    """Raises MachineUnusable with the command to type if others than its owner may enter this folder."""
+    """Raise HostEnvironmentError, with a command that fixes it, if other users can access a directory."""
     _check(folder, 0o700)
 
 
 def check_writers(folder: Path) -> None:
-    """Raises MachineUnusable with the command to type if others may replace what is in this folder."""
-    _check(folder, 0o700, forbidden=0o022)
+    """Raise HostEnvironmentError, with a command that fixes it, if other users can write to a directory."""
+    _check(folder, 0o700, forbidden_bits=0o022)
 
 
-def _check(path: Path, wanted: int, forbidden: int = 0o077) -> None:
+def _check(path: Path, expected_mode: int, forbidden_bits: int = 0o077) -> None:
     try:
-        found = os.stat(path)
+        status = os.stat(path)
     except OSError as error:
         raise MachineUnusable(f"cannot look at {path}: {error.strerror}") from error
-    mode = stat.S_IMODE(found.st_mode)
-    word = shlex.quote(str(path))
-    if found.st_uid not in (os.geteuid(), 0):
+    mode = stat.S_IMODE(status.st_mode)
+    quoted_path = shlex.quote(str(path))
+    if status.st_uid not in (os.geteuid(), 0):
         raise MachineUnusable(
-            f"{path} belongs to user {found.st_uid}, expected {os.geteuid()}",
-            hint=f"run this as user {found.st_uid}, or: chown {os.geteuid()} {word}",
+            f"{path} belongs to user {status.st_uid}, expected {os.geteuid()}",
+            hint=f"run this as user {status.st_uid}, or: chown {os.geteuid()} {quoted_path}",
         )
-    if found.st_uid == 0 != os.geteuid():
-        forbidden &= ~0o040  # the mode of a Kubernetes Secret with an fsGroup, mounted for a user other than root
-    if mode & forbidden:
+    if status.st_uid == 0 and os.geteuid() != 0:
+        # Kubernetes mounts a Secret with an fsGroup as owned by root and readable by the group.
+        forbidden_bits &= ~stat.S_IRGRP
+    if mode & forbidden_bits:
         raise MachineUnusable(
-            f"{path} holds secrets and has the mode {mode:04o}, expected {wanted:04o}: others may read or replace it",
-            hint=f"chmod {wanted:o} {word}",
+            f"{path} holds secrets and has the mode {mode:04o}, expected {expected_mode:04o}: "
+            "others may read or replace it",
+            hint=f"chmod {expected_mode:o} {quoted_path}",
         )

@@ -1,5 +1,8 @@
-"""The certificates with which proxies stand in for services outside. Only programs that `raftchaos exec` has started
-trust them."""
+"""The certificates with which proxies impersonate external services in order to intercept TLS.
+
+Only programs that `raftchaos exec` starts trust them. Each host gets one valid certificate, and one for each *defect*
+that the `tls_handshake` fault can present.
+"""
 
 from __future__ import annotations
 
@@ -13,39 +16,50 @@ from raftchaos.identity.private import check_folder, check_private
 from raftchaos.identity.tls_termination import wrong
 
 _TRUSTED: Final = ("", "expired", "wrongName")
-"""What is wrong with them. Programs trust the wrong ones, too, or they would complain of that alone."""
+"""The defects of the certificates that programs trust. The empty string stands for the valid certificate.
+
+Programs must trust these defective certificates, or they would only report an unknown authority.
+"""
 _OTHERS: Final = ("unknownAuthority", "incompleteChain")
 PROBLEMS: Final = (*_TRUSTED[1:], *_OTHERS)
-"""The wrong certificates that lie beside that of a host."""
+"""All defects. Their certificates are stored next to the host's valid one."""
+_PAST_TIMESTAMP: Final = 1.6e9  # September 2020
 
 
-def _made(host: str, problem: str) -> bytes:
-    """A key, its certificate, with which this is wrong, and who has signed that, if anybody may know (PEM)."""
-    if problem not in ("expired", "incompleteChain"):
-        return b"".join(self_signed(["another-host.invalid" if problem == "wrongName" else host]))
-    authority = Authority.create(f"{problem} {host}")  # its key is gone when this returns
-    if problem == "incompleteChain":
-        return b"".join(self_signed([host], by=authority))
-    # Java does not look at the dates of a certificate that it trusts by itself
-    return b"".join([*self_signed([host], now=1.6e9, seconds=0, by=authority), pem_of(authority.certificate)])
+def _made(host: str, defect: str) -> bytes:
+    """Return a new key and a certificate with this defect as PEM, plus its issuer if clients may know it."""
+    if defect not in ("expired", "incompleteChain"):
+        return b"".join(self_signed(["another-host.invalid" if defect == "wrongName" else host]))
+    authority = Authority.create(f"{defect} {host}")  # The CA's key is never stored.
+    if defect == "incompleteChain":
+        return b"".join(self_signed([host], authority=authority))
+    # The expired certificate needs a CA, because Java ignores the dates of a certificate that it trusts directly.
+    key, certificate = self_signed([host], now=_PAST_TIMESTAMP, seconds=0, authority=authority)
+    return key + certificate + pem_of(authority.certificate)
 
 
 def stand_in(folder: Path, host: str) -> tuple[Path, str]:
-    """The file with the certificate for this host and its key, made at the first call, and the certificates to trust
-    (PEM). Raises MachineUnusable if it cannot be written or read, or others may read it, and DataCorrupt."""
-    file = folder / f"{host.lower()}.pem"
+    """Create a host's certificates unless they exist.
+
+    Returns the file with the valid certificate and its key, and the certificates to trust (PEM).
+
+    Raises:
+        HostEnvironmentError: A file cannot be written or read, or other users can read it.
+        DataCorrupt: A file is damaged.
+    """
+    host_file = folder / f"{host.lower()}.pem"
     trusted = b""
-    made = file
+    current_file = host_file
     try:
         folder.mkdir(mode=0o700, exist_ok=True)
         check_folder(folder)
-        for problem in (*_TRUSTED, *_OTHERS):
-            made = wrong(file, problem) if problem else file
-            if not made.exists():
-                write_atomically(made, _made(host.lower(), problem))
-            check_private(made)
-            if problem in _TRUSTED:
-                trusted += pem_of(split(made.read_bytes(), str(made))[-1])
+        for defect in (*_TRUSTED, *_OTHERS):
+            current_file = wrong(host_file, defect) if defect else host_file
+            if not current_file.exists():
+                write_atomically(current_file, _made(host.lower(), defect))
+            check_private(current_file)
+            if defect in _TRUSTED:
+                trusted += pem_of(split(current_file.read_bytes(), str(current_file))[-1])
     except OSError as error:
-        raise MachineUnusable(f"cannot use {made}: {error.strerror}") from error
-    return file, trusted.decode()
+        raise MachineUnusable(f"cannot use {current_file}: {error.strerror}") from error
+    return host_file, trusted.decode()

@@ -1,4 +1,4 @@
-"""Whom a certificate names, read from a certificate that `ssl` has verified."""
+"""The subject of a certificate: the peer or caller that a verified certificate identifies."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any, Final
 
 SCHEME: Final = "raftchaos://"
 ORGANIZATION: Final = "raftchaos"
-"""Of a CA that raftchaos made, so that it signs for one cluster only."""
+"""The organization name of the CAs that raftchaos creates. Such a CA signs for only one cluster."""
 PEER: Final = "peer"
 KINDS: Final = frozenset({PEER, "viewer", "operator", "admin"})
 
@@ -18,23 +18,23 @@ class Subject:
     """The holder of a certificate."""
 
     cluster: str
-    """Id of the cluster; empty in a certificate of one's own CA."""
+    """The id of the cluster, or empty if the user's own CA issued the certificate."""
     kind: str
-    """`peer`, or the role of a caller."""
+    """Either `peer` or the role of a caller."""
     names: tuple[str, ...]
-    """What it is called; several only in a certificate of one's own CA."""
+    """The holder's names. There can be several only if the user's own CA issued the certificate."""
     id: str = ""
-    """Of a peer's data directory, or of the token by which a caller's certificate is listed; empty in a certificate of
-    one's own CA."""
+    """The id of a peer's data directory or of a caller's token, or empty if the user's own CA issued the certificate.
+    """
 
     @property
     def uri(self) -> str:
-        """As the certificate has it. For subjects with one name."""
+        """The URI that represents this subject in a certificate. The subject must have a single name."""
         return f"{SCHEME}{self.cluster}/{self.kind}/{self.names[0]}/{self.id}"
 
 
 def parse(uri: str) -> Subject | None:
-    """The subject of this URI; None if raftchaos did not make it."""
+    """Parse a subject URI, or return None if it does not have the format that raftchaos writes."""
     if not uri.startswith(SCHEME):
         return None
     parts = uri.removeprefix(SCHEME).split("/")
@@ -44,10 +44,10 @@ def parse(uri: str) -> Subject | None:
 
 
 def subject_of(certificate: Mapping[str, Any] | None) -> Subject | None:
-    """The subject of a verified certificate (`getpeercert()`); None if it names nobody.
+    """Return the subject of a verified certificate from `getpeercert()`, or None if it has no valid subject.
 
-    If it has a URI made by raftchaos, only that counts: a peer chooses its other names itself. With several such
-    URIs it names nobody.
+    A raftchaos URI takes precedence over DNS names, because a peer chooses those itself. A certificate with several
+    such URIs has no valid subject.
     """
     if not certificate:
         return None
@@ -60,7 +60,10 @@ def subject_of(certificate: Mapping[str, Any] | None) -> Subject | None:
 
 
 def misnamed(subject: Subject | None, *, cluster: str, name: str, directory: str | None) -> str | None:
-    """Why this holder of a certificate may not speak as that peer; None if it may. Without a `directory`: with any."""
+    """Return why a subject may not act as the given peer, or None if it may.
+
+    If `directory` is None, any data directory is accepted.
+    """
     if subject is None or subject.kind != PEER:
         return "its certificate is not a peer's"
     if name not in subject.names:

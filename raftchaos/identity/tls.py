@@ -1,4 +1,7 @@
-"""TLS contexts (TLS 1.3 only, RFC 8446), replaceable while connections are open, and explanations of failures."""
+"""The TLS 1.3 contexts (RFC 8446) of peers and API clients, and explanations of handshake failures.
+
+A peer's certificate and trusted CAs can be replaced without closing its connections.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,8 @@ from raftchaos.errors import MachineUnusable
 from raftchaos.identity.subjects import ORGANIZATION, misnamed, subject_of
 
 _CLUSTER_CA: Final = (("organizationName", ORGANIZATION),)
-_NO_CHECK_TIME: Final = 0x20_0000  # X509_V_FLAG_NO_CHECK_TIME of OpenSSL, for which `ssl` has no name
+_NO_CHECK_TIME: Final = 0x20_0000  # The `ssl` module does not export this OpenSSL flag.
+# These are OpenSSL's verification error codes.
 _CLOCK: Final = {9: "not valid yet", 10: "expired"}
 _HOSTNAME: Final = 62
 _NO_TLS: Final = "it does not speak TLS: it runs with --insecure, or is not raftchaos"
@@ -29,7 +33,7 @@ _REASONS: Final = (
     ("RECORD_LAYER", _NO_TLS),
     ("HTTP_REQUEST", _NO_TLS),
 )
-"""Explanations of the reason of an SSLError without a verify code."""
+"""The explanations for an SSLError without a verification code, each with a substring of the error's reason."""
 
 
 def _context(protocol: int, authorities: bytes, chain: Path | None, key: Path | None) -> ssl.SSLContext:
@@ -48,17 +52,21 @@ def _context(protocol: int, authorities: bytes, chain: Path | None, key: Path | 
 
 
 def server_context(authorities: bytes, chain: Path, key: Path | None = None, *, required: bool) -> ssl.SSLContext:
-    """For a listening port. `required`: clients need a certificate of these CAs; else it is optional."""
+    """Create the context for a listening port. `required` says whether clients must present a certificate."""
     context = _context(ssl.PROTOCOL_TLS_SERVER, authorities, chain, key)
     context.verify_mode = ssl.CERT_REQUIRED if required else ssl.CERT_OPTIONAL
     _ignore_dates(context)
-    context.num_tickets = 0  # no resumption: every connection presents its certificate
-    context.set_ecdh_curve("prime256v1")  # all clients have it (RFC 8446, 9.1), and others may take ten times as long
+    context.num_tickets = 0  # Disable session resumption, so that every connection presents its certificate.
+    # Every client supports this curve (RFC 8446, 9.1), and others can take ten times as long.
+    context.set_ecdh_curve("prime256v1")
     return context
 
 
 def peer_context(authorities: bytes, chain: Path | None = None, key: Path | None = None) -> ssl.SSLContext:
-    """For a peer that connects to another, or joins. It identifies the other side by other means than the host name."""
+    """Create the context with which a peer connects to another or joins. The host name is not checked.
+
+    The caller identifies the other side by different means.
+    """
     context = _context(ssl.PROTOCOL_TLS_CLIENT, authorities, chain, key)
     context.check_hostname = False
     _ignore_dates(context)
@@ -66,10 +74,10 @@ def peer_context(authorities: bytes, chain: Path | None = None, key: Path | None
 
 
 def client_context(authorities: bytes, chain: Path | None = None, key: Path | None = None) -> ssl.SSLContext:
-    """For a caller that connects to the API.
+    """Create the context with which a client connects to the API.
 
-    A cluster's CA signs only servers of that cluster, so any of them is right, whatever its address. With another CA
-    the host name is checked.
+    A cluster's CA signs only that cluster's servers, so any of them is accepted at any address. With any other CA, the
+    host name is checked.
     """
     context = _context(ssl.PROTOCOL_TLS_CLIENT, authorities, chain, key)
     context.check_hostname = not _of_cluster(context)
@@ -77,46 +85,54 @@ def client_context(authorities: bytes, chain: Path | None = None, key: Path | No
 
 
 def _of_cluster(context: ssl.SSLContext) -> bool:
-    """Whether it trusts CAs that raftchaos has made, and no others."""
+    """Return whether the context trusts at least one CA, and raftchaos created all of them."""
     subjects: list[Any] = [certificate["subject"] for certificate in context.get_ca_certs()]
     return bool(subjects) and all(_CLUSTER_CA in subject for subject in subjects)
 
 
 def _ignore_dates(context: ssl.SSLContext) -> None:
-    """For sides that know the cluster's state: that says whose certificates count (members, listed tokens, no removed
-    nodes), so a wrong clock does not separate peers. Certificates of the user's own CA keep their dates: nothing else
-    ends those."""
+    """Disable the check of validity dates for the cluster's own CAs, so that a wrong clock cannot partition peers.
+
+    This is only for code that knows the replicated state, which decides whose certificates are valid: those of members
+    and listed tokens, but not of removed nodes. Certificates from the user's own CA are still checked, because nothing
+    else ends their validity.
+    """
     if _of_cluster(context):
         context.verify_flags |= _NO_CHECK_TIME
 
 
 class Contexts:
-    """The contexts of one peer, and its checks of others.
+    """The TLS contexts of one peer, and its checks of other peers' certificates.
 
-    `server` and `api` are given to the listening ports once and stay the same objects: each handshake takes the newest
-    certificate. `client` is read at each attempt.
+    `server` (for the Raft port) and `api` are passed to their listeners once and never change, but each handshake uses
+    the newest certificate. `client` is replaced, so read it for each connection attempt.
     """
 
     def __init__(
         self, authorities: bytes, chain: Path, key: Path | None = None, *, wall: Callable[[], float] = time.time
     ) -> None:
         self.revoked: Callable[[str], bool] = lambda directory: False
-        """Whether the peer with this data directory was removed."""
-        self._files, self._wall = (chain, key), wall
+        """A predicate that says whether the peer with a given data directory was removed."""
+        self._files = (chain, key)
+        self._wall = wall
         self.replace(authorities)
         self.server = self._entrance(required=True)
         self.api = self._entrance(required=False)
 
     def replace(self, authorities: bytes) -> None:
-        """Use the files and these CAs for new connections; open ones stay. Raises MachineUnusable."""
+        """Reload the certificate files and trust these CAs, for new connections only. Raises HostEnvironmentError."""
         chain, key = self._files
         client = peer_context(authorities, chain, key)
-        inside = {required: server_context(authorities, chain, key, required=required) for required in (True, False)}
-        self.client, self._inside, self.authorities = client, inside, authorities
+        server_contexts = {
+            required: server_context(authorities, chain, key, required=required) for required in (True, False)
+        }
+        self.client = client
+        self._inside = server_contexts
+        self.authorities = authorities
         self.leaf = ssl.PEM_cert_to_DER_cert(_leaf(chain.read_text()))
 
     def caller(self) -> ssl.SSLContext:
-        """For calls to the API of another peer: as `client_context`, but a wrong clock does not separate them."""
+        """Create a context for calling another peer's API. Unlike `client_context`, it tolerates a wrong clock."""
         context = client_context(self.authorities, *self._files)
         _ignore_dates(context)
         return context
@@ -124,31 +140,33 @@ class Contexts:
     def misnamed(
         self, certificate: Mapping[str, Any] | None, cluster: str, name: str, directory: str | None
     ) -> str | None:
-        """Why the holder of this verified certificate may not speak as that peer; None if it may. See `misnamed`."""
+        """Return why the holder of a verified certificate may not act as the given peer, or None if it may."""
         return misnamed(subject_of(certificate), cluster=cluster, name=name, directory=directory)
 
     def explain(self, error: BaseException) -> str | None:
-        """Why a connection failed, in words; None if TLS was not the cause."""
+        """Explain why a connection failed, or return None if TLS was not the cause."""
         return explain(error, self._wall())
 
     def _entrance(self, *, required: bool) -> ssl.SSLContext:
+        """Create a context that switches each handshake to the current server context."""
         chain, key = self._files
-        entrance = server_context(self.authorities, chain, key, required=required)
+        listener_context = server_context(self.authorities, chain, key, required=required)
 
-        def choose(connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, _: ssl.SSLContext) -> None:
+        def use_current_context(connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, _: ssl.SSLContext) -> None:
             connection.context = self._inside[required]
 
-        entrance.sni_callback = choose
-        return entrance
+        listener_context.sni_callback = use_current_context
+        return listener_context
 
 
 def _leaf(pem: str) -> str:
-    begin, end = pem.index("-----BEGIN CERTIFICATE-----"), "-----END CERTIFICATE-----"
+    begin = pem.index("-----BEGIN CERTIFICATE-----")
+    end = "-----END CERTIFICATE-----"
     return pem[begin : pem.index(end, begin) + len(end)] + "\n"
 
 
 def explain(error: BaseException | None, now: float) -> str | None:
-    """Why a connection failed, in words; None if TLS was not the cause. `now` is this machine's wall clock."""
+    """Explain why a connection failed, or return None if TLS was not the cause. `now` is the local wall time."""
     if not isinstance(error, ssl.SSLError):
         return None
     code = getattr(error, "verify_code", 0)
@@ -163,5 +181,7 @@ def explain(error: BaseException | None, now: float) -> str | None:
         return "its certificate does not contain the host name that was used"
     if code:
         return "its certificate is signed by a CA that is not trusted here: another cluster's, or one that was replaced"
-    told = next((text for word, text in _REASONS if word in reason), "the TLS handshake failed ({reason})")
-    return told.format(clock=clock, reason=reason)
+    template = next(
+        (explanation for keyword, explanation in _REASONS if keyword in reason), "the TLS handshake failed ({reason})"
+    )
+    return template.format(clock=clock, reason=reason)

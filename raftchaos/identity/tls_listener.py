@@ -1,5 +1,7 @@
-"""A listening port: a bounded number of TLS handshakes, each with a timeout, before a connection is passed on. Neither
-input nor a lack of file descriptors ends it."""
+"""A TCP listener that bounds the number and the duration of TLS handshakes.
+
+It keeps accepting connections whatever clients send, and after the process has run out of file descriptors.
+"""
 
 from __future__ import annotations
 
@@ -18,19 +20,22 @@ from raftchaos import limits
 log = logging.getLogger(__name__)
 
 Complain = Callable[[object, BaseException], None]
-"""Called with the address of a connection whose handshake failed, and the reason."""
+"""A callback that receives the client's address and the error of a failed handshake."""
 
-_AGAIN: Final = 0.005  # seconds from an accept that failed to the next
-_HANDSHAKE: Final = b"\x16"  # the type of a record, RFC 8446, 5.1
-_REQUEST: Final = 65_536  # bytes of a request without TLS, which are discarded
+_AGAIN: Final = 0.005
+_HANDSHAKE: Final = b"\x16"  # See RFC 8446, 5.1.
+_REQUEST: Final = 65_536  # This much of a plaintext request is read and discarded.
 _FULL: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
 
 class TlsListener:
-    """Passes on only connections that completed their handshake. `start` or `take`, and `close`, once.
+    """A listener that passes on a connection only after its handshake has completed.
 
-    If too many handshakes run at a time, the oldest is ended: an honest one takes milliseconds. These are of the loop's
-    time, so one begins in each turn of it; the newest first, or an honest one would wait for a burst of others.
+    Call `start` or `adopt` once, and `close` once.
+
+    If too many handshakes are pending, the oldest is aborted, because a legitimate one takes only milliseconds.
+    Handshakes use the event loop's CPU time, so only one starts per iteration. The newest starts first (LIFO), so that
+    a legitimate client does not wait behind a flood of connections.
     """
 
     def __init__(
@@ -38,44 +43,58 @@ class TlsListener:
         context: ssl.SSLContext | None,
         factory: Callable[[], asyncio.Protocol],
         *,
-        complain: Complain,
-        most: int = limits.HANDSHAKES_OPEN,
-        seconds: float = limits.HANDSHAKE,
-        make_room: Callable[[], None] = lambda: None,
-        plain: bytes = b"",
+        on_handshake_error: Complain,
+        max_handshakes: int = limits.HANDSHAKES_OPEN,
+        handshake_timeout: float = limits.HANDSHAKE,
+        free_descriptor: Callable[[], None] = lambda: None,
+        plaintext_response: bytes = b"",
     ) -> None:
-        """Without a context there is no handshake. `plain` is the answer to clients without TLS. `make_room` closes an
-        unimportant connection; it is called when there is no file descriptor for a new one."""
-        self._context, self._factory, self._complain = context, unfailing(factory), complain
-        self._most, self._seconds, self._make_room, self._plain = most, seconds, make_room, plain
+        """Prepare the listener.
+
+        Args:
+            context: The TLS context, or None to accept connections without a handshake.
+            free_descriptor: Closes an unimportant connection. It is called when no file descriptor is left.
+            plaintext_response: The bytes to send to a client that does not use TLS.
+        """
+        self._context = context
+        self._factory = unfailing(factory)
+        self._complain = on_handshake_error
+        self._most = max_handshakes
+        self._seconds = handshake_timeout
+        self._make_room = free_descriptor
+        self._plain = plaintext_response
         self._listening: set[socket.socket] = set()
-        self._shaking: dict[asyncio.Task[None], object] = {}  # with the address, the oldest first
-        self._accepted: set[socket.socket] = set()  # whose handshake has not begun
-        self._waiting: list[asyncio.Future[None]] = []  # for their turn, the newest last
+        # Each task maps to its client's address, oldest first.
+        self._shaking: dict[asyncio.Task[None], object] = {}
+        self._accepted: set[socket.socket] = set()
+        self._waiting: list[asyncio.Future[None]] = []  # The newest waiter comes last.
 
     async def start(self, host: str, port: int, *, backlog: int) -> int:
-        """Listen at every address of this host; returns the port. Raises OSError."""
+        """Listen on every address of the host, and return the port. Raises OSError."""
         loop = asyncio.get_running_loop()
-        found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-        with contextlib.ExitStack() as undo:
-            made = [undo.enter_context(_listen(one[0], one[4], backlog)) for one in dict.fromkeys(found)]
-            undo.pop_all()
-        for sock in made:
+        address_infos = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+        with contextlib.ExitStack() as cleanup:
+            sockets = [
+                cleanup.enter_context(_listen(family, address, backlog))
+                for family, _, _, _, address in dict.fromkeys(address_infos)
+            ]
+            cleanup.pop_all()
+        for sock in sockets:
             self.take(sock)
-        return int(made[0].getsockname()[1])
+        return int(sockets[0].getsockname()[1])
 
     def take(self, sock: socket.socket) -> None:
-        """Accept from this socket, which listens and does not block; it is closed in the end."""
+        """Take ownership of a non-blocking, listening socket, and accept connections from it."""
         self._listening.add(sock)
         self._accept_from(sock)
 
     @property
     def shaking(self) -> int:
-        """Handshakes that are under way."""
+        """The number of handshakes in progress."""
         return len(self._shaking)
 
     def close(self) -> None:
-        """Stop listening, and end running handshakes."""
+        """Stop listening, and abort all pending handshakes."""
         for sock in self._listening:
             asyncio.get_running_loop().remove_reader(sock)
             sock.close()
@@ -84,26 +103,28 @@ class TlsListener:
             task.cancel()
 
     async def wait_closed(self) -> None:
-        """Returns once no handshake runs."""
+        """Wait until all handshake tasks have ended."""
         await asyncio.gather(*self._shaking, return_exceptions=True)
 
-    def _accept_from(self, listening: socket.socket) -> None:
-        if listening in self._listening:
-            asyncio.get_running_loop().add_reader(listening, self._accept, listening)
+    def _accept_from(self, server_socket: socket.socket) -> None:
+        if server_socket in self._listening:
+            asyncio.get_running_loop().add_reader(server_socket, self._accept, server_socket)
 
-    def _accept(self, listening: socket.socket) -> None:
-        """A connection waits. One is accepted in each turn of the loop, so that a burst does not delay other work."""
+    def _accept(self, server_socket: socket.socket) -> None:
+        """Accept one connection. Taking only one per iteration of the event loop keeps a burst from delaying other
+        work.
+        """
         loop = asyncio.get_running_loop()
         try:
-            sock, address = listening.accept()
+            sock, address = server_socket.accept()
         except BlockingIOError:
-            return  # the client has gone
+            return  # The client has already disconnected.
         except OSError as error:
             if error.errno in _FULL:
                 self._give_up_oldest("there are no file descriptors left")
                 self._make_room()
-            loop.remove_reader(listening)
-            loop.call_later(_AGAIN, self._accept_from, listening)
+            loop.remove_reader(server_socket)
+            loop.call_later(_AGAIN, self._accept_from, server_socket)
             return
         sock.setblocking(False)
         if len(self._shaking) >= self._most:
@@ -113,24 +134,25 @@ class TlsListener:
         self._shaking[task] = address
         task.add_done_callback(partial(self._shaken, sock))
 
-    def _give_up_oldest(self, why: str) -> None:
+    def _give_up_oldest(self, reason: str) -> None:
         if self._shaking:
             oldest = next(iter(self._shaking))
-            self._complain(self._shaking.pop(oldest), TimeoutError(why))
+            self._complain(self._shaking.pop(oldest), TimeoutError(reason))
             oldest.cancel()
 
     async def _shake(self, sock: socket.socket, address: object) -> None:
-        seconds = None if self._context is None else self._seconds
+        timeout = None if self._context is None else self._seconds
         try:
             if self._context is not None:
                 if not await _speaks_tls(sock, self._seconds) and self._plain:
-                    sock.recv(_REQUEST)  # unread bytes would turn our answer into a reset
+                    # Closing with unread data would reset the connection and lose the response.
+                    sock.recv(_REQUEST)
                     sock.send(self._plain)
                     return
                 await self._turn()
-            self._accepted.discard(sock)  # from here on its transport closes it
+            self._accepted.discard(sock)  # From here on, the transport closes the socket.
             await asyncio.get_running_loop().connect_accepted_socket(
-                self._factory, sock, ssl=self._context, ssl_handshake_timeout=seconds
+                self._factory, sock, ssl=self._context, ssl_handshake_timeout=timeout
             )
         except (OSError, TimeoutError) as error:
             self._complain(address, error)
@@ -143,7 +165,8 @@ class TlsListener:
         await self._waiting[-1]
 
     def _begin_newest(self) -> None:
-        self._waiting = [one for one in self._waiting if not one.done()]  # some were given up
+        # Skip the handshakes that were aborted while they waited.
+        self._waiting = [waiter for waiter in self._waiting if not waiter.done()]
         if self._waiting:
             self._waiting.pop().set_result(None)
         if self._waiting:
@@ -151,33 +174,36 @@ class TlsListener:
 
     def _shaken(self, sock: socket.socket, task: asyncio.Task[None]) -> None:
         self._shaking.pop(task, None)
-        if sock in self._accepted:  # given up before it began
+        if sock in self._accepted:  # The handshake never started, so no transport owns the socket.
             self._accepted.discard(sock)
             sock.close()
 
 
 def unfailing(factory: Callable[[], asyncio.Protocol]) -> Callable[[], asyncio.Protocol]:
-    """The same, but an error in it costs one connection only: uvloop's servers accept no more after an exception."""
+    """Wrap a protocol factory so that an exception in it aborts only one connection.
+
+    A uvloop server stops accepting connections once its factory has raised.
+    """
 
     def protocol() -> asyncio.Protocol:
         try:
             return factory()
-        except Exception:  # whatever it is, the port continues for others; the log has the traceback
+        except Exception:  # Whatever the error is, the port must keep serving other clients.
             log.exception("closed a connection: creating its handler failed")
             return _Declined()
 
     return protocol
 
 
-async def _speaks_tls(sock: socket.socket, seconds: float) -> bool:
-    """Whether the first byte begins a TLS handshake; it stays unread. Raises TimeoutError."""
-    async with asyncio.timeout(seconds):
+async def _speaks_tls(sock: socket.socket, timeout: float) -> bool:
+    """Return whether the first byte starts a TLS handshake, without consuming it. Raises TimeoutError."""
+    async with asyncio.timeout(timeout):
         await readable(sock)
     return sock.recv(1, socket.MSG_PEEK) in (b"", _HANDSHAKE)
 
 
 async def readable(sock: socket.socket) -> None:
-    """Returns when a socket has data, or has ended. The caller limits the time."""
+    """Wait until a socket has data or is closed. The caller must apply a timeout."""
     loop = asyncio.get_running_loop()
     ready = loop.create_future()
     loop.add_reader(sock, lambda: None if ready.done() else ready.set_result(None))
@@ -189,18 +215,19 @@ async def readable(sock: socket.socket) -> None:
 
 class _Declined(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        cast(asyncio.Transport, transport).abort()  # uvloop's is one by its methods only
+        # uvloop's transports have the methods of this class without inheriting from it.
+        cast(asyncio.Transport, transport).abort()
 
 
 def _listen(family: int, address: tuple[object, ...], backlog: int) -> socket.socket:
     sock = socket.socket(family, socket.SOCK_STREAM)
-    with contextlib.ExitStack() as undo:
-        undo.callback(sock.close)
+    with contextlib.ExitStack() as cleanup:
+        cleanup.callback(sock.close)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if family == socket.AF_INET6:
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         sock.bind(address)
         sock.listen(backlog)
         sock.setblocking(False)
-        undo.pop_all()
+        cleanup.pop_all()
     return sock

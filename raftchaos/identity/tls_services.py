@@ -1,4 +1,4 @@
-"""TLS from a proxy to a service that speaks it, such as a payment provider."""
+"""TLS from a proxy to its upstream, such as a payment provider."""
 
 from __future__ import annotations
 
@@ -11,23 +11,31 @@ from raftchaos.errors import UsageError
 from raftchaos.files import read_regular
 from raftchaos.identity.tls_termination import load_chain
 
-_CERTIFICATES: Final = 1024 * 1024  # bytes of a file
+_CERTIFICATES: Final = 1024 * 1024
 
 
 def check_service_files(ca: str, certificate: str) -> None:
-    """Raises UsageError or MachineUnusable that name the file if a proxy cannot use these (`core.proxied.TlsFiles`)."""
+    """Check that a proxy can use these files (see `raftchaos.core.proxied.TlsFiles`).
+
+    Raises UsageError or HostEnvironmentError, which name the unusable file.
+    """
     _context(ca, certificate, "http/1.1")
 
 
 def _context(ca: str, certificate: str, protocol: str) -> ssl.SSLContext:
     if ca and not os.path.isabs(ca):
         raise UsageError(f"found the path {ca[:200]!r}, expected an absolute path on the peer's machine")
-    try:  # the file may belong to somebody else, who must not make all proxies wait for it
-        trusted = read_regular(Path(ca), _CERTIFICATES).decode("ascii", "ignore") or "none" if ca else None
+    try:
+        trusted = None
+        if ca:
+            # Another user may own the file and must not be able to block all proxies with it.
+            pem = read_regular(Path(ca), _CERTIFICATES).decode("ascii", "ignore")
+            # An empty string would select the system's CAs, so pass invalid data to get an error instead.
+            trusted = pem or "none"
         context = ssl.create_default_context(cadata=trusted)
     except OSError as error:
-        said = "not PEM" if isinstance(error, ssl.SSLError) else error.strerror
-        raise UsageError(f"the CAs of {ca} cannot be used: {said}", hint="expected certificates in PEM") from None
+        reason = "not PEM" if isinstance(error, ssl.SSLError) else error.strerror
+        raise UsageError(f"the CAs of {ca} cannot be used: {reason}", hint="expected certificates in PEM") from None
     context.set_alpn_protocols(protocol.split())
     if certificate:
         load_chain(context, certificate, certificate)
@@ -35,22 +43,28 @@ def _context(ca: str, certificate: str, protocol: str) -> ssl.SSLContext:
 
 
 class ServiceTls:
-    """The service has to prove its name, by the system's CAs or those of a file. Files may be replaced: new connections
-    use the present ones."""
+    """The client TLS contexts for one upstream, which is verified against the system's CAs or those in a file.
+
+    The files may be replaced at any time. New connections use their current content.
+    """
 
     def __init__(self, ca: str, certificate: str) -> None:
         self._files = ca, certificate
         self._seen: list[int] = []
         self._contexts: dict[str, ssl.SSLContext] = {}
         self.declined = False
-        """The service has not agreed to HTTP/1.1 in a handshake: it speaks only HTTP/2, or does not say."""
+        """Whether the upstream did not select HTTP/1.1 in a handshake: it speaks only HTTP/2, or does not use ALPN."""
 
     def context(self, protocol: str) -> ssl.SSLContext:
-        """For a connection that offers `http/1.1`, `h2`, or both with a blank between. Raises OSError, UsageError
-        or MachineUnusable."""
-        seen = [os.stat(path).st_mtime_ns for path in self._files if path]
-        if seen != self._seen:
-            self._contexts, self._seen = {}, seen
-        if protocol not in self._contexts:  # reading the system's CAs takes some milliseconds
+        """Return the context that offers the ALPN protocols `http/1.1`, `h2`, or both separated by a space.
+
+        Raises OSError, UsageError or HostEnvironmentError if the files are unusable.
+        """
+        modification_times = [os.stat(path).st_mtime_ns for path in self._files if path]
+        if modification_times != self._seen:
+            self._contexts = {}
+            self._seen = modification_times
+        # Contexts are cached, because loading the system's CAs takes several milliseconds.
+        if protocol not in self._contexts:
             self._contexts[protocol] = _context(*self._files, protocol)
         return self._contexts[protocol]

@@ -1,4 +1,4 @@
-"""The certificate with which a proxy terminates TLS, so that faults can change the protocol inside it."""
+"""TLS termination in a proxy, which lets faults act on the protocol inside the encrypted connection."""
 
 from __future__ import annotations
 
@@ -14,11 +14,15 @@ from raftchaos.files import read_regular
 from raftchaos.identity.private import check_private
 
 log = logging.getLogger(__name__)
-_PROTOCOLS: Final = ["http/1.1", "h2"]  # the service gets what the client speaks: HTTP/2 only if that is all it offers
+# The upstream gets the protocol that the client speaks, so HTTP/2 is chosen only if the client offers nothing else.
+_PROTOCOLS: Final = ["http/1.1", "h2"]
 
 
 def check_certificate(certificate: str, key: str) -> None:
-    """Raises UsageError or MachineUnusable that name the file if a proxy cannot terminate TLS with these."""
+    """Check that a proxy can terminate TLS with these files.
+
+    Raises UsageError or HostEnvironmentError, which name the unusable file.
+    """
     if bool(certificate) != bool(key):
         raise UsageError("found only one of certificate and key, expected both or neither")
     if certificate:
@@ -33,7 +37,10 @@ def _context() -> ssl.SSLContext:
 
 
 def load_chain(context: ssl.SSLContext, certificate: str, key: str) -> None:
-    """Use a chain and its key. Raises UsageError or MachineUnusable that name the file."""
+    """Load a certificate chain and its key into a context.
+
+    Raises UsageError or HostEnvironmentError, which name the unusable file.
+    """
     for path in (certificate, key):
         if not os.path.isabs(path):
             raise UsageError(f"found the path {path[:200]!r}, expected an absolute path on the peer's machine")
@@ -46,32 +53,40 @@ def load_chain(context: ssl.SSLContext, certificate: str, key: str) -> None:
         context.load_cert_chain(certificate, key, password=lambda: "")
     except (ssl.SSLError, OSError, ValueError) as error:
         reason = str(getattr(error, "reason", "") or "")
-        said = "the key does not belong to the certificate" if "MISMATCH" in reason else reason or "not PEM"
+        explanation = "the key does not belong to the certificate" if "MISMATCH" in reason else reason or "not PEM"
         raise UsageError(
-            f"{certificate} with the key {key} cannot be used: {said}",
+            f"{certificate} with the key {key} cannot be used: {explanation}",
             hint="expected a chain in PEM, the service's certificate first, and its key in PEM without a password",
         ) from None
 
 
-def wrong(file: str | Path, problem: str) -> Path:
-    """The file beside that of a certificate for the same host with which this is wrong."""
-    return Path(file).with_suffix(f".{problem}.pem")
+def wrong(file: str | Path, defect: str) -> Path:
+    """Return the path of the certificate with this defect, which lies next to the host's valid certificate."""
+    return Path(file).with_suffix(f".{defect}.pem")
 
 
 class Watched(ssl.SSLObject):
-    """Our side of a connection. Many clients that refuse a certificate leave without the alert that says so, and the
-    loop tells nobody that they have left."""
+    """The server side of a TLS connection, which notices when the client rejects the certificate.
+
+    Many clients disconnect without sending an alert, and the event loop does not report that. A rejection is therefore
+    inferred when this object is destroyed while the handshake waits for the client's reply to the certificate.
+    """
 
     distrusted: Callable[[], None]
-    """The client refuses the certificate. Those that compare it with one that they know do so after the handshake, and
-    leave without a word: the owner of the connection has to call this."""
+    """The callback for a client that rejects the certificate.
+
+    A client that pins certificates disconnects silently after the handshake. In that case, the owner of the connection
+    must call this.
+    """
     host = ""
-    """What the client called us."""
+    """The server name that the client requested (SNI)."""
     _waits = 0
-    """How often it waits for the client: first for its greeting, then for what it says to the certificate."""
+    """The number of times that the handshake has waited: first for the ClientHello, then for the reply to the
+    certificate.
+    """
 
     def do_handshake(self) -> None:
-        """See `ssl.SSLObject`."""
+        """Continue the handshake, and count how often it has to wait for the client."""
         try:
             super().do_handshake()
         except ssl.SSLWantReadError:
@@ -90,30 +105,34 @@ def _hear(connection: ssl.SSLObject, host: str | None, _: ssl.SSLContext) -> Non
 
 
 class Termination:
-    """TLS 1.2 and later with a certificate whose files may be replaced: new connections use the present files."""
+    """A server context for TLS 1.2 and later that reloads its certificate when the files change."""
 
-    def __init__(self, certificate: str, key: str, distrusted: Callable[[], None] = lambda: None) -> None:
-        """Invalid files are logged, and connections are refused until the files are valid. `distrusted` is called for
-        each client that leaves when it has seen the certificate."""
+    def __init__(self, certificate: str, key: str, on_rejected: Callable[[], None] = lambda: None) -> None:
+        """Load the certificate. If the files are invalid, log that and refuse connections until they are valid.
+
+        Args:
+            on_rejected: Called for each client that disconnects after it has seen the certificate.
+        """
         self._files = (certificate, key)
         self._seen: tuple[int, ...] = ()
         self.context = _context()
-        """For the listener; stays the same object."""
-        self.context.sslobject_class = type("_Watched", (Watched,), {"distrusted": staticmethod(distrusted)})
+        """The context for the listener. It remains the same object across reloads."""
+        self.context.sslobject_class = type("_Watched", (Watched,), {"distrusted": staticmethod(on_rejected)})
         self.context.sni_callback = _hear
         self.refresh()
 
     def refresh(self) -> None:
-        """Look whether the files have changed."""
+        """Reload the certificate if its files have changed."""
         try:
-            seen = tuple(os.stat(path).st_mtime_ns for path in self._files)
+            modification_times = tuple(os.stat(path).st_mtime_ns for path in self._files)
         except OSError:
-            return  # being replaced, or gone: the loaded certificate stays
-        if seen == self._seen:
+            return  # The files are missing or being replaced, so keep the loaded certificate.
+        if modification_times == self._seen:
             return
-        self._seen = seen
+        self._seen = modification_times
         try:
-            load_chain(_context(), *self._files)  # a trial: a key that does not match would spoil the context in use
+            # Try a scratch context first, because a mismatched key would break the context that is in use.
+            load_chain(_context(), *self._files)
             load_chain(self.context, *self._files)
         except RaftchaosError as error:
             log.error("a proxy keeps its previous certificate: %s", error)

@@ -1,8 +1,9 @@
-"""API tokens and join tokens: the texts that people get, and what the cluster keeps of them.
+"""Creation, parsing and verification of API tokens and join tokens.
 
-An API token is `rct_ID_SECRET`; the cluster keeps the SHA-256 of its 256 random bits. A join token is
-`rcj1.FINGERPRINT.SECRET`; the secret is the seed of an Ed25519 key (RFC 8032) of which the cluster keeps the public
-half, with which nobody can join.
+An API token has the form `rct_ID_SECRET`. The cluster stores only the SHA-256 digest of the 256-bit secret.
+
+A join token has the form `rcj1.FINGERPRINT.SECRET`. Its secret is the seed of an Ed25519 key (RFC 8032). The cluster
+stores only the public key, which is not enough to join.
 """
 
 from __future__ import annotations
@@ -23,14 +24,14 @@ from raftchaos.model.names import is_name
 
 API_PREFIX: Final = "rct"
 JOIN_PREFIX: Final = "rcj1"
-SECRET: Final = 32  # bytes
+SECRET: Final = 32
 _API: Final = re.compile(r"rct_([0-9a-f]{16})_([A-Za-z0-9_-]{43})")
 _CONTEXT: Final = b"raftchaos join v1\n"
 
 
 @dataclass(frozen=True, slots=True)
 class ApiToken:
-    """A new token: `text` is shown once, `id` and `digest` are kept."""
+    """A new API token. `text` is shown to the user once, and only `id` and `digest` are stored."""
 
     text: str
     id: str
@@ -41,30 +42,32 @@ class ApiToken:
 
 
 def new_api_token() -> ApiToken:
-    """256 random bits."""
-    key, secret = secrets.token_hex(8), secrets.token_urlsafe(SECRET)
-    return ApiToken(f"{API_PREFIX}_{key}_{secret}", key, digest_of(secret))
+    """Create an API token with a random 256-bit secret."""
+    token_id = secrets.token_hex(8)
+    secret = secrets.token_urlsafe(SECRET)
+    return ApiToken(f"{API_PREFIX}_{token_id}_{secret}", token_id, digest_of(secret))
 
 
 def digest_of(secret: str) -> bytes:
-    """What is kept of a secret. It is random, so no slow hash is needed."""
+    """Return the digest to store for a secret. Secrets are random, so a slow password hash is unnecessary."""
     return hashlib.sha256(secret.encode()).digest()
 
 
 def read_api_token(text: str) -> tuple[str, str] | None:
-    """Id and secret of an API token; None if the text is not one."""
-    found = _API.fullmatch(text)
-    return (found[1], found[2]) if found else None
+    """Return the id and the secret of an API token, or None if the text is not an API token."""
+    match = _API.fullmatch(text)
+    return (match[1], match[2]) if match else None
 
 
 def id_of(text: str) -> str:
-    """The name or id in this text, or the id of a whole API token.
+    """Return the name or id that refers to a token, given its name, its id, or the whole token.
 
-    Raises UsageError if it is none of these. The error does not repeat the text, which may hold a secret.
+    Raises:
+        UsageError: The text is none of these. The error does not quote the text, which may be a secret.
     """
-    api = read_api_token(text.partition("@")[0])
-    if api is not None:
-        return api[0]
+    api_token = read_api_token(text.partition("@")[0])
+    if api_token is not None:
+        return api_token[0]
     if text.startswith(f"{JOIN_PREFIX}."):
         return read_join_token(text).id
     if not is_name(text):
@@ -76,16 +79,16 @@ def id_of(text: str) -> str:
 
 
 def matches(secret: str, digest: bytes) -> bool:
-    """Whether this is the secret. Takes the same time for each wrong one."""
+    """Return whether a secret matches a stored digest. The comparison takes constant time."""
     return hmac.compare_digest(digest_of(secret), digest)
 
 
 @dataclass(frozen=True, slots=True)
 class JoinToken:
-    """What a joiner is given."""
+    """The credential with which a new peer joins a cluster."""
 
     fingerprint: str
-    """Of the cluster's CA certificate: SHA-256 in hexadecimal."""
+    """The hexadecimal SHA-256 fingerprint of the cluster's CA certificate."""
     seed: bytes
 
     def __repr__(self) -> str:
@@ -93,68 +96,68 @@ class JoinToken:
 
     @property
     def text(self) -> str:
-        """As people carry it."""
+        """The token in the form that users copy."""
         return f"{JOIN_PREFIX}.{self.fingerprint}.{base64.urlsafe_b64encode(self.seed).decode().rstrip('=')}"
 
     @property
     def public(self) -> bytes:
-        """What the cluster keeps."""
+        """The Ed25519 public key, which the cluster stores."""
         from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
         return Ed25519PrivateKey.from_private_bytes(self.seed).public_key().public_bytes_raw()
 
     @property
     def id(self) -> str:
-        """What it is called in lists."""
+        """The id under which the token is listed."""
         return join_token_id(self.public)
 
-    def prove(self, server: bytes, request: Mapping[str, object]) -> bytes:
-        """A signature that is valid only for this request to the server with this certificate (DER)."""
+    def prove(self, server_certificate: bytes, request: Mapping[str, object]) -> bytes:
+        """Return a signature that is valid only for this request to the server with this certificate (DER)."""
         from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-        return Ed25519PrivateKey.from_private_bytes(self.seed).sign(_statement(server, request))
+        return Ed25519PrivateKey.from_private_bytes(self.seed).sign(_statement(server_certificate, request))
 
 
 def new_join_token(fingerprint: str) -> JoinToken:
-    """A token for the cluster of this CA."""
+    """Create a join token for the cluster whose CA has this fingerprint."""
     return JoinToken(fingerprint, secrets.token_bytes(SECRET))
 
 
-def join_token_id(public: bytes) -> str:
-    """The id of the token with this public key."""
-    return hashlib.sha256(public).hexdigest()[:16]
+def join_token_id(public_key: bytes) -> str:
+    """Return the id of the join token with this public key."""
+    return hashlib.sha256(public_key).hexdigest()[:16]
 
 
 def read_join_token(text: str) -> JoinToken:
-    """The token in this text. Raises UsageError, which does not repeat the text."""
-    wrong = UsageError(
+    """Parse a join token. Raises UsageError, which does not quote the text."""
+    invalid_token_error = UsageError(
         "found no join token, expected rcj1.FINGERPRINT.SECRET",
         hint="`raftchaos token create --join` on a peer's machine prints one",
     )
     parts = text.strip().split(".")
     if len(parts) != 3 or parts[0] != JOIN_PREFIX or not re.fullmatch(r"[0-9a-f]{64}", parts[1]):
-        raise wrong
+        raise invalid_token_error
     try:
         seed = base64.b64decode(parts[2] + "=" * (-len(parts[2]) % 4), altchars=b"-_", validate=True)
     except ValueError:
-        raise wrong from None
+        raise invalid_token_error from None
     if len(seed) != SECRET:
-        raise wrong
+        raise invalid_token_error
     return JoinToken(parts[1], seed)
 
 
-def proves(public: bytes, proof: bytes, server: bytes, request: Mapping[str, object]) -> bool:
-    """Whether the holder of the token with this public key made this request to this server."""
+def proves(public_key: bytes, proof: bytes, server_certificate: bytes, request: Mapping[str, object]) -> bool:
+    """Return whether the holder of a join token signed this request for the server with this certificate (DER)."""
     from cryptography.exceptions import InvalidSignature
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
     try:
-        Ed25519PublicKey.from_public_bytes(public).verify(proof, _statement(server, request))
+        Ed25519PublicKey.from_public_bytes(public_key).verify(proof, _statement(server_certificate, request))
     except (InvalidSignature, ValueError):
         return False
     return True
 
 
-def _statement(server: bytes, request: Mapping[str, object]) -> bytes:
+def _statement(server_certificate: bytes, request: Mapping[str, object]) -> bytes:
     body = json.dumps(request, sort_keys=True, separators=(",", ":"), ensure_ascii=True).encode()
-    return _CONTEXT + hashlib.sha256(server).digest() + hashlib.sha256(body).digest()
+    return _CONTEXT + hashlib.sha256(server_certificate).digest() + hashlib.sha256(body).digest()

@@ -114,9 +114,11 @@ class ApiServer:
         except (aiohttp.ClientError, OSError) as error:
             raise self._server.failed(_LATE if isinstance(error, TimeoutError) else words_of(error)) from error
 
-    async def ask(self, method: str, path: str, body: Json | None = None, kind: str = "application/json") -> Json:
+    async def ask(
+        self, method: str, path: str, body: Json | None = None, content_type: str = "application/json"
+    ) -> Json:
         """Send one request; returns the answer. Raises ApiServerFailed."""
-        answer = asyncio.wrap_future(self._threads.submit(self._server.ask, method, path, body, kind))
+        answer = asyncio.wrap_future(self._threads.submit(self._server.ask, method, path, body, content_type))
         try:
             async with asyncio.timeout(_ANSWER):
                 return await answer

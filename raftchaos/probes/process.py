@@ -28,7 +28,7 @@ class _Process(ChildProcess):
         options = [*options, "--link-local"] if allowed.link_local else options
         options = [*options, *(f"--closed={port}" for port in sorted(allowed.closed))]
         command = starting.python("-m", "raftchaos.probes", *options)
-        super().__init__(name, command, queue=1, environment=starting.sparse())  # only the newest set matters
+        super().__init__(name, command, max_queued=1, environment=starting.sparse())  # only the newest set matters
         self._clock = clock
         self._needed = clock.boot()
 

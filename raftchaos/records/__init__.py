@@ -1,1 +1,16 @@
-"""What crosses a process or a disk: typed records, and how their bytes are framed, sealed and kept."""
+"""Serialization of the data that raftchaos sends between processes or stores on disk.
+
+A *record* is an immutable msgspec struct whose annotations give the type and range of each field. Decoding validates a
+record completely, so later code does not check it again. Records are encoded as MessagePack. On a socket, each message
+is sent as a length-prefixed *frame*. On disk, a file starts with a header that names its *format* and version, and its
+content is protected by checksums.
+
+Modules:
+
+- `record` defines the base classes and encodes and decodes records.
+- `wire` implements frames, and untyped messages for the processes that must start quickly.
+- `frames` sends and receives typed records in frames.
+- `formats` lists the stored formats and their versions.
+- `checksummed` implements the on-disk layout, which detects corruption and torn writes.
+- `files` reads and writes files that hold a single record.
+"""

@@ -1,4 +1,4 @@
-"""What main and its processes tell each other: records, each in a frame of `raftchaos.records.wire`."""
+"""Typed messages between the main process and its children: one record per `raftchaos.records.wire` frame."""
 
 from __future__ import annotations
 
@@ -12,22 +12,24 @@ T = TypeVar("T")
 
 
 def framed(message: Record) -> bytes:
-    """A message as bytes."""
+    """Encode a record as a length-prefixed frame."""
     return frame(pack(message))
 
 
-def listener(kind: type[T], take: Callable[[T], None], most: int) -> Callable[[bytes], None]:
-    """Takes bytes as they come, and gives the whole messages, which are of this type and have at most `most` bytes, to
-    `take`. Raises BadFrame for anything else."""
-    frames = Frames(most)
+def listener(message_type: type[T], on_message: Callable[[T], None], max_bytes: int) -> Callable[[bytes], None]:
+    """Return a function that consumes a byte stream and calls `on_message` for each complete message.
 
-    def hear(data: bytes) -> None:
-        frames.feed(data)
-        while (body := frames.take()) is not None:
+    That function raises FrameError if a message is not a valid `message_type` or exceeds `max_bytes`.
+    """
+    decoder = Frames(max_bytes)
+
+    def on_data(data: bytes) -> None:
+        decoder.feed(data)
+        while (body := decoder.take()) is not None:
             try:
-                message = unpack(body, kind)
+                message = unpack(body, message_type)
             except ValueError as error:
                 raise BadFrame(f"no message: {error}") from None
-            take(message)
+            on_message(message)
 
-    return hear
+    return on_data

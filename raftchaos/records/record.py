@@ -1,6 +1,7 @@
-"""What crosses a process or a disk: records, each one class that says the types and the ranges of its fields.
+"""Records: immutable, typed structs for data that is sent between processes or stored on disk.
 
-`unpack` gives a record that is what its class says, or raises; so nothing after it parses or checks anything again.
+A record's class declares the type and range of each field. `unpack` either returns a record that satisfies them or
+raises, so later code never parses or validates the data again.
 """
 
 from __future__ import annotations
@@ -12,8 +13,8 @@ import msgspec
 from msgspec import Meta
 
 INTEGER: Final = 2**63 - 1
-"""The largest integer that readers of JSON with 64 bits and databases keep."""
-_FLOAT: Final = 1.7976931348623157e308  # the largest one
+"""The largest signed 64-bit integer. Databases and JSON parsers cannot be relied on for larger ones."""
+_FLOAT: Final = 1.7976931348623157e308
 
 Integer = Annotated[int, Meta(ge=-INTEGER - 1, le=INTEGER)]
 Count = Annotated[int, Meta(ge=0, le=INTEGER)]
@@ -23,8 +24,10 @@ T = TypeVar("T")
 
 
 class Record(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
-    """Base of all records. Their fields have camelCase names outside. Dicts within them are never changed by anybody;
-    `msgspec.structs.replace` gives a changed copy."""
+    """The base class of all records. Field names are serialized in camelCase.
+
+    Dicts inside a record must not be mutated. Use `msgspec.structs.replace` to get a modified copy.
+    """
 
 
 Text = Annotated[str, Meta(max_length=4 * 1024)]
@@ -32,41 +35,43 @@ Texts = Annotated[tuple[Text, ...], Meta(max_length=1_000)]
 
 
 class Message(msgspec.Struct, frozen=True, rename="camel", tag=True):
-    """Base of what the agents of peers say to each other. Fields that another release adds are ignored."""
+    """The base class of messages between the agents of different peers. Fields from other releases are ignored."""
 
 
 _encode: Final = msgspec.msgpack.Encoder(order="deterministic").encode
 
 
 def pack(value: Any) -> bytes:
-    """A record, or anything that is made of records and plain data, as msgpack: equal values give equal bytes.
+    """Encode records and plain data as MessagePack. Equal values give equal bytes.
 
-    Raises ValueError, TypeError or OverflowError for what cannot be written.
+    Raises ValueError, TypeError or OverflowError if the value cannot be encoded.
     """
     return _encode(value)
 
 
-def unpack(data: bytes | msgspec.Raw, kind: type[T]) -> T:
-    """The value of this type that `pack` wrote. Raises ValueError, with what was found and where, for anything else."""
+def unpack(data: bytes | msgspec.Raw, value_type: type[T]) -> T:
+    """Decode and validate the output of `pack`. Raises ValueError, which describes and locates the mismatch."""
     try:
-        return msgspec.msgpack.decode(data, type=kind)
+        return msgspec.msgpack.decode(data, type=value_type)
     except RecursionError:
         raise ValueError("it is nested too deeply") from None
 
 
 def to_plain(value: Any) -> Any:
-    """A record as dicts, lists, texts and numbers, for JSON."""
+    """Convert a record to dicts, lists, strings and numbers, for JSON."""
     return msgspec.to_builtins(value)
 
 
-def from_plain(value: Any, kind: type[T]) -> T:
-    """The reverse of `to_plain`. Raises ValueError, with what was found and where, for anything else."""
-    return msgspec.convert(value, kind)
+def from_plain(value: Any, value_type: type[T]) -> T:
+    """Convert the output of `to_plain` back. Raises ValueError, which describes and locates the mismatch."""
+    return msgspec.convert(value, value_type)
 
 
 def is_plain(value: Any, depth: int) -> bool:
-    """Whether a free-form value is made of None, booleans, integers of 64 bits, finite floats, texts, lists and dicts
-    with texts as keys only, at most `depth` levels deep."""
+    """Return whether a value is JSON-compatible data that is nested at most `depth` levels deep.
+
+    Such data consists of None, booleans, 64-bit integers, finite floats, strings, lists, and dicts with string keys.
+    """
     if value is None or isinstance(value, bool | str):
         return True
     if isinstance(value, int):

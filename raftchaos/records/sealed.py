@@ -1,9 +1,12 @@
-"""How bytes stand in the files that are believed only after every check.
+"""The checksummed layout of stored files, which tells corruption from a torn last write.
 
-A file begins with a line that names its kind and version. Then comes one record (a sealed file), or one after the other
-(a log). A record is the length of its body, the checksum of the body, the checksum of these two, and the body. Without
-the second checksum, damage to a length inside a log looks like an incomplete last record, and what follows would be
-lost.
+A file starts with a header line that names its format and version. A *sealed file* then holds one record, and a log
+holds a sequence of them. Each record is laid out as:
+
+    body length | CRC-32 of the body | CRC-32 of the first two fields | body
+
+Without the second checksum, a corrupt length in the middle of a log would look like an incomplete last record, and all
+later records would be lost silently.
 """
 
 from __future__ import annotations
@@ -16,56 +19,64 @@ from typing import Final
 _HEAD: Final = struct.Struct("<II")
 _CHECK: Final = struct.Struct("<I")
 _BODY: Final = _HEAD.size + _CHECK.size
-_ZEROS: Final = 16  # this many at the end of the file are no part of a record that is damaged otherwise
-_SECTOR: Final = 512  # bytes that a disk writes wholly or not at all
+_ZEROS: Final = 16  # This many zero bytes at the end of a file indicate a torn write rather than corruption.
+_SECTOR: Final = 512  # A disk writes a sector atomically.
 
 
 def record(body: bytes) -> bytes:
-    """The body with its head."""
+    """Prefix a body with its length and checksums."""
     head = _HEAD.pack(len(body), zlib.crc32(body))
     return head + _CHECK.pack(zlib.crc32(head)) + body
 
 
 def records(data: bytes, start: int) -> Iterator[tuple[int, bytes]]:
-    """The body of each whole record, and where it ends in the file; `data` is all that the file holds from `start` on.
+    """Yield the end offset in the file and the body of each complete record.
 
-    Ends before an incomplete last record, which a process or a machine that died has left. Raises ValueError for any
-    other damage.
+    Iteration stops before an incomplete last record, which a crash of the process or the machine leaves behind.
+
+    Args:
+        data: The content of the file from `start` to its end.
+        start: The file offset of the first record.
+
+    Raises:
+        ValueError: A record is damaged in any other way.
     """
-    size, at = len(data), 0
-    arrived = len(data.rstrip(b"\0"))
-    zeros_from = max(size - _ZEROS, (start + size - 1) // _SECTOR * _SECTOR - start)
-    while at < size:
-        end = body_at = at + _BODY
-        head = data[at : at + _HEAD.size]
-        if body_at <= size and _CHECK.unpack_from(data, at + _HEAD.size)[0] == zlib.crc32(head):
+    size = len(data)
+    offset = 0
+    nonzero_end = len(data.rstrip(b"\0"))
+    torn_write_boundary = max(size - _ZEROS, (start + size - 1) // _SECTOR * _SECTOR - start)
+    while offset < size:
+        end = body_offset = offset + _BODY
+        head = data[offset : offset + _HEAD.size]
+        if body_offset <= size and _CHECK.unpack_from(data, offset + _HEAD.size)[0] == zlib.crc32(head):
             length, checksum = _HEAD.unpack(head)
             end += length
-            body = data[body_at:end]
+            body = data[body_offset:end]
             if end <= size and zlib.crc32(body) == checksum:
                 yield start + end, body
-                at = end
+                offset = end
                 continue
-        # A file system may give a file its new size before the bytes: after a power cut they are zeros.
-        never_arrived = arrived <= at or (arrived < end and arrived <= zeros_from)
-        if end <= size and not never_arrived:
-            what = "the head of the record" if end == body_at else "the record"
-            raise ValueError(f"{what} at byte {start + at} does not match its checksum")
+        # A file system may extend a file before it writes the data, which then reads as zeros after a power failure.
+        is_torn_write = nonzero_end <= offset or (nonzero_end < end and nonzero_end <= torn_write_boundary)
+        if end <= size and not is_torn_write:
+            damaged_part = "the head of the record" if end == body_offset else "the record"
+            raise ValueError(f"{damaged_part} at byte {start + offset} does not match its checksum")
         return
 
 
-def seal(kind: bytes, body: bytes) -> bytes:
-    """A file that `unseal` believes. `kind` is its first line."""
-    return kind + record(body)
+def seal(header: bytes, body: bytes) -> bytes:
+    """Return the content of a sealed file: the header line, followed by the body as one record."""
+    return header + record(body)
 
 
-def unseal(kind: bytes, data: bytes) -> bytes:
-    """The body of a sealed file. Raises ValueError that says what is wrong with it."""
-    at = len(kind)
-    if data[:at] != kind:
-        raise ValueError(f"it begins with {data[:at]!r}, expected {kind!r}")
-    head, body = data[at : at + _HEAD.size], data[at + _BODY :]
-    if len(data) < at + _BODY or _CHECK.unpack_from(data, at + _HEAD.size)[0] != zlib.crc32(head):
+def unseal(header: bytes, data: bytes) -> bytes:
+    """Verify a sealed file and return its body. Raises ValueError, which describes the damage."""
+    offset = len(header)
+    if data[:offset] != header:
+        raise ValueError(f"it begins with {data[:offset]!r}, expected {header!r}")
+    head = data[offset : offset + _HEAD.size]
+    body = data[offset + _BODY :]
+    if len(data) < offset + _BODY or _CHECK.unpack_from(data, offset + _HEAD.size)[0] != zlib.crc32(head):
         raise ValueError("its head is cut off, or does not match its checksum")
     length, checksum = _HEAD.unpack(head)
     if len(body) != length:

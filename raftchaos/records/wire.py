@@ -1,7 +1,8 @@
-"""Messages on a connection: four bytes of length, big-endian, and this many bytes of msgpack.
+"""Length-prefixed framing: each frame is a four-byte big-endian length, followed by that much MessagePack.
 
-Peers have a codec of their own (`consensus.codec`). Main, the proxy process and the reaper send each other maps with
-names as keys. Nothing heavy is imported here: what is left on after a SIGKILL is reverted with it.
+The main process, the proxy process and the reaper use it to exchange maps with string keys. Traffic between peers has
+its own codec, `raftchaos.consensus.codec`. This module avoids heavy imports, because it is needed to revert the faults
+that remain after a SIGKILL.
 """
 
 from __future__ import annotations
@@ -17,35 +18,39 @@ import msgpack
 from raftchaos import limits
 
 SIZE: Final = struct.Struct(">I")
+_RECEIVE_BYTES: Final = 65_536
+_MIN_TIMEOUT_SECONDS: Final = 0.001  # A timeout of zero would make the socket non-blocking.
 
 
 class BadFrame(ValueError):
-    """Bytes that are no frame, or no message; the connection is of no use any more."""
+    """A frame or its message is invalid. The connection cannot be used any more."""
 
 
 def frame(body: bytes) -> bytes:
-    """The body with its length."""
+    """Prefix a body with its length."""
     return SIZE.pack(len(body)) + body
 
 
 class Frames:
-    """Takes bytes as they come, and gives the bodies of whole frames."""
+    """An incremental decoder that splits a byte stream into the bodies of its frames."""
 
-    def __init__(self, most: int = limits.CONTROL_FRAME) -> None:
-        self.most = most
-        """Bytes of a body, at most."""
+    def __init__(self, max_body_bytes: int = limits.CONTROL_FRAME) -> None:
+        self.most = max_body_bytes
         self._buffer = bytearray()
 
     def __len__(self) -> int:
-        """Bytes that are here and not taken."""
+        """Return the number of buffered bytes."""
         return len(self._buffer)
 
     def feed(self, data: bytes) -> None:
-        """These bytes have arrived."""
+        """Append received bytes to the buffer."""
         self._buffer += data
 
     def take(self) -> bytes | None:
-        """The next body; None if it is not whole yet. Raises BadFrame if it is too long, as soon as that is known."""
+        """Remove and return the body of the next frame, or None if it is incomplete.
+
+        Raises FrameError as soon as a length prefix exceeds `max_body_bytes`.
+        """
         buffer = self._buffer
         if len(buffer) < SIZE.size:
             return None
@@ -61,7 +66,7 @@ class Frames:
 
 
 def encode(message: Mapping[str, Any]) -> bytes:
-    """A message as a frame. Raises BadFrame if it is too large."""
+    """Encode a message as a frame. Raises FrameError if it is too large."""
     body: bytes = msgpack.packb(message)
     if len(body) > limits.CONTROL_FRAME:
         raise BadFrame(f"a message of {len(body)} bytes, at most {limits.CONTROL_FRAME} are taken")
@@ -69,7 +74,7 @@ def encode(message: Mapping[str, Any]) -> bytes:
 
 
 def decode(body: bytes) -> dict[str, Any]:
-    """The message of a frame. Raises BadFrame."""
+    """Decode the body of a frame. Raises FrameError unless it is a map with string keys."""
     try:
         message = msgpack.unpackb(body)
     except ValueError as error:
@@ -80,23 +85,28 @@ def decode(body: bytes) -> dict[str, Any]:
 
 
 def ask(connection: socket.socket, request: Mapping[str, Any], deadline: float) -> dict[str, Any]:
-    """Send a request, which has an `id`, and wait for its answer until `deadline` (`time.monotonic`).
+    """Send a request that has an `id`, and block until its response arrives.
 
-    Raises OSError or BadFrame; the connection is of no use then: a late answer may still come.
+    Args:
+        deadline: The `time.monotonic` value at which to give up.
+
+    Raises:
+        OSError, FrameError: The call failed. Discard the connection, because a late response may still arrive.
     """
-    data, frames = encode(request), Frames()
-    connection.settimeout(max(0.001, deadline - time.monotonic()))
+    data = encode(request)
+    decoder = Frames()
+    connection.settimeout(max(_MIN_TIMEOUT_SECONDS, deadline - time.monotonic()))
     connection.sendall(data)
-    while (body := frames.take()) is None:
-        left = deadline - time.monotonic()
-        if left <= 0:
+    while (body := decoder.take()) is None:
+        remaining_seconds = deadline - time.monotonic()
+        if remaining_seconds <= 0:
             raise TimeoutError("no answer in time")
-        connection.settimeout(left)
-        data = connection.recv(65536)
+        connection.settimeout(remaining_seconds)
+        data = connection.recv(_RECEIVE_BYTES)
         if not data:
             raise ConnectionError("it closed the connection")
-        frames.feed(data)
-    answer = decode(body)
-    if answer.get("id") != request["id"]:
+        decoder.feed(data)
+    response = decode(body)
+    if response.get("id") != request["id"]:
         raise BadFrame("an answer to another question")
-    return answer
+    return response

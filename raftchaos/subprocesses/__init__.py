@@ -1,1 +1,16 @@
-"""How raftchaos starts processes of its own, talks with them, takes their rights away and ends them."""
+"""Starting, supervising and confining child processes.
+
+A peer often runs as root, so this package controls which code its children run and which privileges they keep. All
+processes are started through `spawn`, which trusts only programs that no other user can replace. Processes that handle
+untrusted input, such as the responses to probes, also confine themselves in a *sandbox*.
+
+Modules:
+
+- `spawn` starts processes with a safe search path, environment and working directory.
+- `child` supervises a long-running helper process and restarts it when it fails.
+- `sandbox` drops privileges and applies Landlock and resource limits.
+- `seccomp` builds the sandbox's allowlist of system calls.
+- `plugin_files` checks that the executable of a plug-in is safe to run.
+- `local_peer` runs whole peers as child processes, for the demo and the quick start.
+- `host_override` runs a command with its own `/etc/hosts` and trust stores, for `raftchaos exec`.
+"""

@@ -1,4 +1,7 @@
-"""Blocking calls where nothing else waits."""
+"""Helpers that run blocking calls in threads without stalling the event loop.
+
+`DedicatedThread` is for calls that may hang forever.
+"""
 
 from __future__ import annotations
 
@@ -13,47 +16,49 @@ T = TypeVar("T")
 
 
 class Apart:
-    """Runs a call in a thread of its own, one at a time.
+    """A runner for one blocking call at a time, each in a new thread.
 
-    A call that hangs cannot be ended. In the loop's pool it would keep a thread from others, and the process from
-    ending.
+    A hung call cannot be interrupted. In the event loop's thread pool, it would take a thread away from other work and
+    prevent the process from exiting.
     """
 
-    def __init__(self, what: str) -> None:
-        """`what` names the calls in errors, as "the lookup of its name"."""
-        self._what = what
+    def __init__(self, description: str) -> None:
+        """Create a runner. `description` names its calls in errors, for example "the lookup of its name"."""
+        self._what = description
         self.busy = False
-        """A call is under way, or hangs."""
+        """Whether a call is running or hung."""
 
     def begin(self) -> None:
-        """A call is under way from now on. Raises OSError while an earlier one is."""
+        """Record that a call has started. Raises OSError if an earlier call is still running."""
         if self.busy:
             raise OSError(f"{self._what}, begun for an earlier try, has not ended")
         self.busy = True
 
     async def run(self, function: Callable[..., T], *arguments: Any) -> T:
-        """What the function returns or raises. Raises OSError while an earlier call hangs."""
+        """Call a function in a new thread and return its result. Raises OSError if an earlier call is still running."""
         self.begin()
         loop = asyncio.get_running_loop()
-        answer: asyncio.Future[T] = loop.create_future()
+        future: asyncio.Future[T] = loop.create_future()
         try:
-            start_new_thread(self._call, (loop, answer, function, arguments))  # `threading` waits until it runs
-        except RuntimeError as error:  # this machine has no room for another thread
+            # `threading.Thread.start` would block until the thread runs.
+            start_new_thread(self._call, (loop, future, function, arguments))
+        except RuntimeError as error:  # The machine cannot create another thread.
             self.busy = False
             raise OSError(str(error)) from None
-        return await answer
+        return await future
 
     def _call(
         self,
         loop: asyncio.AbstractEventLoop,
-        answer: asyncio.Future[T],
+        future: asyncio.Future[T],
         function: Callable[..., T],
         arguments: tuple[Any, ...],
     ) -> None:
         try:
-            done = partial(answer.set_result, function(*arguments))
-        except Exception as error:  # noqa: BLE001 - it is raised where the call was made
-            done = partial(answer.set_exception, error)
+            resolve = partial(future.set_result, function(*arguments))
+        except Exception as error:  # noqa: BLE001 - `run` raises it
+            resolve = partial(future.set_exception, error)
         self.busy = False
-        with contextlib.suppress(RuntimeError):  # the loop has ended meanwhile: nobody asks any more
-            loop.call_soon_threadsafe(lambda: answer.done() or done())
+        # If the event loop has closed, the result is no longer needed.
+        with contextlib.suppress(RuntimeError):
+            loop.call_soon_threadsafe(lambda: future.done() or resolve())

@@ -1,5 +1,7 @@
-"""One of our own processes that main talks with over a pair of sockets: fed without waiting, and replaced when it is
-gone. What is common to the analyst and to the process that asks probes."""
+"""Supervision of a helper process with which the main process communicates over a socket pair.
+
+The supervisors of the analyst and of the probe process derive from `ChildProcess`.
+"""
 
 from __future__ import annotations
 
@@ -16,37 +18,45 @@ from raftchaos.clock import Backoff
 from raftchaos.records.wire import BadFrame
 from raftchaos.subprocesses import starting
 
-_PAUSE: Final = 0.5  # before a process that worked is started again
-_PAUSE_MOST: Final = 30.0  # before one that never said anything is
+_PAUSE: Final = 0.5  # The delay before restarting a process that had been working.
+_PAUSE_MOST: Final = 30.0  # The delay grows to this limit while processes fail before they send anything.
 
 log = logging.getLogger(__name__)
 
 
 class ChildProcess(ABC):
-    """Main's side of such a process.
+    """The supervisor of one helper process.
 
-    What it is told waits in a bounded queue; when that is full the oldest is dropped, and counted. If it ends, garbles
-    its words or is silent for too long (it is frozen, or hangs) it is killed and, after a pause that grows, started
-    again.
+    Sending never blocks: messages wait in a bounded queue, and the oldest is dropped and counted when it is full. If
+    the process exits, sends an invalid frame, or is silent for too long because it is frozen or hung, it is killed and
+    restarted with exponential backoff.
     """
 
-    def __init__(self, name: str, command: Sequence[str], *, queue: int, environment: Mapping[str, str]) -> None:
-        """`name` is for the log; `command` gets `--socket` and the number of a connected socket, and this environment;
-        `queue` is how many messages wait at most."""
-        self._name, self._command, self._most, self._environment = name, command, queue, environment
+    def __init__(self, name: str, command: Sequence[str], *, max_queued: int, environment: Mapping[str, str]) -> None:
+        """Prepare the supervisor without starting the process.
+
+        Args:
+            name: The name of the process in log messages.
+            command: The command line. `--socket` and the file descriptor of a connected socket are appended.
+            max_queued: The capacity of the queue of outgoing messages.
+        """
+        self._name = name
+        self._command = command
+        self._most = max_queued
+        self._environment = environment
         self._queue: deque[bytes] = deque()
         self._news = asyncio.Event()
-        self._wanted = asyncio.Event()  # it is started once this is set, and ended once it is not
+        self._wanted = asyncio.Event()  # The process starts when this is set, and stops when it is cleared.
         self._up = False
         self._silent = 0
         self.pid: int | None = None
-        """Process id of the present process."""
+        """The id of the current process, or None if none is running."""
         self.dropped = 0
-        """What it was not told since the queue was full."""
+        """The number of messages that were dropped because the queue was full."""
         self.restarts = 0
 
     async def run(self) -> None:
-        """Start the process when there is something for it, and again when it is gone, until cancelled."""
+        """Keep the process running whenever it is needed, until cancelled."""
         backoff = Backoff(_PAUSE, _PAUSE_MOST)
         while True:
             await self._wanted.wait()
@@ -65,25 +75,25 @@ class ChildProcess(ABC):
                 backoff.reset()
             await asyncio.sleep(backoff.next())
 
-    # ---- what each of them does in its own way
+    # ---- hooks for subclasses
 
     @abstractmethod
     def _patience(self) -> tuple[int, float]:
-        """Seconds of silence after which it is replaced, and those that it has to end by itself."""
+        """Return the seconds of silence after which the process is replaced, and the seconds that it gets to exit."""
 
     @abstractmethod
     def _listener(self) -> Callable[[bytes], None]:
-        """What takes the bytes that a new process says. It raises BadFrame."""
+        """Return the function that consumes the output of a new process. That function raises FrameError."""
 
     @abstractmethod
     def _lost(self, reason: str) -> None:
-        """The process is gone, and another will be started."""
+        """Handle the loss of the process, before its replacement starts."""
 
     @abstractmethod
     def _second(self) -> None:
-        """Called every second while it is there."""
+        """Do periodic work. This is called every second while the process runs."""
 
-    # ---- inside
+    # ---- implementation
 
     def _put(self, data: bytes) -> None:
         if len(self._queue) >= self._most:
@@ -93,46 +103,51 @@ class ChildProcess(ABC):
         self._news.set()
 
     async def _live(self) -> str:
-        """One process from its start to its end; why it ended. It ends with us."""
-        ours, theirs = socket.socketpair()
+        """Run one process until it ends, and return the reason. Cancellation stops the process."""
+        parent_end, child_end = socket.socketpair()
         with contextlib.ExitStack() as stack:
-            stack.callback(theirs.close)
-            stack.callback(ours.close)
+            stack.callback(child_end.close)
+            stack.callback(parent_end.close)
             process = await starting.start_async(
-                [*self._command, "--socket", str(theirs.fileno())],
+                [*self._command, "--socket", str(child_end.fileno())],
                 self._environment,
                 stdout=asyncio.subprocess.DEVNULL,
-                pass_fds=[theirs.fileno()],
+                pass_fds=[child_end.fileno()],
                 start_new_session=True,
             )
-            theirs.close()
+            child_end.close()
             self.pid = process.pid
-            ours.setblocking(False)
+            parent_end.setblocking(False)
             try:
-                return await self._talk(ours)
+                return await self._talk(parent_end)
             finally:
                 with contextlib.suppress(OSError):
-                    ours.shutdown(socket.SHUT_RDWR)  # it saves what it has, and ends
-                await _ended(process, self._patience()[1] if self._up else 0.0)  # one that still starts has nothing
+                    parent_end.shutdown(socket.SHUT_RDWR)  # The process then saves its state and exits.
+                # A process that is still starting has nothing to save.
+                exit_timeout = self._patience()[1] if self._up else 0.0
+                await _ended(process, exit_timeout)
 
     async def _talk(self, sock: socket.socket) -> str:
-        """Write, read and count the seconds of silence until one of them ends; why it did."""
+        """Read, write and watch for silence until one of the three ends, and return the reason."""
         loop = asyncio.get_running_loop()
-        parts = [loop.create_task(part) for part in (self._read(sock), self._write(sock), self._listen())]
+        tasks = [loop.create_task(coroutine) for coroutine in (self._read(sock), self._write(sock), self._listen())]
         try:
-            await asyncio.wait(parts, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         finally:
-            for part in parts:
-                part.cancel()
-            ends = await asyncio.gather(*parts, return_exceptions=True)
-        for end in ends:
-            if isinstance(end, Exception) and not isinstance(end, OSError | BadFrame):
-                raise end
-        return next((str(end) for end in ends if isinstance(end, str | Exception)), "it has ended")
+            for task in tasks:
+                task.cancel()
+            outcomes = await asyncio.gather(*tasks, return_exceptions=True)
+        for outcome in outcomes:
+            if isinstance(outcome, Exception) and not isinstance(outcome, OSError | BadFrame):
+                raise outcome
+        return next((str(outcome) for outcome in outcomes if isinstance(outcome, str | Exception)), "it has ended")
 
     async def _listen(self) -> str:
-        """Ends when nothing was heard for too long, or it is not wanted any more. Seconds of this loop, so that if main
-        itself stood still, that is not taken for the other's silence."""
+        """Return the reason to stop once the process has been silent for too long or is no longer needed.
+
+        This counts ticks of the event loop rather than elapsed time, so that a stall of the main process is not
+        mistaken for silence of the child.
+        """
         self._silent = 0
         while self._silent < self._patience()[0]:
             await asyncio.sleep(1.0)
@@ -151,15 +166,16 @@ class ChildProcess(ABC):
             self._news.clear()
 
     async def _read(self, sock: socket.socket) -> None:
-        loop, listener = asyncio.get_running_loop(), self._listener()
+        loop = asyncio.get_running_loop()
+        on_data = self._listener()
         while data := await loop.sock_recv(sock, 65_536):
-            listener(data)
+            on_data(data)
             self._up = True
             self._silent = 0
 
 
 async def _ended(process: asyncio.subprocess.Process, timeout: float) -> None:
-    """Wait for its end, and end it if it does not come."""
+    """Wait for a process to exit, and kill it after `timeout` seconds or on cancellation."""
     try:
         async with asyncio.timeout(timeout):
             await process.wait()

@@ -1,7 +1,7 @@
-"""Becomes a program that finds some hosts at other addresses, and trusts more certificates than this machine does.
+"""Execution of a command with overridden host addresses and additional trusted certificates.
 
-In a mount namespace of the program's own, copies of files lie over those of the machine, so nothing changes for others,
-and nothing is left when the program ends.
+The command gets its own mount namespace, in which modified copies are bind-mounted over `/etc/hosts` and the trust
+stores. Other processes are unaffected, and nothing remains after the command exits.
 """
 
 from __future__ import annotations
@@ -28,61 +28,82 @@ _BUNDLES: Final = (
     "/etc/ssl/ca-bundle.pem",  # SUSE
 )
 _VARIABLES: Final = (
-    "SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "AWS_CA_BUNDLE", "NODE_EXTRA_CA_CERTS", "GIT_SSL_CAINFO",
+    "SSL_CERT_FILE",
+    "REQUESTS_CA_BUNDLE",
+    "CURL_CA_BUNDLE",
+    "AWS_CA_BUNDLE",
+    "NODE_EXTRA_CA_CERTS",
+    "GIT_SSL_CAINFO",
     "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH",
-)  # fmt: skip
-"""Where clients with CAs of their own look for others."""
+)
+"""The environment variables through which clients with their own trust store accept another one."""
 
-_NEW_MOUNTS: Final = 0x0002_0000  # of linux/sched.h
+_NEW_MOUNTS: Final = 0x0002_0000  # From linux/sched.h.
 _NEW_USER: Final = 0x1000_0000
-_BIND: Final = 0x1000  # of linux/mount.h
-_PRIVATE: Final = 0x4_0000 | 0x4000  # and all mounts below
+_BIND: Final = 0x1000  # From linux/mount.h.
+_PRIVATE: Final = 0x4_0000 | 0x4000  # MS_PRIVATE | MS_REC
 
-_JKS: Final = bytes.fromhex("feedfeed00000002")  # a store of Java in its own format, version 2
-_JKS_HEAD: Final = len(_JKS) + 4  # and the number of its entries
-_JKS_SALT: Final = "changeit".encode("utf-16-be") + b"Mighty Aphrodite"  # the password that all such stores have
+_JKS: Final = bytes.fromhex("feedfeed00000002")  # The start of a Java KeyStore (JKS), version 2.
+_JKS_HEAD: Final = len(_JKS) + 4  # The magic is followed by the number of entries.
+# All Java trust stores have this default password.
+_JKS_SALT: Final = "changeit".encode("utf-16-be") + b"Mighty Aphrodite"
+_JKS_TRUSTED_CERTIFICATE_TAG: Final = 2
 
 
-def become(command: Sequence[str], hosts: Mapping[str, str], trusted: Sequence[str], more: Iterable[Path]) -> NoReturn:
-    """Replace this process by a command, for which `hosts` have these addresses, and which trusts these certificates
-    (PEM), too. `more` are files with CAs that it uses besides the usual ones.
+def become(
+    command: Sequence[str], hosts: Mapping[str, str], trusted: Sequence[str], extra_stores: Iterable[Path]
+) -> NoReturn:
+    """Replace this process with a command that sees the overrides.
 
-    Raises MachineUnusable if this is impossible here: without it the command would reach the real hosts.
+    Args:
+        hosts: The address to which each overridden host name resolves.
+        trusted: Additional certificates (PEM) for the command to trust.
+        extra_stores: CA files that the command uses besides the usual ones.
+
+    Raises:
+        HostEnvironmentError: The overrides cannot be applied here, so the command would reach the real hosts.
+        UsageError: A CA file cannot be read, or the command cannot be started.
     """
     bundles = machine_stores()
-    named = {name: os.environ.get(name) or bundles[0] for name in _VARIABLES}
-    stores = {Path(place).resolve() for place in [*named.values(), *bundles, *map(str, more)]}
-    added = "\n".join(trusted).encode()
-    public = Path(bundles[0]).read_bytes()
+    bundle_variables = {name: os.environ.get(name) or bundles[0] for name in _VARIABLES}
+    stores = {Path(path).resolve() for path in [*bundle_variables.values(), *bundles, *map(str, extra_stores)]}
+    extra_pem = "\n".join(trusted).encode()
+    system_pem = Path(bundles[0]).read_bytes()
     try:
         copies = {_HOSTS: "\n".join(_elsewhere(_HOSTS.read_text(), hosts)).encode()}
-        copies |= {store: store.read_bytes() + b"\n" + added for store in stores}
-        copies |= {store: _java(store.read_bytes(), public, added) for store in _java_stores()}
+        copies |= {store: store.read_bytes() + b"\n" + extra_pem for store in stores}
+        copies |= {store: _java(store.read_bytes(), system_pem, extra_pem) for store in _java_stores()}
     except OSError as error:
         raise UsageError(f"cannot read {error.filename}: {error.strerror}; expected a file with CAs") from None
     _mount(copies)
     for host, address in hosts.items():
         _check(host, address)
-    excluded = ",".join(filter(None, [os.environ.get("no_proxy") or os.environ.get("NO_PROXY"), *hosts]))
-    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, and the command would, too
-        signal.signal(number, signal.SIG_DFL)
+    no_proxy = ",".join(filter(None, [os.environ.get("no_proxy") or os.environ.get("NO_PROXY"), *hosts]))
+    # Python ignores these signals, and the command would inherit that.
+    for signal_number in (signal.SIGPIPE, signal.SIGXFSZ):
+        signal.signal(signal_number, signal.SIG_DFL)
     try:
-        os.execvpe(command[0], list(command), {**os.environ, **named, "no_proxy": excluded, "NO_PROXY": excluded})
+        os.execvpe(
+            command[0], list(command), {**os.environ, **bundle_variables, "no_proxy": no_proxy, "NO_PROXY": no_proxy}
+        )
     except OSError as error:
         raise UsageError(f"cannot start {command[0]}: {error.strerror}") from None
 
 
 def machine_stores() -> list[str]:
-    """The files with the CAs of this machine. Raises MachineUnusable if there is none."""
-    found = [place for place in _BUNDLES if os.path.exists(place)]
-    if not found:
+    """Return the paths of this machine's CA bundles. Raises HostEnvironmentError if there is none."""
+    bundles = [path for path in _BUNDLES if os.path.exists(path)]
+    if not bundles:
         raise MachineUnusable(f"found no CAs, expected {_BUNDLES[0]}", hint="install the package ca-certificates")
-    return found
+    return bundles
 
 
 def write_stores(folder: Path, trusted: bytes) -> None:
-    """Write these certificates (PEM) as `ca-certificates.crt`, and as `cacerts` for Java, for all users to read. Raises
-    MachineUnusable."""
+    """Write certificates (PEM) to the world-readable files `ca-certificates.crt` and, for Java, `cacerts`.
+
+    Raises:
+        HostEnvironmentError: The files cannot be written.
+    """
     try:
         folder.mkdir(exist_ok=True)
         folder.chmod(0o755)
@@ -94,84 +115,91 @@ def write_stores(folder: Path, trusted: bytes) -> None:
 
 
 def _elsewhere(text: str, hosts: Mapping[str, str]) -> Iterator[str]:
-    """The lines of a hosts file in which these hosts have only these addresses."""
+    """Yield the lines of a hosts file, changed so that the given hosts resolve only to the given addresses."""
     for line in text.splitlines():
         address, *names = line.partition("#")[0].split() or [""]
-        if left := [name for name in names if name.lower() not in hosts]:
-            yield " ".join([address, *left])
+        if other_names := [name for name in names if name.lower() not in hosts]:
+            yield " ".join([address, *other_names])
     for host, address in hosts.items():
         yield f"{address} {host}"
-        if ":" not in address:  # else DNS is asked for the other family
+        if ":" not in address:  # Without an IPv6 entry, the resolver would ask DNS for one.
             yield f"::ffff:{address} {host}"
     yield ""
 
 
 def _java_stores() -> set[Path]:
-    """The files with the CAs of each Java that a command would find."""
-    homes = {Path(place, "java").resolve().parent.parent for place in os.get_exec_path()}
+    """Return the trust stores of all Java installations that a command could find."""
+    homes = {Path(directory, "java").resolve().parent.parent for directory in os.get_exec_path()}
     homes |= {Path(home) for home in [os.environ.get("JAVA_HOME")] if home}
-    found = (home / below / "security/cacerts" for home in homes for below in ("lib", "jre/lib"))
-    return {store.resolve() for store in found if os.path.isfile(store)}
+    candidates = (home / lib_dir / "security/cacerts" for home in homes for lib_dir in ("lib", "jre/lib"))
+    return {store.resolve() for store in candidates if os.path.isfile(store)}
 
 
-def _java(store: bytes, public: bytes, added: bytes) -> bytes:
-    """A store of Java with more certificates. One in another format than Java's own gets the public CAs instead of its
-    entries."""
-    count, entries = 0, b""
+def _java(store: bytes, system_pem: bytes, extra_pem: bytes) -> bytes:
+    """Return a Java KeyStore with the certificates of `extra_pem` added.
+
+    If `store` is not in the JKS format, the certificates of `system_pem` replace its entries.
+    """
+    count = 0
+    entries = b""
     if store.startswith(_JKS):
         count = int.from_bytes(store[len(_JKS) : _JKS_HEAD], "big")
         entries = store[_JKS_HEAD : -hashlib.sha1().digest_size]
     else:
-        added = public + b"\n" + added
-    for pem in added.decode().split(ssl.PEM_FOOTER)[:-1]:
+        extra_pem = system_pem + b"\n" + extra_pem
+    for pem in extra_pem.decode().split(ssl.PEM_FOOTER)[:-1]:
         certificate = ssl.PEM_cert_to_DER_cert(pem[pem.index(ssl.PEM_HEADER) :] + ssl.PEM_FOOTER)
         alias = hashlib.sha256(certificate).hexdigest().encode()
-        entries += struct.pack(">IH", 2, len(alias)) + alias + bytes(8) + b"\0\5X.509"
+        # An entry holds its tag, alias, timestamp (zero), certificate type and certificate.
+        entries += struct.pack(">IH", _JKS_TRUSTED_CERTIFICATE_TAG, len(alias)) + alias + bytes(8) + b"\0\5X.509"
         entries += struct.pack(">I", len(certificate)) + certificate
         count += 1
-    made = _JKS + struct.pack(">I", count) + entries
-    return made + hashlib.sha1(_JKS_SALT + made).digest()
+    content = _JKS + struct.pack(">I", count) + entries
+    return content + hashlib.sha1(_JKS_SALT + content).digest()
 
 
 def _mount(copies: Mapping[Path, bytes]) -> None:
-    """Put these contents in the place of files, for this process and those that it starts."""
-    libc, user, group = ctypes.CDLL(None, use_errno=True), os.getuid(), os.getgid()
+    """Enter a new mount namespace, and bind-mount the given content over each path."""
+    libc = ctypes.CDLL(None, use_errno=True)
+    uid = os.getuid()
+    gid = os.getgid()
 
-    def call(what: str, *arguments: object) -> None:
-        if getattr(libc, what)(*arguments) != 0:
+    def call_libc(function_name: str, *arguments: object) -> None:
+        if getattr(libc, function_name)(*arguments) != 0:
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
-    place = Path("/")
+    target = Path("/")
     try:
-        with tempfile.TemporaryDirectory(prefix="raftchaos-") as folder:  # a mount keeps its file until it ends
+        # A bind mount keeps its file alive after the directory is removed.
+        with tempfile.TemporaryDirectory(prefix="raftchaos-") as folder:
             try:
-                call("unshare", _NEW_MOUNTS)
-            except OSError:  # users may do it where they have all rights
-                call("unshare", _NEW_MOUNTS | _NEW_USER)
+                call_libc("unshare", _NEW_MOUNTS)
+            except OSError:  # An unprivileged user needs a user namespace to create a mount namespace.
+                call_libc("unshare", _NEW_MOUNTS | _NEW_USER)
                 Path("/proc/self/setgroups").write_text("deny")
-                Path("/proc/self/uid_map").write_text(f"{user} {user} 1")
-                Path("/proc/self/gid_map").write_text(f"{group} {group} 1")
-            call("mount", None, b"/", None, _PRIVATE, None)
-            for number, (place, content) in enumerate(copies.items()):
-                copy = Path(folder, str(number))
+                Path("/proc/self/uid_map").write_text(f"{uid} {uid} 1")
+                Path("/proc/self/gid_map").write_text(f"{gid} {gid} 1")
+            call_libc("mount", None, b"/", None, _PRIVATE, None)
+            for index, (target, content) in enumerate(copies.items()):
+                copy = Path(folder, str(index))
                 copy.write_bytes(content)
-                copy.chmod(0o644)  # a command of root may continue as another user
-                call("mount", os.fsencode(copy), os.fsencode(place), None, _BIND, None)
+                copy.chmod(0o644)  # A command that root starts may switch to another user.
+                call_libc("mount", os.fsencode(copy), os.fsencode(target), None, _BIND, None)
     except OSError as error:
         raise MachineUnusable(
-            f"the command was not started, as it would reach the real hosts: no mount at {place}: {error.strerror}",
+            f"the command was not started, as it would reach the real hosts: no mount at {target}: {error.strerror}",
             hint="run this as root, or allow user namespaces: `sysctl -a | grep userns` shows what forbids them",
         ) from None
 
 
 def _check(host: str, address: str) -> None:
-    """Raises MachineUnusable if a host is not found where the file says."""
-    found = set()
+    """Raise HostEnvironmentError unless the host resolves to exactly this address."""
+    resolved = set()
     with contextlib.suppress(OSError):
-        found = {str(one[4][0]).removeprefix("::ffff:") for one in socket.getaddrinfo(host, None)}
-    if found != {address}:
-        there = ", ".join(found) or "no address"
+        resolved = {str(address_info[4][0]).removeprefix("::ffff:") for address_info in socket.getaddrinfo(host, None)}
+    if resolved != {address}:
+        actual = ", ".join(resolved) or "no address"
         raise MachineUnusable(
-            f"the command was not started: it would find {host} at {there}, not at {address}",
+            f"the command was not started: it would find {host} at {actual}, not at {address}",
             hint="let `files` come first in the line `hosts:` of /etc/nsswitch.conf, and stop nscd",
         )

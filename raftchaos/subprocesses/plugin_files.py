@@ -1,6 +1,6 @@
-"""Executables of the operator's, in the folder of plug-ins, that an experiment may name: which of them may run.
+"""Safety checks for the executables in the plug-in directory, which experiments may run by name.
 
-Standard library only: the reaper imports this.
+The reaper imports this module, so it uses only the standard library.
 """
 
 from __future__ import annotations
@@ -16,8 +16,15 @@ from raftchaos.subprocesses import starting
 
 
 def program(folder: Path | None, name: str, *, for_owner: bool = False) -> Path:
-    """The executable with this file name. Raises `Refused` if the peer has no folder, the folder no such file, or if
-    others can change it. With `for_owner` it runs as `owner_of` says, and so may belong to anybody."""
+    """Return the path of the plug-in with this file name.
+
+    Args:
+        for_owner: Whether the plug-in will run as its owner (see `run_as_owner_options`). It may then belong to any
+            user.
+
+    Raises:
+        Refused: The peer has no plug-in directory, the file does not exist, or other users can change it.
+    """
     if folder is None:
         raise Refused(
             "this peer runs no commands of experiments: it has no folder of plug-ins",
@@ -30,35 +37,42 @@ def program(folder: Path | None, name: str, *, for_owner: bool = False) -> Path:
 
 
 def owner_of(path: Path) -> tuple[dict[str, Any], dict[str, str]]:
-    """What makes an executable run as the user who owns it: options of `starting.start`, and variables. Nothing where
-    that is root, or this process is not. Raises OSError."""
+    """Return the process options and the environment variables that run an executable as its owner.
+
+    Both are empty if the owner is root or this process is not root. Raises OSError.
+    """
     owner = path.stat().st_uid
     if os.geteuid() != 0 or owner == 0:
         return {}, {}
     try:
-        known = pwd.getpwuid(owner)
+        account = pwd.getpwuid(owner)
     except KeyError:
         raise PermissionError(f"{path} belongs to the user {owner}, whom this machine does not know") from None
-    name, group = known.pw_name, known.pw_gid
+    name = account.pw_name
+    group = account.pw_gid
     options = {"user": owner, "group": group, "extra_groups": os.getgrouplist(name, group)}
-    return options, {"HOME": known.pw_dir, "USER": name, "LOGNAME": name}
+    return options, {"HOME": account.pw_dir, "USER": name, "LOGNAME": name}
 
 
 def problem_of(path: Path, *, for_owner: bool = False) -> str | None:
-    """Why an executable must not be run; None if it may: it is a file that only root and this user can change, or with
-    `for_owner` its own."""
-    trusted = (0, os.geteuid())
-    for place in (path, path.parent, path.parent.parent):
+    """Return the reason why an executable is unsafe to run, or None if it is safe.
+
+    It is safe if only root and the current user can change it. With `for_owner`, a peer that runs as root also accepts
+    a file that belongs to another user.
+    """
+    trusted_uids = (0, os.geteuid())
+    allows_any_file_owner = for_owner and os.geteuid() == 0
+    for checked_path in (path, path.parent, path.parent.parent):
         try:
-            found = os.lstat(place)
+            status = os.lstat(checked_path)
         except OSError as error:
-            return f"{place}: {error.strerror}"
-        if stat.S_ISLNK(found.st_mode):
-            return f"{place} is a symbolic link"
-        if found.st_uid not in trusted and not (for_owner and trusted == (0, 0) and place == path):
-            return f"{place} belongs to another user"
-        if found.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
-            return f"{place} can be changed by other users"
+            return f"{checked_path}: {error.strerror}"
+        if stat.S_ISLNK(status.st_mode):
+            return f"{checked_path} is a symbolic link"
+        if status.st_uid not in trusted_uids and not (allows_any_file_owner and checked_path == path):
+            return f"{checked_path} belongs to another user"
+        if status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
+            return f"{checked_path} can be changed by other users"
     if starting.changeable(path.parent):
         return f"another user can put something else in the place of a folder above {path.parent.parent}"
     return None if os.access(path, os.X_OK) and path.is_file() else f"{path} is no executable file"

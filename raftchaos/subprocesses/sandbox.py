@@ -1,11 +1,12 @@
-"""The sandbox of the processes that do what strangers say: they ask probes, call hooks, send loads and notices, and
-read what anybody answers.
+"""The sandbox for processes that handle untrusted input: those that run probes, hooks, loads and notifiers.
 
-Such a process gives up all power that it was started with, in two steps. `lower` makes it nobody in particular; then it
-can open what everybody may open. `seal` leaves it nothing but the connections that it has. What it needs after that is
-opened by `helper` processes, which it forks between these steps, so each has the rights of its moment.
+Such a process gives up its privileges in two steps. After `drop_privileges`, it is an unprivileged user and can open
+only what any user can. After `seal`, it can use only the file descriptors that it already has. Anything that it needs
+later is opened by helpers (privilege separation). It creates them with `fork_helper` before sealing, and each keeps the
+privileges that the process had at that moment.
 
-`python -m raftchaos.subprocesses.sandbox` tells which walls stand on this machine. Standard library only.
+`python -m raftchaos.subprocesses.sandbox` prints which protections work on this machine. This module uses only the
+standard library.
 """
 
 from __future__ import annotations
@@ -27,31 +28,39 @@ from typing import Final
 from raftchaos.subprocesses import starting, system_calls
 
 USER: Final = 61_000
-"""The number of the user, and of the group, that these processes have where the peer is root. No distribution and no
-container gives it to anybody else; a firewall may name it."""
+"""The user and group id of sandboxed processes when the peer runs as root.
+
+No distribution or container assigns this id, so firewall rules can refer to it.
+"""
 
 Walls = dict[str, str]
-"""The walls, by what they keep in, each with the reason why it does not stand here; "" if it does."""
+"""For each protection by name, the reason why it is unavailable here, or an empty string if it is active."""
 
-_MEMORY: Final = 2 * 1024**3  # bytes: ten loads with all their requests open have about half of it
+_MEMORY: Final = 2 * 1024**3  # Ten loads with all of their requests open use about half of this.
 _NEEDED: Final = {"CAP_KILL": 5, "CAP_SETGID": 6, "CAP_SETUID": 7}
+# Descriptors up to this one are the standard streams.
 _STANDARD: Final = 2
-_TRIAL: Final = 20.0  # seconds
+_TRIAL: Final = 20.0
 
-# ---- of linux/prctl.h, capability.h and landlock.h
-_DEATH_SIGNAL, _NO_NEW_PRIVILEGES = 1, 38
+# ---- constants from linux/prctl.h, linux/capability.h and linux/landlock.h
+_DEATH_SIGNAL = 1
+_NO_NEW_PRIVILEGES = 38
 _CAPABILITIES = 0x2008_0522
-_CREATE_RULESET, _RESTRICT = 444, 446
+_CREATE_RULESET = 444
+_RESTRICT = 446
 _FILES: Final = (0x1FFF, 0x3FFF, 0x7FFF, 0x7FFF, 0xFFFF)
-"""All that each version of Landlock can forbid of files."""
-_NETWORK: Final = 4
-_SCOPES: Final = 6
-"""The versions from which on it knows TCP, then signals and abstract sockets."""
+"""The mask of all file access rights that Landlock can deny, for each ABI version from 1."""
+_LANDLOCK_NETWORK_ABI: Final = 4
+_LANDLOCK_TCP_BIND_AND_CONNECT: Final = 0b11
+_LANDLOCK_SCOPE_ABI: Final = 6
+_LANDLOCK_ABSTRACT_SOCKETS_AND_SIGNALS: Final = 0b11
 
 
 def lower() -> Walls:
-    """Make this process a user without rights, who can get none back. Modules must be loaded before: this user may not
-    be able to read them."""
+    """Irreversibly turn this process into an unprivileged one.
+
+    Import all modules first, because the sandbox user may be unable to read them.
+    """
     return _built(
         {
             "a user of their own": _own_user,
@@ -63,69 +72,79 @@ def lower() -> Walls:
 
 
 def seal() -> Walls:
-    """Leave this process, which must have one thread, only what it needs to compute and to talk on the descriptors that
-    it has. It ends when its parent does."""
+    """Restrict this process to computing and to using its open file descriptors.
+
+    The process must have a single thread. It is killed when its parent exits.
+    """
     _prctl(_DEATH_SIGNAL, signal.SIGKILL)
     resource.setrlimit(resource.RLIMIT_FSIZE, (0, 0))
     resource.setrlimit(resource.RLIMIT_NPROC, (0, 0))
     return _built({"no files, ports and signals": _landlock, "few system calls": system_calls.restrict})
 
 
-def helper(work: Callable[[socket.socket], None], keep: Collection[int] = ()) -> socket.socket:
-    """Fork a process that works at the other end of the returned socket, which keeps messages apart, until that is
-    closed. It has the rights that this one has now, and of its descriptors only those to keep."""
-    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+def helper(serve: Callable[[socket.socket], None], keep: Collection[int] = ()) -> socket.socket:
+    """Fork a helper process, and return a socket to it that preserves message boundaries.
+
+    The helper has the current privileges of this process.
+
+    Args:
+        serve: The helper's main function. It receives the other end of the socket and runs until that closes.
+        keep: The file descriptors that the helper inherits. All others except the standard streams are closed.
+    """
+    parent_end, child_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     if os.fork():
-        theirs.close()
-        return ours
+        child_end.close()
+        return parent_end
     try:
-        close_but([theirs.fileno(), *keep])
-        work(theirs)
-    except BaseException:  # noqa: BLE001 - whatever it is, nothing of the parent's code may run here
+        close_but([child_end.fileno(), *keep])
+        serve(child_end)
+    except BaseException:  # noqa: BLE001 - the child must never return into the parent's code
         sys.excepthook(*sys.exc_info())
     finally:
         os._exit(0)
 
 
 def close_but(keep: Collection[int]) -> None:
-    """Close all descriptors but the standard ones and these."""
-    for number in map(int, os.listdir("/proc/self/fd")):
-        if number > _STANDARD and number not in keep:
-            with contextlib.suppress(OSError):  # the list's own descriptor is already closed
-                os.close(number)
+    """Close all file descriptors except the standard streams and those in `keep`."""
+    for fd in map(int, os.listdir("/proc/self/fd")):
+        if fd > _STANDARD and fd not in keep:
+            with contextlib.suppress(OSError):  # The descriptor of the directory listing is already closed.
+                os.close(fd)
 
 
 def tried() -> Walls:
-    """Which walls stand on this machine for this user, found out by a process that builds them around itself. Raises
-    OSError, ValueError and `subprocess.TimeoutExpired`."""
+    """Return which protections work for this user on this machine, by sandboxing a test process.
+
+    Raises OSError, ValueError or `subprocess.TimeoutExpired` if the test process fails.
+    """
     command = starting.python("-m", "raftchaos.subprocesses.sandbox")
     with starting.start(command, starting.sparse(), stdout=subprocess.PIPE) as process:
         try:
-            said, _ = process.communicate(timeout=_TRIAL)
+            output, _ = process.communicate(timeout=_TRIAL)
         except subprocess.TimeoutExpired:
             process.kill()
             raise
-    found: Walls = json.loads(said)
-    return found
+    protections: Walls = json.loads(output)
+    return protections
 
 
-def _built(walls: dict[str, Callable[[], None]]) -> Walls:
-    found = dict.fromkeys(walls, "")
-    for name, build in walls.items():
+def _built(steps: dict[str, Callable[[], None]]) -> Walls:
+    protections = dict.fromkeys(steps, "")
+    for name, apply in steps.items():
         try:
-            build()
+            apply()
         except OSError as error:
-            found[name] = error.strerror or str(error)
-    return found
+            protections[name] = error.strerror or str(error)
+    return protections
 
 
 def _own_user() -> None:
-    """Main must still be able to end it."""
+    """Switch to the sandbox user, provided that the main process can still kill this process afterward."""
     if os.geteuid() != 0:
         raise OSError(0, "the peer is not root, so they are its user")
-    held = int(Path("/proc/self/status").read_text().partition("CapEff:")[2].split()[0], 16)
-    if lacking := [name for name, number in _NEEDED.items() if not held >> number & 1]:
-        raise OSError(0, f"the peer lacks {', '.join(lacking)}")
+    effective_capabilities = int(Path("/proc/self/status").read_text().partition("CapEff:")[2].split()[0], 16)
+    if missing := [name for name, bit in _NEEDED.items() if not effective_capabilities >> bit & 1]:
+        raise OSError(0, f"the peer lacks {', '.join(missing)}")
     try:
         os.setgroups([])
         os.setresgid(USER, USER, USER)
@@ -135,33 +154,37 @@ def _own_user() -> None:
 
 
 def _no_capabilities() -> None:
-    """Those that systemd or a container gives to a user who is not root; who has none in the first two sets can have
-    none in the others."""
+    """Drop the capabilities that systemd or a container may have granted to a user other than root.
+
+    Clearing the effective and permitted sets is enough, because the other sets cannot grant anything without them.
+    """
     _call("capset", ctypes.create_string_buffer(struct.pack("Ii", _CAPABILITIES, 0)), ctypes.create_string_buffer(24))
 
 
 def _limits() -> None:
-    for limit, most in ((resource.RLIMIT_CORE, 0), (resource.RLIMIT_MEMLOCK, 0), (resource.RLIMIT_DATA, _MEMORY)):
+    for limit, value in ((resource.RLIMIT_CORE, 0), (resource.RLIMIT_MEMLOCK, 0), (resource.RLIMIT_DATA, _MEMORY)):
         _, hard = resource.getrlimit(limit)
-        most = most if hard == resource.RLIM_INFINITY else min(most, hard)
-        resource.setrlimit(limit, (most, most))
+        capped_value = value if hard == resource.RLIM_INFINITY else min(value, hard)
+        resource.setrlimit(limit, (capped_value, capped_value))
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))  # a load has thousands of connections
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))  # A load needs thousands of connections.
 
 
 def _landlock() -> None:
-    """Forbid all that this kernel's Landlock knows. A second wall behind that of system calls."""
+    """Deny everything that this kernel's Landlock can deny, as a second line of defense behind seccomp."""
     libc = ctypes.CDLL(None, use_errno=True)
     version = libc.syscall(_CREATE_RULESET, None, 0, 1)
     if version < 1:
         raise OSError(0, "this kernel has no Landlock")
-    files = _FILES[min(version, len(_FILES)) - 1]
-    rules = struct.pack("QQQ", files, 3 * (version >= _NETWORK), 3 * (version >= _SCOPES))
-    made = _call("syscall", _CREATE_RULESET, ctypes.create_string_buffer(rules), len(rules), 0)
+    file_access = _FILES[min(version, len(_FILES)) - 1]
+    network_access = _LANDLOCK_TCP_BIND_AND_CONNECT if version >= _LANDLOCK_NETWORK_ABI else 0
+    scopes = _LANDLOCK_ABSTRACT_SOCKETS_AND_SIGNALS if version >= _LANDLOCK_SCOPE_ABI else 0
+    rules = struct.pack("QQQ", file_access, network_access, scopes)
+    ruleset_fd = _call("syscall", _CREATE_RULESET, ctypes.create_string_buffer(rules), len(rules), 0)
     try:
-        _call("syscall", _RESTRICT, made, 0)
+        _call("syscall", _RESTRICT, ruleset_fd, 0)
     finally:
-        os.close(made)
+        os.close(ruleset_fd)
 
 
 def _prctl(option: int, value: int) -> None:
@@ -170,15 +193,15 @@ def _prctl(option: int, value: int) -> None:
 
 def _call(name: str, *arguments: object) -> int:
     libc = ctypes.CDLL(None, use_errno=True)
-    found = int(getattr(libc, name)(*arguments))
-    if found < 0:
-        number = ctypes.get_errno()
-        raise OSError(number, f"{name}: {os.strerror(number)}")
-    return found
+    result = int(getattr(libc, name)(*arguments))
+    if result < 0:
+        error_number = ctypes.get_errno()
+        raise OSError(error_number, f"{name}: {os.strerror(error_number)}")
+    return result
 
 
 if __name__ == "__main__":
-    found = lower()
-    sys.stdout.write(json.dumps(found | seal()))
+    active_protections = lower()
+    sys.stdout.write(json.dumps(active_protections | seal()))
     sys.stdout.flush()
     os._exit(0)

@@ -1,4 +1,4 @@
-"""Work that continues when its caller is cancelled."""
+"""`shielded` lets work continue when its caller is cancelled."""
 
 from __future__ import annotations
 
@@ -8,8 +8,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-async def shielded(work: asyncio.Future[T]) -> T:
-    """What the work returns or raises. If nobody waits any more when it fails, nobody hears of it: asyncio would log a
-    traceback."""
-    work.add_done_callback(lambda done: done.cancelled() or done.exception())
-    return await asyncio.shield(work)
+async def shielded(future: asyncio.Future[T]) -> T:
+    """Await a future like `asyncio.shield`, but do not log a traceback if it fails after the caller was cancelled."""
+    future.add_done_callback(lambda completed: completed.cancelled() or completed.exception())
+    return await asyncio.shield(future)

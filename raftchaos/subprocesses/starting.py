@@ -1,11 +1,16 @@
-"""How raftchaos starts processes. The owner of the folder in which a peer was started, or of one in its `PATH`, must
-not be able to choose what runs as the peer's user.
+"""Safe spawning of processes.
 
-Its own processes run the same code (`python`) with the same environment (`inherited`), which belongs to the user who
-starts a peer. Other programs (`find`, `small`) come only from places that only root and this user can change, and get a
-small environment. All run in `/` unless stated otherwise, and inherit only files that are named.
+A user who owns the peer's working directory, or a directory in its `PATH`, must not be able to choose the code that
+runs as the peer's user. Therefore:
 
-Nothing else calls `subprocess` and its like; the lint step holds that. Standard library only: the reaper imports this.
+- The processes of raftchaos run the same code (`python_command`) with the environment of the user who started the peer
+  (`inherited_environment`).
+- Other programs come only from directories that only root and this user can change (`find_program`), and get few
+  environment variables (`minimal_environment`).
+- All processes run in `/` by default, and inherit only the file descriptors that are passed explicitly.
+
+A lint rule forbids `subprocess` and similar APIs in all other modules. The reaper imports this module, so it uses only
+the standard library.
 """
 
 from __future__ import annotations
@@ -29,147 +34,163 @@ if TYPE_CHECKING:
 Process = subprocess.Popen[bytes]
 
 _SYSTEM: Final = ("/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin")
-"""Trusted without a check: in a container their owner may be an unknown number."""
+"""The directories that are trusted without a check, because their owner may be an unmapped id in a container."""
 _SBIN: Final = ("/usr/local/sbin", "/usr/sbin", "/sbin")
-"""Not in the `PATH` of most users."""
+"""The directories that are always searched, although most users do not have them in their `PATH`."""
 _TOLD: Final = frozenset({"HOME", "USER", "LOGNAME", "LANG", "LANGUAGE", "TZ", "TMPDIR"})
 _OURS: Final = "RAFTCHAOS_"
 _NEEDED: Final = ("PYTHON", "LD_", "SSL_CERT_", "OPENSSL_", "RES_OPTIONS", "LOCALDOMAIN", "KUBERNETES_SERVICE_")
-"""How names of variables begin that say where libraries, certificates and hosts are."""
+"""The prefixes of the environment variables that locate libraries, certificates and hosts."""
 _STANDARD: Final = 2
-"""The last of the standard file descriptors."""
+"""The highest file descriptor of the standard streams."""
 _KILLED: Final = 1.0
-"""Seconds for the end of a killed process; one that waits for a disk takes longer."""
+"""The time to wait for a killed process to exit. A process that is blocked on a disk takes longer."""
 _LINKS: Final = 40
-"""As many as the kernel follows."""
+"""The number of symbolic links that the kernel follows in one path."""
+_OUTPUT_DRAIN_SECONDS: Final = 0.05
+"""The time to read the remaining output after a process has exited."""
 _CODE: Final = os.path.abspath(f"{__file__}/../../..")
 
 
-def python(*words: str) -> list[str]:
-    """The command of one of our own processes. `words` are Python's arguments: `-m`, a module and its arguments.
+def python(*arguments: str) -> list[str]:
+    """Return the command that runs this interpreter with arguments such as `-m MODULE`.
 
-    It does not import from the current folder (`-P`), nor from places that this process was told to ignore.
+    The child imports neither from the working directory (`-P`) nor from locations that this process ignores.
     """
-    flags = sys.flags
-    left_out = ["-E"] * bool(flags.ignore_environment) + ["-s"] * bool(flags.no_user_site)
-    return [sys.executable, *left_out, "-P", *words]
+    isolation_flags = []
+    if sys.flags.ignore_environment:
+        isolation_flags.append("-E")
+    if sys.flags.no_user_site:
+        isolation_flags.append("-s")
+    return [sys.executable, *isolation_flags, "-P", *arguments]
 
 
-def inherited(more: Mapping[str, str] | None = None) -> dict[str, str]:
-    """The environment of one of our own processes: ours and `more`.
+def inherited(extra: Mapping[str, str] | None = None) -> dict[str, str]:
+    """Return the environment for a raftchaos process: that of this process, plus `extra`."""
+    return _with_code({**os.environ, **(extra or {})})
 
-    Its module paths are ours made absolute, with this code first if it is not installed. An empty path, from a colon
-    too many, would mean the current folder, and is left out.
+
+def _with_code(environment: dict[str, str]) -> dict[str, str]:
+    """Make the entries of PYTHONPATH absolute, and put this source tree first unless it is installed.
+
+    Empty entries, which a stray colon produces, are dropped because they would mean the working directory.
     """
-    return _with_code({**os.environ, **(more or {})})
-
-
-def _with_code(found: dict[str, str]) -> dict[str, str]:
-    installed = _CODE in (*site.getsitepackages(), site.getusersitepackages())
-    said = [os.path.abspath(place) for place in found.pop("PYTHONPATH", "").split(os.pathsep) if place]
-    places = dict.fromkeys([*([] if installed else [_CODE]), *said])
-    return {**found, **({"PYTHONPATH": os.pathsep.join(places)} if places else {})}
+    paths = [os.path.abspath(path) for path in environment.pop("PYTHONPATH", "").split(os.pathsep) if path]
+    is_installed = _CODE in (*site.getsitepackages(), site.getusersitepackages())
+    if not is_installed:
+        paths.insert(0, _CODE)
+    if paths:
+        environment["PYTHONPATH"] = os.pathsep.join(dict.fromkeys(paths))
+    return environment
 
 
 def sparse() -> dict[str, str]:
-    """The environment of one of our own processes that works for strangers: what `small` tells, and what Python and its
-    libraries need to work as here. Nothing else that its starter has there."""
-    needed = {name: value for name, value in os.environ.items() if name.startswith(_NEEDED)}
-    return _with_code({**needed, **small()})
+    """Return the environment for a raftchaos process that handles untrusted input.
+
+    It holds only `minimal_environment` and the variables that Python and its libraries need.
+    """
+    runtime_variables = {name: value for name, value in os.environ.items() if name.startswith(_NEEDED)}
+    return _with_code({**runtime_variables, **small()})
 
 
-def small(more: Mapping[str, str] | None = None) -> dict[str, str]:
-    """The environment of another program: user and folders, the marks by which it is found again, and `more`. Never a
-    token."""
-    told = {
+def small(extra: Mapping[str, str] | None = None) -> dict[str, str]:
+    """Return the environment for an external program, which never includes a token of raftchaos.
+
+    It holds the user, the locale, basic directories, the marks by which the process can be found later, and `extra`.
+    """
+    passed_variables = {
         name: value
         for name, value in os.environ.items()
         if name in _TOLD or name.startswith("LC_") or (name.startswith(_OURS) and not name.endswith("TOKEN"))
     }
-    return {**told, "PATH": os.pathsep.join(_places()), **(more or {})}
+    return {**passed_variables, "PATH": os.pathsep.join(_places()), **(extra or {})}
 
 
 def find(name: str) -> str | None:
-    """The path of an installed program; None if there is none that only root and this user can change."""
-    from shutil import which  # most commands need no program, and not what this imports
+    """Return the path of an installed program that only root and this user can change, or None."""
+    # Imported lazily, because most commands run no program and shutil is slow to import.
+    from shutil import which
 
-    for place in _places():
-        found = which(name, path=place)
-        if found is not None and (place in _SYSTEM or not changeable(Path(found))):
-            return found
+    for directory in _places():
+        path = which(name, path=directory)
+        if path is not None and (directory in _SYSTEM or not changeable(Path(path))):
+            return path
     return None
 
 
 def changeable(path: Path) -> bool:
-    """Whether another user can put something else in the place of this file or folder, or of a link to it."""
-    place, links = Path("/"), 0
+    """Return whether another user can replace this path, or any directory or symbolic link that leads to it."""
+    resolved = Path("/")
+    link_count = 0
     try:
-        left = list(reversed(path.absolute().parts))
-        trusted = (0, os.geteuid(), os.stat("/").st_uid)  # the machine's root has no name in a user namespace
-        while left:
-            part = left.pop()
-            there = place.parent if part == ".." else place / part
-            found = there.lstat()
-            link = stat.S_ISLNK(found.st_mode)
-            shared = found.st_mode & (stat.S_IWGRP | stat.S_IWOTH) and not found.st_mode & stat.S_ISVTX
-            if found.st_uid not in trusted or (shared and not link) or links > _LINKS:
+        remaining_parts = list(reversed(path.absolute().parts))
+        # In a user namespace, the machine's root user appears as the unmapped owner of `/`.
+        trusted_uids = (0, os.geteuid(), os.stat("/").st_uid)
+        while remaining_parts:
+            part = remaining_parts.pop()
+            current = resolved.parent if part == ".." else resolved / part
+            status = current.lstat()
+            is_link = stat.S_ISLNK(status.st_mode)
+            is_shared = status.st_mode & (stat.S_IWGRP | stat.S_IWOTH) and not status.st_mode & stat.S_ISVTX
+            if status.st_uid not in trusted_uids or (is_shared and not is_link) or link_count > _LINKS:
                 return True
-            if link:
-                links += 1
-                left.extend(reversed(there.readlink().parts))
+            if is_link:
+                link_count += 1
+                remaining_parts.extend(reversed(current.readlink().parts))
             else:
-                place = there
-    except (OSError, ValueError):  # it does not exist, may not be read, or is not a path
+                resolved = current
+    except (OSError, ValueError):  # The path is missing, unreadable or invalid.
         return True
     return False
 
 
 def start(command: Sequence[str], environment: Mapping[str, str], **options: Any) -> Process:
-    """Start a process; `options` are those of `subprocess.Popen`. Raises OSError."""
+    """Start a process. `options` are passed to `subprocess.Popen`. Raises OSError."""
     return subprocess.Popen(_found(command), env=environment, **_safe(options))
 
 
 async def start_async(
     command: Sequence[str], environment: Mapping[str, str], **options: Any
 ) -> asyncio.subprocess.Process:
-    """The same, for a caller in the event loop."""
+    """Start a process like `start`, but on the event loop."""
     import asyncio
 
     return await asyncio.create_subprocess_exec(*_found(command), env=environment, **_safe(options))
 
 
-async def until_ended(process: asyncio.subprocess.Process, most: int) -> str:
-    """The last `most` bytes that a process writes, as text. If this is cancelled, its whole session is killed.
+async def until_ended(process: asyncio.subprocess.Process, max_bytes: int) -> str:
+    """Wait for a process to exit, and return the last `max_bytes` of its output as text.
 
-    What it leaves running may hold its output open, so this waits for the end of the process, not of its output.
+    This does not wait for the end of the output, which the process's children may keep open. Cancellation kills the
+    whole process group.
     """
     import asyncio
 
     assert process.stdout is not None
-    said = bytearray()
-    reading = asyncio.ensure_future(_keep_end(process.stdout, said, most))
+    tail = bytearray()
+    reader = asyncio.ensure_future(_keep_end(process.stdout, tail, max_bytes))
     try:
         await process.wait()
-        await asyncio.wait([reading], timeout=0.05)
+        await asyncio.wait([reader], timeout=_OUTPUT_DRAIN_SECONDS)
     except asyncio.CancelledError:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
         await asyncio.wait([asyncio.ensure_future(process.wait())], timeout=_KILLED)
         raise
     finally:
-        reading.cancel()
-        await asyncio.gather(reading, return_exceptions=True)
-    return bytes(said).decode(errors="replace")
+        reader.cancel()
+        await asyncio.gather(reader, return_exceptions=True)
+    return bytes(tail).decode(errors="replace")
 
 
-async def _keep_end(stream: asyncio.StreamReader, said: bytearray, most: int) -> None:
-    while data := await stream.read(most):
-        said += data
-        del said[:-most]
+async def _keep_end(stream: asyncio.StreamReader, tail: bytearray, max_bytes: int) -> None:
+    while data := await stream.read(max_bytes):
+        tail += data
+        del tail[:-max_bytes]
 
 
 def event_loop() -> asyncio.AbstractEventLoop:
-    """For a process of raftchaos: uvloop's if it is installed."""
+    """Create an event loop, using uvloop if it is installed."""
     import asyncio
 
     try:
@@ -180,24 +201,26 @@ def event_loop() -> asyncio.AbstractEventLoop:
 
 
 def begin() -> None:
-    """Undo what could harm a peer of what its starter left in the process: closed standard files, open files, and
-    signals that are blocked or ignored."""
-    while (more := os.open(os.devnull, os.O_RDWR)) <= _STANDARD:
-        continue  # else the next file opened would be standard error, into which child processes write their logs
-    os.close(more)
-    for number in map(int, os.listdir("/proc/self/fd")):  # uvloop passes on whatever is not marked
-        with contextlib.suppress(OSError):  # the list's own descriptor is already closed
-            os.set_inheritable(number, number <= _STANDARD)
-    signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # else nobody learns how a child process ended
+    """Repair harmful inherited state: closed standard streams, leaked file descriptors and signal settings."""
+    # Fill closed standard streams with /dev/null. Otherwise the next file to be opened could become standard error, and
+    # child processes would write their logs into it.
+    while (null_fd := os.open(os.devnull, os.O_RDWR)) <= _STANDARD:
+        continue
+    os.close(null_fd)
+    # uvloop passes every inheritable descriptor on to child processes.
+    for fd in map(int, os.listdir("/proc/self/fd")):
+        with contextlib.suppress(OSError):  # The descriptor of the directory listing is already closed.
+            os.set_inheritable(fd, fd <= _STANDARD)
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # If SIGCHLD is ignored, the exit status of children is lost.
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 
 def run(
     command: Sequence[str], *, timeout: float, text: str = "", fds: Sequence[int] = ()
 ) -> subprocess.CompletedProcess[str]:
-    """Run a program of the system with the input `text` until it ends; it inherits `fds`.
+    """Run a system program to completion, with `text` as its input and `fds` as inherited descriptors.
 
-    Raises OSError and `subprocess.TimeoutExpired`.
+    Raises OSError or `subprocess.TimeoutExpired`.
     """
     return subprocess.run(
         _found(command),
@@ -224,22 +247,22 @@ def _found(command: Sequence[str]) -> list[str]:
 
 
 def _places() -> tuple[str, ...]:
-    """Where programs are looked for."""
+    """Return the directories in which to search for programs."""
     return places_in(os.environ.get("PATH", os.defpath))
 
 
 @functools.lru_cache(4)
 def places_in(path: str) -> tuple[str, ...]:
-    """The folders of a `PATH` in which no other user can put a program, and `sbin`.
+    """Return the directories of a `PATH` to which no other user can add a program, plus the `sbin` directories.
 
-    Checked once, since only root and this user can change the result.
+    The result is cached, because only root and this user can change it.
     """
-    said = path.split(os.pathsep)
-    return tuple(dict.fromkeys([*(place for place in said if place in _SYSTEM or _is_closed(place)), *_SBIN]))
+    trusted = [directory for directory in path.split(os.pathsep) if directory in _SYSTEM or _is_closed(directory)]
+    return tuple(dict.fromkeys([*trusted, *_SBIN]))
 
 
-def _is_closed(place: str) -> bool:
-    """Whether no other user can put a program into this folder; in one like /tmp everybody can."""
-    if not os.path.isabs(place) or changeable(Path(place)):
+def _is_closed(directory: str) -> bool:
+    """Return whether no other user can add a program to this directory. Sticky directories like /tmp fail."""
+    if not os.path.isabs(directory) or changeable(Path(directory)):
         return False
-    return not os.stat(place).st_mode & (stat.S_IWGRP | stat.S_IWOTH)
+    return not os.stat(directory).st_mode & (stat.S_IWGRP | stat.S_IWOTH)

@@ -1,8 +1,7 @@
-"""Which system calls a sealed process has left, as a filter of seccomp(2): a list of what may be done, not of what may
-not. What it has no name for does not exist for it, as on an older kernel.
+"""The seccomp(2) filter of a sealed process, which is an allowlist of system calls.
 
-With these a process computes, waits, and talks on connections that it was given. It opens, starts, signals and connects
-nothing.
+The process can compute, wait, and use the connections that it was given. It cannot open files, start processes, send
+signals or connect. A call that is not listed fails with ENOSYS, as it would on an older kernel.
 """
 
 from __future__ import annotations
@@ -15,30 +14,30 @@ from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 Conditions = tuple[tuple[int, int, tuple[int, ...]], ...]
-"""Each: the number of an argument, a mask, and the values that it may have under that mask."""
+"""Restrictions on arguments, each as the argument's index, a mask, and the values allowed after masking."""
 
 
 class _Machine(NamedTuple):
-    """One kind of processor."""
+    """A CPU architecture."""
 
     audit: int
-    """Its number in linux/audit.h."""
+    """The architecture's AUDIT_ARCH value from linux/audit.h."""
     place: int
-    """Where its numbers are in `CALLS`."""
+    """The position of the architecture's system call numbers in the entries of `ALLOWED_SYSCALLS`."""
 
 
 _MACHINES: Final = {"x86_64": _Machine(0xC000003E, 0), "aarch64": _Machine(0xC00000B7, 1)}
 _SECCOMP: Final = (317, 277)
-_FILTER: Final = 1  # SECCOMP_SET_MODE_FILTER
-_ALL_THREADS: Final = 1  # SECCOMP_FILTER_FLAG_TSYNC
+_FILTER: Final = 1
+_ALL_THREADS: Final = 1
 
 _NOWHERE: Final = -1
-"""A call that this processor does not have."""
+"""The placeholder for a system call that an architecture does not have."""
 _FAST_OPEN: Final = 0x2000_0000
-"""MSG_FASTOPEN: sending with it connects, and disconnects."""
+"""A flag that must be denied, because sending with it can connect and disconnect a socket."""
 
 CALLS: Final[Mapping[str, tuple[int, int, Conditions]]] = {
-    # talk on connections that are there, the most frequent first
+    # I/O on existing connections, with the most frequent calls first
     "epoll_wait": (232, _NOWHERE, ()),
     "epoll_pwait": (281, 22, ()),
     "recvfrom": (45, 207, ()),
@@ -56,10 +55,10 @@ CALLS: Final[Mapping[str, tuple[int, int, Conditions]]] = {
     "getpeername": (52, 205, ()),
     "getsockopt": (55, 209, ((1, 0xFFFF_FFFF, (1,)),)),  # SOL_SOCKET
     "setsockopt": (54, 208, ((1, 0xFFFF_FFFF, (1, 6)), (2, 0xFFFF_FFFF, (9, 1)))),  # SO_KEEPALIVE, TCP_NODELAY
-    "socketpair": (53, 199, ((0, 0xFFFF_FFFF, (1,)), (1, 0xF, (1,)))),  # a stream within this process
+    "socketpair": (53, 199, ((0, 0xFFFF_FFFF, (1,)), (1, 0xF, (1,)))),  # Unix stream sockets only
     "ioctl": (16, 29, ((1, 0xFFFF_FFFF, (0x5421, 0x5450, 0x5451)),)),  # FIONBIO, FIONCLEX, FIOCLEX
-    "fcntl": (72, 25, ((1, 0xFFFF_FFFF, (1, 2, 3, 4, 1030)),)),  # get and set flags, duplicate; not: signal somebody
-    # wait
+    "fcntl": (72, 25, ((1, 0xFFFF_FFFF, (1, 2, 3, 4, 1030)),)),  # flags and duplication, but no signals
+    # waiting
     "futex": (202, 98, ()),
     "epoll_create1": (291, 20, ()),
     "epoll_pwait2": (441, 441, ()),
@@ -71,7 +70,7 @@ CALLS: Final[Mapping[str, tuple[int, int, Conditions]]] = {
     "clock_nanosleep": (230, 115, ()),
     "restart_syscall": (219, 128, ()),
     "sched_yield": (24, 124, ()),
-    # know the time and oneself
+    # time, process information and randomness
     "clock_gettime": (228, 113, ()),
     "clock_getres": (229, 114, ()),
     "gettimeofday": (96, 169, ()),
@@ -80,14 +79,14 @@ CALLS: Final[Mapping[str, tuple[int, int, Conditions]]] = {
     "getpid": (39, 172, ()),
     "gettid": (186, 178, ()),
     "getrandom": (318, 278, ()),
-    # have memory
+    # memory
     "mmap": (9, 222, ()),
     "munmap": (11, 215, ()),
     "mremap": (25, 216, ()),
     "mprotect": (10, 226, ()),
     "madvise": (28, 233, ()),
     "brk": (12, 214, ()),
-    # have alarms of its own, and end
+    # signal handling, timers and exit
     "rt_sigaction": (13, 134, ()),
     "rt_sigprocmask": (14, 135, ()),
     "rt_sigreturn": (15, 139, ()),
@@ -99,52 +98,70 @@ CALLS: Final[Mapping[str, tuple[int, int, Conditions]]] = {
     "exit": (60, 93, ()),
     "exit_group": (231, 94, ()),
 }
+"""The allowed system calls, each with its numbers on x86_64 and aarch64 and the conditions on its arguments."""
 
-# ---- instructions of linux/filter.h
-_LOAD, _AND, _EQUAL, _RETURN = 0x20, 0x54, 0x15, 0x06
-_NUMBER, _AUDIT, _ARGUMENTS = 0, 4, 16  # where they are in struct seccomp_data
-_ALLOW, _KILL = 0x7FFF_0000, 0x8000_0000
-_MISSING = 0x0005_0000 | 38  # ENOSYS
+# BPF opcodes from linux/filter.h
+_LOAD = 0x20
+_AND = 0x54
+_EQUAL = 0x15
+_RETURN = 0x06
+# Offsets in struct seccomp_data
+_NUMBER = 0
+_AUDIT = 4
+_ARGUMENTS = 16
+# Return values of the filter
+_ALLOW = 0x7FFF_0000
+_KILL = 0x8000_0000
+_MISSING = 0x0005_0000 | 38  # SECCOMP_RET_ERRNO | ENOSYS
+
+_INSTRUCTION_BYTES: Final = 8
+_ARGUMENT_BYTES: Final = 8
 
 
 def restrict() -> None:
-    """Leave all threads of this process only these calls, for ever. Raises OSError."""
-    machine = _MACHINES.get(platform.machine())
-    if machine is None or struct.calcsize("P") != 8:
+    """Irreversibly restrict all threads of this process to the allowed system calls. Raises OSError."""
+    architecture = _MACHINES.get(platform.machine())
+    if architecture is None or struct.calcsize("P") != 8:
         raise OSError(0, f"raftchaos has no list of system calls for {platform.machine()}")
-    program = b"".join(_program(machine))
-    held = ctypes.create_string_buffer(program, len(program))
-    told = ctypes.create_string_buffer(struct.pack("HxxxxxxP", len(program) // 8, ctypes.addressof(held)))
+    program = b"".join(_program(architecture))
+    program_buffer = ctypes.create_string_buffer(program, len(program))
+    instruction_count = len(program) // _INSTRUCTION_BYTES
+    sock_fprog = ctypes.create_string_buffer(
+        struct.pack("HxxxxxxP", instruction_count, ctypes.addressof(program_buffer))
+    )
     libc = ctypes.CDLL(None, use_errno=True)
-    if libc.syscall(_SECCOMP[machine.place], _FILTER, _ALL_THREADS, told) != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, f"seccomp: {os.strerror(number)}")
+    if libc.syscall(_SECCOMP[architecture.place], _FILTER, _ALL_THREADS, sock_fprog) != 0:
+        error_number = ctypes.get_errno()
+        raise OSError(error_number, f"seccomp: {os.strerror(error_number)}")
 
 
-def _program(machine: _Machine) -> Iterator[bytes]:
+def _program(architecture: _Machine) -> Iterator[bytes]:
     yield _code(_LOAD, _AUDIT)
-    yield _code(_EQUAL, machine.audit, 1, 0)
-    yield _code(_RETURN, _KILL)  # a call as of another processor has other numbers
+    yield _code(_EQUAL, architecture.audit, 1, 0)
+    yield _code(_RETURN, _KILL)  # Another architecture numbers its calls differently.
     yield _code(_LOAD, _NUMBER)
     for *numbers, conditions in CALLS.values():
-        number = numbers[machine.place]
+        number = numbers[architecture.place]
         if number == _NOWHERE:
             continue
-        block = [part for condition in conditions for part in _checked(*condition)]
-        yield _code(_EQUAL, number, 0, len(block) + 1)
-        yield from block
+        argument_checks = [instruction for condition in conditions for instruction in _checked(*condition)]
+        yield _code(_EQUAL, number, 0, len(argument_checks) + 1)
+        yield from argument_checks
         yield _code(_RETURN, _ALLOW)
     yield _code(_RETURN, _MISSING)
 
 
 def _checked(argument: int, mask: int, values: tuple[int, ...]) -> Iterator[bytes]:
-    """Ends the program unless the lower half of an argument, which is all that the kernel reads of these, is right."""
-    yield _code(_LOAD, _ARGUMENTS + 8 * argument)
+    """Yield instructions that deny the call unless an argument has one of the allowed values.
+
+    Only the lower 32 bits are compared, because the kernel ignores the rest of these arguments.
+    """
+    yield _code(_LOAD, _ARGUMENTS + _ARGUMENT_BYTES * argument)
     yield _code(_AND, mask)
-    for place, value in enumerate(values):
-        yield _code(_EQUAL, value, len(values) - place, 0)
+    for index, value in enumerate(values):
+        yield _code(_EQUAL, value, len(values) - index, 0)
     yield _code(_RETURN, _MISSING)
 
 
-def _code(operation: int, value: int, then: int = 0, otherwise: int = 0) -> bytes:
-    return struct.pack("HBBI", operation, then, otherwise, value)
+def _code(opcode: int, operand: int, jump_if_true: int = 0, jump_if_false: int = 0) -> bytes:
+    return struct.pack("HBBI", opcode, jump_if_true, jump_if_false, operand)

@@ -193,9 +193,9 @@ MUTANTS = (
            "pass"),
     # ---- what a peer runs
     Mutant("no code from the current folder", "subprocesses.starting:python", "executable",
-           "unit/subprocesses/test_starting.py", "return [sys.executable, *left_out, *words]"),
-    Mutant("no program that others can change", "subprocesses.starting:changeable", "trusted shared",
-           "unit/subprocesses/test_starting.py", "links > _LINKS"),
+           "unit/subprocesses/test_starting.py", "return [sys.executable, *isolation_flags, *arguments]"),
+    Mutant("no program that others can change", "subprocesses.starting:changeable", "trusted_uids is_shared",
+           "unit/subprocesses/test_starting.py", "link_count > _LINKS"),
     Mutant("a fault's marks are of one peer", "faults.resources.marks:token_of", "owner",
            "unit/faults/test_limits_of_loads.py", 'return hashlib.sha256(f"{key}@{target}".encode()).hexdigest()[:24]'),
     # ---- whom a command reaches
@@ -212,10 +212,10 @@ MUTANTS = (
     Mutant("the leader looks at the releases", "peer.membership:PeerReplica.propose_as_leader", "releases",
            "simulation/test_releases_side_by_side.py", "pass"),
     # ---- strangers
-    Mutant("strangers make room for callers", "http_server.port:HttpPort.remember", "who",
+    Mutant("strangers make room for callers", "http_server.port:HttpPort.remember", "caller",
            "unit/http_server/test_port.py", "pass"),
     Mutant("a newcomer is spared when callers hold all places", "http_server.port:HttpPort._make_room", "leaving",
-           "unit/http_server/test_port.py", "order = [*strangers, *leaving(self._callers)]"),
+           "unit/http_server/test_port.py", "order = [*anonymous, *leaving(self._callers)]"),
     Mutant("a port leaves file descriptors for the peer", "http_server.port:_places", "getrlimit",
            "unit/http_server/test_port.py", "return limits.HTTP_CONNECTIONS"),
     Mutant("a voter's disk is synced before it matters", "peer.disk_health:DiskHealth._try", "fdatasync",

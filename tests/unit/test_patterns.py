@@ -31,7 +31,7 @@ def test_the_end_of_a_text_may_have_a_line_break() -> None:
     assert search("ok$", "ok")
     assert search("ok$", "ok\n")
     assert not search("ok$", "ok\n\n")
-    assert not search("ok", "ok\n", whole=True)
+    assert not search("ok", "ok\n", full_match=True)
     assert search("é.", "été")
 
 

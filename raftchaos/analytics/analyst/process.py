@@ -34,7 +34,7 @@ class AnalystProcess(ChildProcess):
         super().__init__(
             "analyst",
             [*command, "--node", node],
-            queue=limits.ANALYST_QUEUE,
+            max_queued=limits.ANALYST_QUEUE,
             environment=starting.inherited(dict.fromkeys(_ONE_THREAD, "1")),
         )
         self._clock = clock

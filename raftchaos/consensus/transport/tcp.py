@@ -117,7 +117,7 @@ class TcpNetwork:
         factory: Callable[[], asyncio.Protocol] = partial(Connection, self, None)
         try:
             if self._tls is not None:
-                self._tls_server = TlsListener(self._tls.server, factory, complain=self._on_tls_failure)
+                self._tls_server = TlsListener(self._tls.server, factory, on_handshake_error=self._on_tls_failure)
                 await self._tls_server.start(host, port, backlog=limits.HANDSHAKES_OPEN)
             else:
                 factory = unfailing(factory)

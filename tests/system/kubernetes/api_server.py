@@ -168,11 +168,11 @@ class KubernetesApi:
         for program in _PROGRAMS:
             (self._root / program).unlink()
 
-    def ask(self, method: str, path: str, body: Any = None, *, kind: str = "application/json") -> Any:
+    def ask(self, method: str, path: str, body: Any = None, *, content_type: str = "application/json") -> Any:
         """One request as an admin; the answer. Raises ApiError and OSError."""
         connection = http.client.HTTPSConnection("127.0.0.1", self._core, timeout=15, context=self._context)
         with contextlib.closing(connection):
-            headers = {"Authorization": f"Bearer {_ADMIN}", "Content-Type": kind}
+            headers = {"Authorization": f"Bearer {_ADMIN}", "Content-Type": content_type}
             connection.request(method, path, None if body is None else json.dumps(body), headers)
             answer = connection.getresponse()
             data = answer.read().decode()
@@ -185,7 +185,7 @@ class KubernetesApi:
         return self.ask("GET", path)
 
     def merge(self, path: str, change: Any) -> Any:
-        return self.ask("PATCH", path, change, kind=_MERGE)
+        return self.ask("PATCH", path, change, content_type=_MERGE)
 
     def create(self, document: dict[str, Any], query: str = "") -> Any:
         """Create a resource of any kind that the tests use."""

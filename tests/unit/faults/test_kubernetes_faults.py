@@ -34,7 +34,7 @@ class Server:
         self.asked: Counter[str] = Counter()
         self.before: Callable[[str, str], None] = lambda method, path: None
 
-    def ask(self, method: str, path: str, body: object = None, kind: str = "") -> Json:
+    def ask(self, method: str, path: str, body: object = None, content_type: str = "") -> Json:
         what = f"{method} {path.rpartition('/')[2].partition('?')[0]}"
         self.asked[what] += 1
         self.before(method, path)

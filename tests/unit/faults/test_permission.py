@@ -217,7 +217,7 @@ class Server:
         self.annotations: dict[str, str] = {"shop": "enabled", "worker": "enabled"}
         self.may = {"shop"}
 
-    def ask(self, method: str, path: str, body: Any = None, kind: str = "") -> Json:
+    def ask(self, method: str, path: str, body: Any = None, content_type: str = "") -> Json:
         if path == REVIEWS:
             return {"status": {"allowed": body["spec"]["resourceAttributes"]["namespace"] in self.may}}
         name = path.split("?")[0].rpartition("/")[2]

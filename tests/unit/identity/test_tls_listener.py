@@ -18,7 +18,11 @@ async def test_a_burst_of_connections_leaves_no_more_open_than_may_shake_hands(t
     contexts = Contexts(*peer_files(tmp_path / "peer", Authority.create(CLUSTER), "node-1"))
     refused: list[object] = []
     listener = TlsListener(
-        contexts.api, asyncio.Protocol, complain=lambda address, _: refused.append(address), most=MOST, seconds=60.0
+        contexts.api,
+        asyncio.Protocol,
+        on_handshake_error=lambda address, _: refused.append(address),
+        max_handshakes=MOST,
+        handshake_timeout=60.0,
     )
     port = await listener.start("127.0.0.1", 0, backlog=BURST)
     loop = asyncio.get_running_loop()

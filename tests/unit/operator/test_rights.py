@@ -32,7 +32,7 @@ class Server(ApiServer):
         self.scenarios: list[Json] = []
         self.asked: list[str] = []
 
-    async def ask(self, method: str, path: str, body: Any = None, kind: str = "") -> Json:
+    async def ask(self, method: str, path: str, body: Any = None, content_type: str = "") -> Json:
         assert (method, path) == ("POST", REVIEWS)
         said = body["spec"]
         space = said["resourceAttributes"]["namespace"]
