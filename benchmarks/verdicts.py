@@ -46,7 +46,7 @@ class Broken:
         """Whether it is certain after one more second."""
         self._promise.take(Answer(self._ms, self._ms + 1000, requests, bad))
         self._ms += 1000
-        return bool(self._promise.broken(self._ms, over=False))
+        return bool(self._promise.broken(self._ms, has_ended=False))
 
     def well(self) -> bool:
         """Whether the service counts as healthy."""
@@ -54,7 +54,7 @@ class Broken:
 
     def ends(self) -> bool:
         """Whether the step has broken the service, now that it is over."""
-        return bool(self._promise.broken(self._ms, over=True))
+        return bool(self._promise.broken(self._ms, has_ended=True))
 
 
 def traffic(kind: str, rate: float, share: float, runs: int, calm: int = 0) -> tuple[Array, Array]:

@@ -286,7 +286,7 @@ MUTANTS = (
     Mutant("a service that is not well again has failed", "core.judging.verdict:_verdict", "broken", JUDGED),
     Mutant("one late answer is no breach", "core.judging.promises:Promise._too_long", "", JUDGED,
            "return outage.answers > 0"),
-    Mutant("what nobody saw of the faults is no pass", "core.judging.promises:Promise.doubt", "needed",
+    Mutant("what nobody saw of the faults is no pass", "core.judging.promises:Promise.doubt", "required_coverage",
            f"{JUDGED} verdicts"),
     Mutant("a service that often fails does not pass", "core.judging.promises:Promise._too_many", "_ALIKE", JUDGED,
            "return False"),

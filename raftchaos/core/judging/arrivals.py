@@ -1,5 +1,8 @@
-"""What reaches a proxy, second by second, and what that says about its clients: do they retry, does their circuit
-breaker open?"""
+"""Detect retry storms and circuit breakers from the rate of requests that reach a proxy.
+
+The rate under the faults is compared with the proxy's own baseline, so requests do not have to be marked. A higher rate
+means that clients retry. A pause without any request means that their circuit breaker has opened.
+"""
 
 from __future__ import annotations
 
@@ -24,124 +27,143 @@ from raftchaos.model.reasons.assertions import (
 )
 from raftchaos.model.reasons.observations import TooFewBaselineRequests
 
-_KEPT: Final = 6 * 3600  # seconds; a longer task is judged by its first ones
-_ENOUGH: Final = 20  # requests before the faults that say what is usual
-_BEFORE: Final = 5  # and in as many seconds
-_PATIENCE: Final = 60_000  # ms for them to come
-_SECONDS: Final = 3  # without any request, or under faults, that say anything
-_MISSED: Final = 5  # requests that would have come in a pause; less than one pause in a hundred is chance, then
+_KEPT: Final = 6 * 3600
+"""A task that lasts longer than this is evaluated on its first part only."""
+_ENOUGH: Final = 20
+"""The number of requests that the baseline needs to establish the usual rate."""
+_BEFORE: Final = 5
+"""The number of seconds that the baseline needs to establish the usual rate."""
+_PATIENCE: Final = 60_000
+"""The longest wait for a sufficient baseline."""
+_SECONDS: Final = 3
+"""The shortest pause, and the shortest time under faults, from which anything is concluded."""
+_MISSED: Final = 5
+"""The number of requests that would normally arrive in a pause. Fewer than 1% of such pauses occur by chance."""
 PAUSE: Final = 5
-"""Seconds without any request that a breaker needs to be recognised, at most."""
+"""The longest pause that is required to recognize a circuit breaker. A rate that needs a longer one is too low."""
 
 
 class Found(NamedTuple):
-    """What became of an assertion."""
+    """The result of evaluating one assertion, with its reason."""
 
     reason: AssertionReason
     held: bool | None = None
-    """None: unknown."""
+    """Whether the assertion held, or None if that is unknown."""
 
 
 class Active(NamedTuple):
-    """The time in which faults were active."""
+    """The intervals in which the faults of a task were active."""
 
     windows: tuple[tuple[int, int], ...]
-    """Begin and end of each, in ms and in their order; at least one."""
+    """The start and end of each interval in milliseconds, in chronological order. There is at least one."""
 
     @property
     def on_ms(self) -> int:
-        """When the first fault began."""
+        """The time at which the first fault began."""
         return self.windows[0][0]
 
     @property
     def off_ms(self) -> int:
-        """When the last one ended."""
+        """The time at which the last fault ended."""
         return self.windows[-1][1]
 
     @property
     def seconds(self) -> float:
-        """From the one to the other."""
+        """The time from the start of the first fault to the end of the last."""
         return (self.off_ms - self.on_ms) / 1000
 
 
 class Arrivals:
-    """The requests that reached one proxy, on all nodes together."""
+    """The number of requests and connections that reached one proxy in each second, summed over all nodes."""
 
     def __init__(self, proxy: str) -> None:
         self._proxy = proxy
         self._seconds: dict[int, tuple[int, int]] = {}
 
-    def hear(self, reading: Reading) -> None:
-        """A second of one node, see `core.measures.cells.Arrivals`; `at_ms` is when it began."""
-        second, (requests, connections) = reading.at_ms // 1000, reading.counts[0]
+    def hear(self, sample: Reading) -> None:
+        """Add one second of one node. Unlike in other samples, `at_ms` is the start of the second."""
+        second = sample.at_ms // 1000
+        requests, connections = sample.counts[0]
         if second in self._seconds or len(self._seconds) < _KEPT:
-            known = self._seconds.get(second, (0, 0))
-            self._seconds[second] = known[0] + requests, known[1] + connections
+            other_requests, other_connections = self._seconds.get(second, (0, 0))
+            self._seconds[second] = (other_requests + requests, other_connections + connections)
 
-    def standing(self, now_ms: int, since_ms: int) -> Standing:
-        """Whether the first fault may begin; else nobody would know what is usual. It has waited since `since_ms`."""
-        few = self._few(self._before(Active(((now_ms, now_ms),))))
-        if few and now_ms - since_ms > _PATIENCE:
-            return Standing(False, few, known=False)
-        return Standing(None, few) if few else Standing(True)
+    def standing(self, now_ms: int, waiting_since_ms: int) -> Standing:
+        """Return whether the baseline is sufficient for the first fault to begin."""
+        shortage = self._few(self._before(Active(((now_ms, now_ms),))))
+        if shortage and now_ms - waiting_since_ms > _PATIENCE:
+            return Standing(False, shortage, known=False)
+        return Standing(None, shortage) if shortage else Standing(True)
 
-    def amplification(self, active: Active, below: float) -> Found:
-        """Whether less than this many times as many requests came under faults as before them."""
-        before, under = self._before(active), self._under(active)
-        if unknown := self._unknown(before, under):
-            return Found(unknown)
+    def amplification(self, period: Active, max_factor: float) -> Found:
+        """Evaluate whether the request rate under the faults stayed below `max_factor` times the baseline."""
+        baseline_rates = self._before(period)
+        fault_rates = self._under(period)
+        if reason := self._unknown(baseline_rates, fault_rates):
+            return Found(reason)
         if not any(requests for requests, _ in self._seconds.values()):
             return Found(RequestsNotCountable(self._proxy))
-        usual, now = mean(before), mean(under)
-        factor = now / usual
-        return Found(RetryAmplification(self._proxy, factor, usual, now, below), factor < below)
+        baseline_rate = mean(baseline_rates)
+        fault_rate = mean(fault_rates)
+        factor = fault_rate / baseline_rate
+        return Found(
+            RetryAmplification(self._proxy, factor, baseline_rate, fault_rate, max_factor), factor < max_factor
+        )
 
-    def breaker(self, active: Active, within: float) -> Found:
-        """Whether no request came any more, soon enough after the first fault had begun."""
-        before, under = self._before(active), self._under(active)
-        if unknown := self._unknown(before, under):
-            return Found(unknown)
-        usual, now = mean(before), mean(under)
-        pause = max(_SECONDS, ceil(_MISSED / usual))
-        if pause > PAUSE:
-            return Found(BaselineRateTooLow(self._proxy, usual))
-        first, last = active.on_ms // 1000, active.off_ms // 1000
-        quiet = {second for second, counts in self._seconds.items() if not any(counts)}
-        begins = next((at for at in range(first, last - pause + 1) if quiet.issuperset(range(at, at + pause))), None)
-        if begins is not None:
-            took = begins - first
-            return Found(RequestsStopped(self._proxy, took, within), took <= within)
-        if active.seconds < within + pause:
-            return Found(FaultsTooShortForBreaker(self._proxy, now, active.seconds))
-        return Found(RequestsContinued(self._proxy, now, within), False)
+    def breaker(self, period: Active, limit_seconds: float) -> Found:
+        """Evaluate whether the requests paused within `limit_seconds` after the first fault began."""
+        baseline_rates = self._before(period)
+        fault_rates = self._under(period)
+        if reason := self._unknown(baseline_rates, fault_rates):
+            return Found(reason)
+        baseline_rate = mean(baseline_rates)
+        fault_rate = mean(fault_rates)
+        pause_seconds = max(_SECONDS, ceil(_MISSED / baseline_rate))
+        if pause_seconds > PAUSE:
+            return Found(BaselineRateTooLow(self._proxy, baseline_rate))
+        first_second = period.on_ms // 1000
+        last_second = period.off_ms // 1000
+        quiet_seconds = {second for second, counts in self._seconds.items() if not any(counts)}
+        for start in range(first_second, last_second - pause_seconds + 1):
+            if quiet_seconds.issuperset(range(start, start + pause_seconds)):
+                delay_seconds = start - first_second
+                return Found(RequestsStopped(self._proxy, delay_seconds, limit_seconds), delay_seconds <= limit_seconds)
+        if period.seconds < limit_seconds + pause_seconds:
+            return Found(FaultsTooShortForBreaker(self._proxy, fault_rate, period.seconds))
+        return Found(RequestsContinued(self._proxy, fault_rate, limit_seconds), False)
 
-    # ---- requests a second; where connections break before their request is seen, each counts as one
+    # The rate of a second is the larger of its two counts, because a connection may break before its request is seen.
 
-    def _before(self, active: Active) -> Sequence[int]:
-        """Those before the first fault, once the demand was there: a load takes some seconds to begin. The outer ones
-        may be incomplete."""
-        last = active.on_ms // 1000 - 1
-        known = [max(counts) for second, counts in sorted(self._seconds.items()) if second < last]
-        busy = [*dropwhile(lambda count: not count, known)]
-        usual = median(busy) if busy else 0
-        return [*dropwhile(lambda count: count < usual / 2, busy)][1:]
+    def _before(self, period: Active) -> Sequence[int]:
+        """Return the rate in each second before the first fault.
 
-    def _under(self, active: Active) -> Sequence[int]:
-        """Those while faults were active, without the outer ones."""
-        span = (second for on_ms, off_ms in active.windows for second in range(on_ms // 1000 + 1, off_ms // 1000))
-        return [max(self._seconds[second]) for second in span if second in self._seconds]
+        The ramp-up of a load is omitted, as are the first and the last second, which may be incomplete.
+        """
+        last_second = period.on_ms // 1000 - 1
+        rates = [max(counts) for second, counts in sorted(self._seconds.items()) if second < last_second]
+        since_first_request = [*dropwhile(lambda rate: not rate, rates)]
+        typical_rate = median(since_first_request) if since_first_request else 0
+        after_ramp_up = [*dropwhile(lambda rate: rate < typical_rate / 2, since_first_request)]
+        return after_ramp_up[1:]
 
-    def _few(self, before: Sequence[int]) -> TooFewBaselineRequests | None:
+    def _under(self, period: Active) -> Sequence[int]:
+        """Return the rate in each second that lies entirely under the faults."""
+        seconds = (second for on_ms, off_ms in period.windows for second in range(on_ms // 1000 + 1, off_ms // 1000))
+        return [max(self._seconds[second]) for second in seconds if second in self._seconds]
+
+    def _few(self, baseline_rates: Sequence[int]) -> TooFewBaselineRequests | None:
         """Return the shortage if these seconds do not establish the usual rate, and None if they do."""
-        requests = sum(before)
-        if len(before) >= _BEFORE and requests >= _ENOUGH:
+        requests = sum(baseline_rates)
+        if len(baseline_rates) >= _BEFORE and requests >= _ENOUGH:
             return None
-        return TooFewBaselineRequests(self._proxy, requests, len(before), _ENOUGH, _BEFORE)
+        return TooFewBaselineRequests(self._proxy, requests, len(baseline_rates), _ENOUGH, _BEFORE)
 
-    def _unknown(self, before: Sequence[int], under: Sequence[int]) -> NoBaselineRate | NoRateDuringFaults | None:
+    def _unknown(
+        self, baseline_rates: Sequence[int], fault_rates: Sequence[int]
+    ) -> NoBaselineRate | NoRateDuringFaults | None:
         """Return why the rates before and under the faults cannot be compared, or None if they can."""
-        if shortage := self._few(before):
+        if shortage := self._few(baseline_rates):
             return NoBaselineRate(shortage)
-        if len(under) < _SECONDS:
+        if len(fault_rates) < _SECONDS:
             return NoRateDuringFaults(self._proxy)
         return None

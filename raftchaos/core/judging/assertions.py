@@ -1,8 +1,9 @@
-"""Whether the assertions of a task hold: the leader decides at its end, on what nodes have seen.
+"""Evaluate the assertions of a task. The leader does so at the end of the task, from the samples of the nodes.
 
-For an assertion about a proxy, a node sends what its clients began in each second (`arrivals`). For one about
-anomalies it says until when its analyst has looked, and how many it has found since the first fault that no fault
-explains. Nobody who has seen nothing is asked to guess: such an assertion is not decided.
+The samples depend on the kind of assertion. For one about a proxy, they count the requests and connections that clients
+started in each second (see `raftchaos.core.judging.arrivals`). For one about anomalies, they give the time up to which
+the node's analyst has searched, and the number of anomalies since the first fault that no fault explains. An assertion
+without enough data remains undecided.
 """
 
 from __future__ import annotations
@@ -38,153 +39,192 @@ from raftchaos.model.reasons.assertions import (
 )
 from raftchaos.model.resolved import Claim, ResolvedAssertion, ResolvedOrchestration
 
-_CHANGES: Final = 10_000  # of the answers of a probe at a node; one that changes more often is judged by its first ones
+_CHANGES: Final = 10_000
+"""The number of state changes that are kept for one probe on one node. Later changes are ignored."""
 _ANALYSED: Final = 80_000
-"""Milliseconds after which the analysts have looked at the last minute with faults, or do not answer."""
+"""The longest wait for the analysts to examine the last minute under faults."""
 
-_GOOD, _BAD, _UNKNOWN = "good", "bad", "unknown"
+_GOOD = "good"
+_BAD = "bad"
+_UNKNOWN = "unknown"
 
 
 class AssertionWatch:
-    """What the leader has heard for the assertions of one task."""
+    """Collects the samples for the assertions of one task, and evaluates them."""
 
-    def __init__(self, wanted: ResolvedOrchestration) -> None:
-        self._wanted = wanted.assertions
-        places = {probe.name: place for place, probe in enumerate(wanted.steady_state)}
-        self._answers = {places[one.of]: _Answers() for one in self._wanted if one.claim is Claim.DETECTS}
-        self._places = places
+    def __init__(self, orchestration: ResolvedOrchestration) -> None:
+        self._wanted = orchestration.assertions
+        probe_indexes = {probe.name: index for index, probe in enumerate(orchestration.steady_state)}
+        self._answers = {
+            probe_indexes[assertion.of]: _Answers() for assertion in self._wanted if assertion.claim is Claim.DETECTS
+        }
+        self._places = probe_indexes
         self._arrivals = {
-            place: Arrivals(one.of)
-            for place, one in enumerate(self._wanted)
-            if one.claim in (Claim.AMPLIFICATION, Claim.BREAKER)
+            index: Arrivals(assertion.of)
+            for index, assertion in enumerate(self._wanted)
+            if assertion.claim in (Claim.AMPLIFICATION, Claim.BREAKER)
         }
         self._ledgers = {
-            place: LedgerWatch(wanted, one.of) for place, one in enumerate(self._wanted) if one.claim is Claim.LEDGER
+            index: LedgerWatch(orchestration, assertion.of)
+            for index, assertion in enumerate(self._wanted)
+            if assertion.claim is Claim.LEDGER
         }
-        self._analysed: dict[str, Reading] = {}  # the newest of each node
-        self._began_ms = 0  # when it was first asked, or the task was paused last
+        self._analysed: dict[str, Reading] = {}  # The latest sample of each node.
+        self._began_ms = 0  # The start of the wait for the baseline.
 
-    def hear(self, node: str, sent: Sent) -> None:
-        """A reading of a node for this task."""
-        match sent.source:
+    def hear(self, node: str, sample: Sent) -> None:
+        """Record a sample that a node took for this task."""
+        match sample.source:
             case ProbeSource(index) if index in self._answers:
-                self._answers[index].hear(node, sent.reading)
+                self._answers[index].hear(node, sample.reading)
             case AssertionSource(index) if index in self._arrivals:
-                self._arrivals[index].hear(sent.reading)
-            case AssertionSource(index) if index in self._ledgers and sent.reading.tally is not None:
-                self._ledgers[index].hear(node, sent.reading.at_ms, sent.reading.tally)
+                self._arrivals[index].hear(sample.reading)
+            case AssertionSource(index) if index in self._ledgers and sample.reading.tally is not None:
+                self._ledgers[index].hear(node, sample.reading.at_ms, sample.reading.tally)
             case AssertionSource(index) if index < len(self._wanted):
-                self._analysed[node] = sent.reading
+                self._analysed[node] = sample.reading
 
     def rest(self, now_ms: int) -> None:
-        """The task is paused: nobody needs to send requests."""
+        """Restart the wait for the baseline, because no requests are expected while the task is paused."""
         self._began_ms = now_ms
 
     def before(self, now_ms: int) -> list[Standing]:
-        """Whether enough is known of each proxy and ledger for the first fault to begin."""
+        """Return whether each observed proxy and each write audit is ready for the first fault."""
         self._began_ms = self._began_ms or now_ms
-        unready = (ledger.unready(now_ms) for ledger in self._ledgers.values())
-        writes = [Standing(False if given_up else None, reason, known=False) for reason, given_up in unready if reason]
-        return [arrivals.standing(now_ms, self._began_ms) for arrivals in self._arrivals.values()] + writes
+        statuses = [rates.standing(now_ms, self._began_ms) for rates in self._arrivals.values()]
+        for audit in self._ledgers.values():
+            reason, timed_out = audit.unready(now_ms)
+            if reason:
+                statuses.append(Standing(False if timed_out else None, reason, known=False))
+        return statuses
 
     def waits(self, now_ms: int, off_ms: int, nodes: Collection[str]) -> bool:
-        """Whether some of these nodes will still say something about the time until the last fault was reverted."""
-        if any(ledger.waits(now_ms, off_ms, nodes) for ledger in self._ledgers.values()):
+        """Return whether any of the nodes has yet to report on the time up to `off_ms`, when the faults ended."""
+        if any(audit.waits(now_ms, off_ms, nodes) for audit in self._ledgers.values()):
             return True
-        if now_ms - off_ms > _ANALYSED or not any(one.claim is Claim.ANOMALIES for one in self._wanted):
+        if now_ms - off_ms > _ANALYSED or not any(assertion.claim is Claim.ANOMALIES for assertion in self._wanted):
             return False
         return bool(self._silent(off_ms, nodes))
 
     def judged(
-        self, active: Active, nodes: Collection[str], seen: Collection[ProbeSeen], after: Mapping[str, Standing]
+        self,
+        period: Active,
+        nodes: Collection[str],
+        probe_summaries: Collection[ProbeSeen],
+        recovery_statuses: Mapping[str, Standing],
     ) -> tuple[Asserted, ...]:
-        """All of them, in their order. `nodes` are those that work, `seen` is what the probes have seen in the whole
-        task, `after` whether each holds now that the faults are reverted; empty before that."""
-        found = []
-        for place, one in enumerate(self._wanted):
-            match one.claim:
+        """Return the result of each assertion, in the order of the document.
+
+        Args:
+            period: The time in which the faults were active.
+            nodes: The nodes that have not failed.
+            probe_summaries: The results of the probes over the whole task.
+            recovery_statuses: The current status of each probe by name. Empty until the faults are reverted.
+        """
+        results = []
+        for index, assertion in enumerate(self._wanted):
+            match assertion.claim:
                 case Claim.HOLDS:
-                    result = _holds(one, next(probe for probe in seen if probe.name == one.of))
+                    outcome = _holds(
+                        assertion, next(summary for summary in probe_summaries if summary.name == assertion.of)
+                    )
                 case Claim.DETECTS:
-                    result = self._answers[self._places[one.of]].detects(one, active)
+                    outcome = self._answers[self._places[assertion.of]].detects(assertion, period)
                 case Claim.RECOVERS:
-                    result = _recovers(one, active, after.get(one.of))
+                    outcome = _recovers(assertion, period, recovery_statuses.get(assertion.of))
                 case Claim.AMPLIFICATION:
-                    result = self._arrivals[place].amplification(active, one.bound)
+                    outcome = self._arrivals[index].amplification(period, assertion.bound)
                 case Claim.BREAKER:
-                    result = self._arrivals[place].breaker(active, one.bound)
+                    outcome = self._arrivals[index].breaker(period, assertion.bound)
                 case Claim.LEDGER:
-                    result = Found(*self._ledgers[place].judged(active.on_ms))
+                    outcome = Found(*self._ledgers[index].judged(period.on_ms))
                 case Claim.ANOMALIES:
-                    result = self._anomalies(one, active, nodes)
-            found.append(Asserted(one.name, str(one.claim), result.reason, result.held))
-        return tuple(found)
+                    outcome = self._anomalies(assertion, period, nodes)
+            results.append(Asserted(assertion.name, str(assertion.claim), outcome.reason, outcome.held))
+        return tuple(results)
 
     def _silent(self, off_ms: int, nodes: Collection[str]) -> list[str]:
+        """Return the nodes whose analysts have not yet examined the time up to `off_ms`."""
         return [node for node in nodes if node not in self._analysed or self._analysed[node].at_ms < off_ms]
 
-    def _anomalies(self, assertion: ResolvedAssertion, active: Active, nodes: Collection[str]) -> Found:
-        count = sum(reading.counts[0][1] for reading in self._analysed.values())
-        examples = ((reading.failure, node) for node, reading in self._analysed.items() if reading.failure)
+    def _anomalies(self, assertion: ResolvedAssertion, period: Active, nodes: Collection[str]) -> Found:
+        count = sum(sample.counts[0][1] for sample in self._analysed.values())
+        examples = ((sample.failure, node) for node, sample in self._analysed.items() if sample.failure)
         example, example_node = next(examples, (None, ""))
         anomalies = UnexplainedAnomalies(count, assertion.bound, example, example_node)
         if count > assertion.bound:
             return Found(anomalies, False)
-        if silent := self._silent(active.off_ms, nodes):
-            return Found(AnomaliesNotReported(min(silent)))
+        if lagging_nodes := self._silent(period.off_ms, nodes):
+            return Found(AnomaliesNotReported(min(lagging_nodes)))
         return Found(anomalies, True)
 
 
-def _holds(assertion: ResolvedAssertion, seen: ProbeSeen) -> Found:
-    total = seen.under.asked
+def _holds(assertion: ResolvedAssertion, summary: ProbeSeen) -> Found:
+    """Evaluate whether a large enough share of a probe's requests was good under the faults."""
+    total = summary.under.asked
     if not total:
         return Found(NoAnswersDuringFaults(assertion.of))
-    good = total - seen.under.bad
+    good = total - summary.under.bad
     return Found(GoodAnswerShare(assertion.of, total, good / total, assertion.bound), good >= assertion.bound * total)
 
 
-def _recovers(assertion: ResolvedAssertion, active: Active, after: Standing | None) -> Found:
-    if after is None or not (after.holds or after.known):
+def _recovers(assertion: ResolvedAssertion, period: Active, status: Standing | None) -> Found:
+    """Evaluate whether a probe was healthy again soon enough after the faults."""
+    if status is None or not (status.holds or status.known):
         return Found(RecoveryTimeUnknown(assertion.of))
-    if not after.holds:
+    if not status.holds:
         return Found(ProbeStillFailing(assertion.of, assertion.bound), False)
-    if not after.ill_ms:
+    if not status.ill_ms:
         return Found(ProbeHealthyAtOnce(assertion.of, assertion.bound), True)
-    seconds = max(0, after.since_ms - active.off_ms) / 1000
+    seconds = max(0, status.since_ms - period.off_ms) / 1000
     return Found(ProbeRecovered(assertion.of, seconds, assertion.bound), seconds <= assertion.bound)
 
 
 class _Answers:
-    """When the answers of a probe changed, node by node."""
+    """The times at which a probe changed between good, bad and unknown on each node."""
 
     def __init__(self) -> None:
         self._nodes: dict[str, list[tuple[int, str]]] = {}
 
-    def hear(self, node: str, reading: Reading) -> None:
-        asked, bad = reading.counts[0]
-        found = _BAD if bad else _GOOD if asked else _UNKNOWN
-        changes = self._nodes.setdefault(node, [])
-        if (not changes or changes[-1][1] != found) and len(changes) < _CHANGES:
-            changes.append((reading.at_ms, found))
+    def hear(self, node: str, sample: Reading) -> None:
+        total, bad = sample.counts[0]
+        if bad:
+            state = _BAD
+        elif total:
+            state = _GOOD
+        else:
+            state = _UNKNOWN
+        transitions = self._nodes.setdefault(node, [])
+        if (not transitions or transitions[-1][1] != state) and len(transitions) < _CHANGES:
+            transitions.append((sample.at_ms, state))
 
-    def detects(self, wanted: ResolvedAssertion, active: Active) -> Found:
-        """Whether an answer was bad soon enough after the first fault began."""
-        if _BAD in self._at(active.on_ms):
-            return Found(AlarmBeforeFaults(wanted.of))
-        first = min(
-            (at for changes in self._nodes.values() for at, found in changes if found == _BAD and at > active.on_ms),
+    def detects(self, assertion: ResolvedAssertion, period: Active) -> Found:
+        """Evaluate whether the probe, acting as an alarm, failed soon enough after the first fault began."""
+        if _BAD in self._at(period.on_ms):
+            return Found(AlarmBeforeFaults(assertion.of))
+        first_alarm_ms = min(
+            (
+                at_ms
+                for transitions in self._nodes.values()
+                for at_ms, state in transitions
+                if state == _BAD and at_ms > period.on_ms
+            ),
             default=None,
         )
-        if first is not None:
-            took = (first - active.on_ms) / 1000
-            return Found(FaultDetected(wanted.of, took, wanted.bound), took <= wanted.bound)
-        if _GOOD not in self._at(active.on_ms + int(wanted.bound * 1000)):
-            return Found(DetectorCouldNotRun(wanted.of))
-        if active.seconds < wanted.bound:
-            return Found(FaultsTooShortToDetect(wanted.of, active.seconds))
-        return Found(FaultNotDetected(wanted.of, wanted.bound), False)
+        if first_alarm_ms is not None:
+            delay_seconds = (first_alarm_ms - period.on_ms) / 1000
+            return Found(FaultDetected(assertion.of, delay_seconds, assertion.bound), delay_seconds <= assertion.bound)
+        if _GOOD not in self._at(period.on_ms + int(assertion.bound * 1000)):
+            return Found(DetectorCouldNotRun(assertion.of))
+        if period.seconds < assertion.bound:
+            return Found(FaultsTooShortToDetect(assertion.of, period.seconds))
+        return Found(FaultNotDetected(assertion.of, assertion.bound), False)
 
     def _at(self, at_ms: int) -> set[str]:
-        """What its last answer was at that time, at each node."""
-        places = ((changes, bisect_right(changes, at_ms, key=lambda one: one[0])) for changes in self._nodes.values())
-        return {changes[place - 1][1] for changes, place in places if place}
+        """Return the states that the probe had on the nodes at a given time."""
+        states = set()
+        for transitions in self._nodes.values():
+            if count := bisect_right(transitions, at_ms, key=lambda transition: transition[0]):
+                _, state = transitions[count - 1]
+                states.add(state)
+        return states

@@ -1,9 +1,11 @@
-"""What broke by our own hand, not by the service: a part of an experiment that broke then proves nothing. Pure.
+"""Find confounders: events other than the intended fault that could explain a breach.
 
-Covered are: a peer that was restarted, a node that the cluster lost, a node that was drained, removed, or never began
-its part; a target that was too busy to be trusted, unless a load of the experiment made it so; pods that were taken out
-of their service because a fault met the kubelet's probes; and faults of other experiments at the same time. An answer
-that came late because this machine was busy is unknown where it is asked (`probes.serving`), so it never gets here.
+A breach with a confounder proves nothing about the service. The confounders are a peer that restarted; a node that was
+lost, drained or removed, or that never started its run; a target that was overloaded, unless the experiment itself
+stressed it; pods that became unready because a fault hit the kubelet's probes; and the faults of other tasks.
+
+A response that was late because the probing machine was busy never gets here, because `raftchaos.probes.serving`
+already reports it as unknown.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ from raftchaos.model.weak_spots import Exploration
 from raftchaos.records.record import Count, unpack
 
 _NOTICED_LATE: Final = dict.fromkeys((reasons.RESTARTED, reasons.NODE_FAILED), int(limits.FAILURE_AFTER * 1000))
-"""For how many milliseconds a node may be gone before the cluster knows."""
+"""For each kind of absence, how long a node may be gone before the cluster notices."""
 _ABSENCES: Final = frozenset(
     {
         reasons.RESTARTED,
@@ -45,33 +47,41 @@ _ABSENCES: Final = frozenset(
     }
 )
 """The reasons of runs that mean that their node was absent."""
-_NOTICEABLE_UNREADY_MS: Final = 1000  # pods that were unready for less than this count as always ready
-_EFFECTS: Final = 10_000  # ms for which a service may feel a fault that is over
+_NOTICEABLE_UNREADY_MS: Final = 1000
+"""Pods that were unready for less than this count as always ready."""
+_EFFECTS: Final = 10_000
+"""The time for which a fault may still affect a service after it has ended."""
 
 
 def own_doing(
     state: ClusterState, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int
 ) -> Interference | None:
-    """What we did to a service from `since_ms` to `until_ms` beside the fault that was asked for; None
-    if nothing is known. `runs` are those of the part of the task that is judged, and have ended."""
-    found: list[Interference] = [
+    """Return the first confounder between `since_ms` and `until_ms`, or None if none is known.
+
+    `runs` are the runs of the fault window that is being evaluated.
+    """
+    confounders: list[Interference] = [
         *_ended(runs, since_ms, until_ms),
         *_troubled(state, task, runs, since_ms, until_ms),
         *filter(None, [probes_hit(task, runs)]),
         *_others(state, task, since_ms, until_ms),
     ]
-    return found[0] if found else None
+    return confounders[0] if confounders else None
 
 
 def probes_hit(task: Task, runs: Iterable[Run]) -> KubeletProbesHit | None:
-    """Whether the callers of pods met missing pods in place of the fault that was asked for: it hit the
-    kubelet's probes, too, since they are over TLS, which no proxy can read. Then also a part that held proves
-    nothing."""
+    """Return the evidence that a proxy fault also hit the kubelet's probes and took pods out of service, or None.
+
+    A proxy cannot recognize and spare probes that use TLS. Callers then encounter missing pods instead of the intended
+    fault, so even a window without a breach proves nothing.
+    """
     for run in runs:
         step = task.orchestration.steps[run.id.step]
-        blind = any(probe.tls for pod in step.pods_on(run.node) for probe in pod.probes)
-        hit = blind and SPARED not in step.disarm and any(fault.type in PROXY_FAULTS for fault in step.faults)
-        if hit and run.effects:
+        has_tls_probes = any(probe.tls for pod in step.pods_on(run.node) for probe in pod.probes)
+        hits_probes = (
+            has_tls_probes and SPARED not in step.disarm and any(fault.type in PROXY_FAULTS for fault in step.faults)
+        )
+        if hits_probes and run.effects:
             not_ready_ms = run.effects[0].get(NOT_READY, 0)
             restarts = run.effects[0].get(RESTARTS, 0)
             if not_ready_ms >= _NOTICEABLE_UNREADY_MS or restarts:
@@ -89,7 +99,7 @@ def _node_event(event: str, node: str, at_ms: int, runs: Iterable[Run]) -> NodeA
 
 
 def _ended(runs: Iterable[Run], since_ms: int, until_ms: int) -> Iterator[Interference]:
-    """The runs that ended by us."""
+    """Yield a confounder for each run that was interrupted or skipped because its node was absent."""
     for run in sorted(runs, key=lambda run: run.ended_ms):
         if not since_ms <= run.ended_ms <= until_ms + _NOTICED_LATE.get(run.reason, 0):
             continue
@@ -100,21 +110,26 @@ def _ended(runs: Iterable[Run], since_ms: int, until_ms: int) -> Iterator[Interf
 def _troubled(
     state: ClusterState, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int
 ) -> Iterator[Interference]:
-    """The nodes that take part and were not healthy; of all others, those that were gone and through whose proxies
-    clients had called."""
+    """Yield the problems of the task's target nodes, and the absences of any node whose proxies were in use."""
     began_ms = min((run.active_ms for run in runs if run.active_ms), default=0)
     for name, node in sorted(state.nodes.items()):
-        for one in node.troubles:
-            late = one.since_ms > until_ms + _NOTICED_LATE.get(one.what, 0) or 0 < one.until_ms < since_ms
-            if late or one.since_ms < began_ms:  # the service was healthy in spite of it
+        for trouble in node.troubles:
+            began_afterward = trouble.since_ms > until_ms + _NOTICED_LATE.get(trouble.what, 0)
+            ended_before = 0 < trouble.until_ms < since_ms
+            # The service was healthy despite any problem that began before the faults.
+            if began_afterward or ended_before or trouble.since_ms < began_ms:
                 continue
-            absent = one.what in _ABSENCES
-            if (absent and one.called) or (name in task.targets and (absent or not _loads(task, runs, name, one))):
-                yield _node_event(one.what, name, one.since_ms, runs)
+            is_target = name in task.targets
+            if trouble.what in _ABSENCES:
+                is_confounder = is_target or bool(trouble.called)
+            else:
+                is_confounder = is_target and not _loads(task, runs, name, trouble)
+            if is_confounder:
+                yield _node_event(trouble.what, name, trouble.since_ms, runs)
 
 
 def _loads(task: Task, runs: Iterable[Run], node: str, trouble: Trouble) -> bool:
-    """Whether a fault of the task may be why its machine was busy: one that no proxy does."""
+    """Return whether the task itself may have overloaded the node, with a fault that does not run in a proxy."""
     return any(
         run.node == node
         and 0 < run.active_ms <= trouble.since_ms
@@ -124,12 +139,12 @@ def _loads(task: Task, runs: Iterable[Run], node: str, trouble: Trouble) -> bool
 
 
 def there(run: Run, since_ms: int, until_ms: int) -> bool:
-    """Whether its faults were active at any time between these."""
+    """Return whether the faults of a run were active at any time in the given period."""
     return 0 < run.active_ms <= until_ms and not 0 < run.ended_ms < since_ms
 
 
 class _Finished(Struct, rename="camel"):
-    """What is asked of a task that has ended (`core.history.FinishedTask`)."""
+    """The fields of a finished task (see `raftchaos.core.history`) that are needed to find overlaps."""
 
     id: str
     started_ms: Count
@@ -140,17 +155,22 @@ class _Finished(Struct, rename="camel"):
 
 
 def _others(state: ClusterState, task: Task, since_ms: int, until_ms: int) -> Iterator[Interference]:
-    """The other tasks whose faults were active, or had been just before."""
+    """Yield a confounder if faults of other tasks were active in the period or shortly before it."""
     since_ms -= _EFFECTS
-    stuck = {run.id.task for run in state.unreverted.values()}
-    found = stuck | {run.id.task for run in state.runs.values() if there(run, since_ms, until_ms)}
+    unreverted_tasks = {run.id.task for run in state.unreverted.values()}
+    task_ids = unreverted_tasks | {run.id.task for run in state.runs.values() if there(run, since_ms, until_ms)}
     for data in reversed(state.finished.values()):
-        ended = unpack(data, _Finished)
-        if ended.ended_ms < since_ms:
+        finished = unpack(data, _Finished)
+        if finished.ended_ms < since_ms:
             break
-        if ended.exploration and ended.exploration.look_only:  # the dry run that most searches follow: it had no fault
+        # The dry run that precedes most explorations injects no faults.
+        if finished.exploration and finished.exploration.look_only:
             continue
-        if ended.services and ended.started_ms <= until_ms and (ended.recovering_ms or ended.ended_ms) >= since_ms:
-            found.add(ended.id)
-    if found := found - {task.id}:
-        yield OtherTasksActive(NameSample.of(sorted(found)))
+        if (
+            finished.services
+            and finished.started_ms <= until_ms
+            and (finished.recovering_ms or finished.ended_ms) >= since_ms
+        ):
+            task_ids.add(finished.id)
+    if task_ids := task_ids - {task.id}:
+        yield OtherTasksActive(NameSample.of(sorted(task_ids)))

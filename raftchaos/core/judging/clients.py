@@ -1,4 +1,8 @@
-"""What the clients of the peers' proxies saw, or those of the loads of a task, second by second."""
+"""Per-second accounting of client traffic, both through the proxies and from the loads of a task.
+
+`ClientTraffic` is the leader's record of all requests. It describes what clients experienced in a task that has no
+probes, and shows when their connection pools have recovered.
+"""
 
 from __future__ import annotations
 
@@ -8,52 +12,60 @@ from typing import Final
 from raftchaos.core.judging.readings import Reading
 from raftchaos.model.reasons.steady_state import ClientRequestCount, ClientsAllFailed, ClientSummary, ClientsUnanswered
 
-_KEPT: Final = 6 * 3600  # seconds
+_KEPT: Final = 6 * 3600
 
 
 class ClientTraffic:
-    """The seconds of all nodes together."""
+    """The number of requests, failures and open connections in each second, summed over all nodes."""
 
     def __init__(self) -> None:
         self._seconds: dict[int, tuple[int, int]] = {}
-        self._hung: set[int] = set()  # seconds in which somebody waited, and a node answered nobody
+        # The seconds in which requests waited on some node and none ended there.
+        self._hung: set[int] = set()
         self._kept: dict[int, int] = {}
-        self._heard: dict[str, int] = {}  # until when each node has told
+        self._heard: dict[str, int] = {}
 
-    def hear(self, node: str, reading: Reading) -> None:
-        """A second of one node."""
-        self._heard[node] = reading.at_ms
-        asked, bad = reading.counts[0]
-        before = self._seconds.get(reading.at_ms // 1000, (0, 0))
-        self._seconds[reading.at_ms // 1000] = before[0] + asked, before[1] + bad
-        if reading.hung:
-            self._hung.add(reading.at_ms // 1000)
-        for kept, _ in reading.counts[1:]:
-            self._kept[reading.at_ms // 1000] = self._kept.get(reading.at_ms // 1000, 0) + kept
+    def hear(self, node: str, sample: Reading) -> None:
+        """Add one second of one node's traffic."""
+        self._heard[node] = sample.at_ms
+        second = sample.at_ms // 1000
+        total, bad = sample.counts[0]
+        other_total, other_bad = self._seconds.get(second, (0, 0))
+        self._seconds[second] = (other_total + total, other_bad + bad)
+        if sample.hung:
+            self._hung.add(second)
+        for connections, _ in sample.counts[1:]:
+            self._kept[second] = self._kept.get(second, 0) + connections
 
     def heard(self, nodes: Iterable[str], until_ms: int) -> bool:
-        """Whether those of these nodes that tell anything have told everything until then."""
+        """Return whether each of the nodes has reported up to `until_ms`. Nodes that never reported are ignored."""
         return all(self._heard.get(node, until_ms) >= until_ms for node in nodes)
 
     def forget_before(self, wall_ms: int) -> None:
-        """Nobody will ask for the time before this."""
+        """Discard the seconds before `wall_ms`, and the oldest ones beyond the storage limit."""
         while self._seconds and ((oldest := next(iter(self._seconds))) < wall_ms // 1000 or len(self._seconds) > _KEPT):
             del self._seconds[oldest]
             self._kept.pop(oldest, None)
             self._hung.discard(oldest)
 
     def reconnected(self, first_ms: int, off_ms: int) -> bool:
-        """Whether clients have kept as many connections since `off_ms` as at `first_ms`. A pool finds out that one is
-        dead, and fails once more, only when it uses it."""
-        before = self._kept.get(first_ms // 1000, 0)
-        since = (kept for second, kept in self._kept.items() if second > off_ms // 1000)
-        return not before or any(kept >= before for kept in since)
+        """Return whether, at some time after `off_ms`, clients had as many open connections as at `first_ms`.
+
+        This matters because a pool discovers a dead connection, and fails once more, only when it uses that connection.
+        """
+        initial_connections = self._kept.get(first_ms // 1000, 0)
+        later_counts = (connections for second, connections in self._kept.items() if second > off_ms // 1000)
+        return not initial_connections or any(connections >= initial_connections for connections in later_counts)
 
     def between(self, first_ms: int, last_ms: int) -> tuple[list[tuple[int, int]], int]:
-        """Requests and failed requests of each second from `first_ms` to `last_ms`, and in how many of these seconds
-        somebody waited and nobody was answered. No seconds if no node has reported that time."""
+        """Return the (total, failed) requests of each second in a period, and the number of stalled seconds.
+
+        In a stalled second, requests waited and none ended. The list is empty if no node has reported on the period.
+        """
         span = range(first_ms // 1000 + 1, last_ms // 1000 + 1)
-        seconds = [] if self._seconds.keys().isdisjoint(span) else [self._seconds.get(at, (0, 0)) for at in span]
+        seconds = (
+            [] if self._seconds.keys().isdisjoint(span) else [self._seconds.get(second, (0, 0)) for second in span]
+        )
         return seconds, sum(second in self._hung and not self._seconds[second][0] for second in span)
 
 

@@ -1,4 +1,7 @@
-"""Whether a fault did as much as it had promised. Who survives a part of it has not survived the fault."""
+"""Check whether a fault reached the strength that the experiment requested.
+
+A service that survived only part of a fault has not been shown to survive the whole fault.
+"""
 
 from __future__ import annotations
 
@@ -9,9 +12,9 @@ from raftchaos.model.described import unreadable_connections
 from raftchaos.model.reasons.execution import AmountNotReached, ConnectionsUnreadable, Resource
 
 _WHOLE: Final = 0.9
-"""Part of an amount that counts as all of it."""
+"""The share of the requested amount that counts as all of it."""
 _SHARED: Final = 0.5
-"""The same where a load competes with the service: it gets its turn, and no more."""
+"""The required share for a stressor that competes with the service, and so gets only its fair part of the resource."""
 _AMOUNTS: Final[dict[str, tuple[Resource, float]]] = {
     "cpu_load": ("cpuTime", _SHARED),
     "disk_fill": ("diskSpace", _WHOLE),
@@ -20,7 +23,7 @@ _AMOUNTS: Final[dict[str, tuple[Resource, float]]] = {
 }
 
 
-def shortfall(fault: str, effect: Mapping[str, int]) -> AmountNotReached | ConnectionsUnreadable | None:
+def shortfall(fault_type: str, effect: Mapping[str, int]) -> AmountNotReached | ConnectionsUnreadable | None:
     """Return how a fault of this type fell short in one run, or None if it did enough.
 
     A fault falls short if it spared connections that it could not read, or if its counter `reached` is clearly below
@@ -28,7 +31,7 @@ def shortfall(fault: str, effect: Mapping[str, int]) -> AmountNotReached | Conne
     """
     if counts := unreadable_connections(effect):
         return ConnectionsUnreadable(counts)
-    asked = effect.get("asked", 0)
+    requested = effect.get("asked", 0)
     reached = effect.get("reached", 0)
-    resource, required_share = _AMOUNTS.get(fault, ("other", _WHOLE))
-    return AmountNotReached(resource, reached / asked) if reached < required_share * asked else None
+    resource, required_share = _AMOUNTS.get(fault_type, ("other", _WHOLE))
+    return AmountNotReached(resource, reached / requested) if reached < required_share * requested else None

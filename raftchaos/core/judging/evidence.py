@@ -1,9 +1,13 @@
-"""Does a service keep its promise? Evidence that may be looked at every second, for hours.
+"""An anytime-valid sequential test of whether a service exceeds its allowed share of bad requests.
 
-A promise is a share of bad requests, as "at most 0.01 fail". `Breach` bets against it. Whoever plays with one coin a
-game that favours nobody owns 1/risk coins at any time with a chance of at most `risk` (Ville, "Étude critique de la
-notion de collectif", 1939). So that much money refutes the claim, however often one looks. docs/performance.md has what
-this means in false alarms and in seconds.
+The method is *testing by betting* (Shafer, "Testing by betting", 2021). The null hypothesis is that the service meets
+its objective, such as "at most 1% of the requests fail". The test starts with a capital of 1 and repeatedly bets part
+of it against that hypothesis. If the hypothesis is true, no bet has a positive expected return, so the capital is an
+*e-value*: the probability that it ever reaches 1/alpha is at most alpha (Ville's inequality; Ville, "Étude critique de
+la notion de collectif", 1939).
+
+The test may therefore be evaluated every second, for hours, without raising the rate of false alarms.
+`docs/performance.md` has the measured rates of false alarms and the times to detection.
 """
 
 from __future__ import annotations
@@ -16,91 +20,124 @@ from typing import Final
 from raftchaos.model.resolved import HICCUP
 
 RISK: Final = 0.01
-"""The chance that a promise is called broken although it is kept, however long one looks."""
+"""The significance level: the probability of ever reporting a breach of an objective that is met."""
 BETS: Final = (0.05, 0.3, 0.9)
-"""The part of its money that each bettor risks: careful ones find small breaches."""
+"""The fraction of its capital that each block bettor risks. Small fractions detect small breaches."""
 FULL: Final = 5
-"""Requests from which a second counts fully."""
+"""The number of requests at which a second has its full weight. Seconds with fewer requests count less."""
 PATIENCE: Final = 100
-"""The higher, the slower the reserve is spent on a change that comes later."""
-_HASTY: Final = 0.5  # the part of the coin that is staked at once on a breach from the first second on
-_PATIENT: Final = 0.2  # the part of the rest that patient bettors get then; with more they would not bear a burst
+"""Controls how slowly the reserve is spent: block n receives 1 / (this constant + n) of the remainder."""
+_HASTY: Final = 0.5
+"""The initial capital of the fast bettor, which bets on a breach that is present from the first second."""
+_PATIENT: Final = 0.2
+"""The part of the reserve that the block bettors receive at the start. With more, a burst would be a breach."""
 
 
 class Breach:
-    """Refutes "the promise is kept" under a fault, from its first second on.
+    """A sequential test of the null hypothesis that a service meets its objective under a fault.
 
-    A second with a share of bad requests wins w (share / promise - 1), where the weight w is smaller if it has few. The
-    patient bettors bet on stretches of `hiccup` seconds and do not stake their gains again within one, so that a burst
-    of that length proves little. The hasty one finds at once what is clearly worse.
+    The payoff of a second is `weight * (bad_share / allowed_share - 1)`, where the weight is below 1 if the second has
+    few requests. The e-value is the sum of three kinds of capital.
+
+    The *block bettors*, one for each of the `BET_FRACTIONS`, bet on blocks of `burst_seconds`. They reinvest their
+    gains only at the end of a block, so a single burst of that length adds little evidence.
+
+    The *fast bettor* reinvests every second, and so detects a severe breach quickly.
+
+    The *reserve* is handed to the block bettors gradually, so that they can still detect a breach that begins late.
     """
 
-    def __init__(self, promise: float, risk: float = RISK, hiccup: int = HICCUP) -> None:
-        """`promise` is the share of bad requests that is allowed, above 0 and below 1. `hiccup`: how many seconds a
-        burst of failures may last."""
+    def __init__(self, allowed_share: float, alpha: float = RISK, burst_seconds: int = HICCUP) -> None:
+        """Start a test.
+
+        Args:
+            allowed_share: The share of bad requests that the objective allows, strictly between 0 and 1.
+            alpha: The significance level.
+            burst_seconds: The length of a burst of failures that is tolerated.
+        """
         self.refuted = False
-        """Whether the promise is broken; stays so."""
-        self._promise, self._risk, self._hiccup = promise, risk, hiccup
-        self._hasty = _Hasty(_HASTY, hiccup)
-        self._reserve, self._stakes, self._rounds = 1 - _HASTY, [0.0] * len(BETS), 0
-        self._seconds, self._win = 0, 0.0
+        """Whether the null hypothesis has been rejected. A rejection is final."""
+        self._promise = allowed_share
+        self._risk = alpha
+        self._hiccup = burst_seconds
+        self._hasty = _Hasty(_HASTY, burst_seconds)
+        self._reserve = 1 - _HASTY
+        self._stakes = [0.0] * len(BETS)
+        self._rounds = 0
+        self._seconds = 0
+        self._win = 0.0
         self._stake(_PATIENT)
 
     def see(self, requests: float, bad: float) -> bool:
-        """Take in one second of traffic. Returns whether the promise is broken."""
+        """Record one second of traffic, and return whether the null hypothesis has been rejected."""
         if not self.refuted:
             self.refuted = self._money(requests, bad / requests if requests else 0.0) >= 1 / self._risk
         return self.refuted
 
-    def _money(self, requests: float, share: float) -> float:
-        """All that is owned after this second."""
+    def _money(self, requests: float, bad_share: float) -> float:
+        """Settle the bets on one second, and return the total capital."""
         if self._seconds == 0:
             self._rounds += 1
             self._stake(1 / (PATIENCE + self._rounds))
-        win = min(1.0, requests / FULL) * (min(share / self._promise, 1 / self._risk) - 1)
+        weight = min(1.0, requests / FULL)
+        payoff = weight * (min(bad_share / self._promise, 1 / self._risk) - 1)
         self._seconds += 1
-        self._win += win / self._hiccup
-        left = 1 - self._seconds / self._hiccup  # what the stretch may still lose, if nothing more fails
-        money = self._reserve + self._hasty.see(win) + sum(self._worth(self._win - left))
+        self._win += payoff / self._hiccup
+        # An unfinished block is valued at its worst case, in which no further request fails.
+        possible_loss = 1 - self._seconds / self._hiccup
+        e_value = self._reserve + self._hasty.see(payoff) + sum(self._worth(self._win - possible_loss))
         if self._seconds == self._hiccup:
             self._stakes = self._worth(self._win)
-            self._seconds, self._win = 0, 0.0
-        return money
+            self._seconds = 0
+            self._win = 0.0
+        return e_value
 
-    def _stake(self, part: float) -> None:
-        self._stakes = [stake + self._reserve * part / len(BETS) for stake in self._stakes]
-        self._reserve *= 1 - part
+    def _stake(self, fraction: float) -> None:
+        """Distribute a fraction of the reserve evenly among the block bettors."""
+        self._stakes = [capital + self._reserve * fraction / len(BETS) for capital in self._stakes]
+        self._reserve *= 1 - fraction
 
-    def _worth(self, win: float) -> list[float]:
-        return [stake * (1 + bet * win) for stake, bet in zip(self._stakes, BETS, strict=True)]
+    def _worth(self, payoff: float) -> list[float]:
+        """Return the capital that each block bettor would have after a block with this payoff."""
+        return [capital * (1 + fraction * payoff) for capital, fraction in zip(self._stakes, BETS, strict=True)]
 
 
 class _Hasty:
-    """A bettor who stakes all gains again each second. But of its best `hiccup` seconds in a row only one counts, so it
-    bears a burst of that length, however bad, and finds at once what lasts longer. Good seconds soon ruin it.
+    """A bettor that reinvests its gains every second, at the largest of the `BET_FRACTIONS`.
+
+    Of its most profitable `burst_seconds` consecutive seconds, only one counts. It therefore tolerates one burst of
+    that length, however severe, and quickly detects anything longer. Healthy seconds soon exhaust its capital.
     """
 
-    def __init__(self, money: float, hiccup: int) -> None:
-        self._all, self._burst = log(money), 0.0  # logarithms: with all gains, and what not to count
-        self._last: deque[float] = deque(maxlen=hiccup - 1)
+    def __init__(self, capital: float, burst_seconds: int) -> None:
+        self._all = log(capital)
+        self._burst = 0.0
+        self._last: deque[float] = deque(maxlen=burst_seconds - 1)
 
-    def see(self, win: float) -> float:
-        """Returns what it owns after a second with this win."""
-        gain = log1p(BETS[-1] * win)
-        self._last.appendleft(gain)
-        self._all += gain
+    def see(self, payoff: float) -> float:
+        """Settle the bet on a second with this payoff, and return the capital without the gain of the burst."""
+        log_gain = log1p(BETS[-1] * payoff)
+        self._last.appendleft(log_gain)
+        self._all += log_gain
         self._burst = max([self._burst, *accumulate(self._last)])
         return exp(self._all - self._burst)
 
 
-def chance(promise: float, requests: float, bad: float) -> float:
-    """At most so likely are this many bad requests or more, if each fails by itself and the promise is kept: the first
-    term of the binomial tail, and the others as a geometric series."""
-    if bad <= promise * requests:
+def chance(failure_probability: float, trials: float, failures: float) -> float:
+    """Return an upper bound on the probability of at least `failures` in independent trials.
+
+    This is the p-value of a one-sided binomial test. The first term of the tail is exact, and a geometric series bounds
+    the remaining terms. The result is 1 if there are no more failures than expected.
+    """
+    if failures <= failure_probability * trials:
         return 1.0
-    if promise <= 0:
+    if failure_probability <= 0:
         return 0.0
-    good = requests - bad
-    ways = lgamma(requests + 1) - lgamma(bad + 1) - lgamma(good + 1)
-    following = good * promise / ((bad + 1) * (1 - promise))
-    return min(1.0, exp(ways + bad * log(promise) + good * log1p(-promise)) / (1 - following))
+    successes = trials - failures
+    log_binomial_coefficient = lgamma(trials + 1) - lgamma(failures + 1) - lgamma(successes + 1)
+    term_ratio = successes * failure_probability / ((failures + 1) * (1 - failure_probability))
+    return min(
+        1.0,
+        exp(log_binomial_coefficient + failures * log(failure_probability) + successes * log1p(-failure_probability))
+        / (1 - term_ratio),
+    )

@@ -40,7 +40,7 @@ def exposures(task: Task, runs: Iterable[Run], now_ms: int) -> tuple[Exposure, .
     return tuple(_step_exposure(steps[index], step_runs, now_ms) for index, step_runs in runs_by_step.items())
 
 
-def summarize_faults(task: Task, runs: Sequence[Run], probes_seen: Iterable[ProbeSeen]) -> FaultSummary | None:
+def summarize_faults(task: Task, runs: Sequence[Run], probe_summaries: Iterable[ProbeSeen]) -> FaultSummary | None:
     """Summarize the time under faults. Return None if no fault became active, or the task has no steady state."""
     indexes = dict.fromkeys(run.id.step for run in runs if run.active_ms)
     steps = [task.orchestration.steps[index] for index in indexes]
@@ -54,10 +54,10 @@ def summarize_faults(task: Task, runs: Sequence[Run], probes_seen: Iterable[Prob
     probes = {probe.name: probe for probe in task.orchestration.steady_state if Phase.CHAOS in probe.during}
     if not probes:
         return NotCheckedDuringFaults(exposure)
-    answered = [seen for seen in probes_seen if seen.name in probes and seen.under.asked]
+    answered = [summary for summary in probe_summaries if summary.name in probes and summary.under.asked]
     if not answered:
         return NoProbeRanDuringFaults(exposure)
-    worst = max(answered, key=lambda seen: (seen.under.bad, seen.under.asked))
+    worst = max(answered, key=lambda summary: (summary.under.bad, summary.under.asked))
     return FaultsSurvived(
         exposure,
         worst.name,
@@ -69,9 +69,9 @@ def summarize_faults(task: Task, runs: Sequence[Run], probes_seen: Iterable[Prob
     )
 
 
-def errors_outside_faults(probes_seen: Iterable[ProbeSeen]) -> ErrorsOutsideFaults | None:
+def errors_outside_faults(probe_summaries: Iterable[ProbeSeen]) -> ErrorsOutsideFaults | None:
     """Return the counts that include the time between and after the faults, or None if they add little."""
-    worst = max(probes_seen, key=lambda seen: seen.whole.bad - seen.under.bad, default=None)
+    worst = max(probe_summaries, key=lambda summary: summary.whole.bad - summary.under.bad, default=None)
     if worst is None:
         return None
     more_errors = worst.whole.bad >= _ERROR_FACTOR * worst.under.bad + _ERROR_MARGIN
@@ -99,6 +99,6 @@ def _duration_ms(steps: Sequence[ResolvedStep], runs: Iterable[Run], now_ms: int
     """Return for how long the faults of the steps have been active, or None if all are one-shot faults."""
     if not any(step.lasts for step in steps):
         return None
-    spans = apart((run.active_ms, run.ended_ms or max(now_ms, run.active_ms)) for run in runs if run.active_ms)
+    intervals = apart((run.active_ms, run.ended_ms or max(now_ms, run.active_ms)) for run in runs if run.active_ms)
     pulse = pulse_of(steps[0]) if len(steps) == 1 else None
-    return sum(active_ms(off_ms - on_ms, pulse) for on_ms, off_ms in spans)
+    return sum(active_ms(off_ms - on_ms, pulse) for on_ms, off_ms in intervals)

@@ -1,9 +1,11 @@
-"""Whether the writes that a service confirmed to a load are still there.
+"""Evaluate a write audit: whether the writes that a service confirmed to a load can still be read.
 
-Each node that sends the load keeps a book in the memory of a process, compares it with the store after the faults, and
-tells the leader (`core.measures.ledger`). A defect in any book fails the experiment. It holds only if every book that
-the leader has heard of was compared, and as many of them were open before the first fault as nodes shared the load. So
-a node or process that is lost with its book makes the outcome unknown, also for a leader that has never heard of it.
+Each node that sends the load keeps a *write log* in memory, compares it with the store after the faults, and reports
+the result to the leader (see `raftchaos.core.measures.ledger`). A defect in any write log fails the experiment.
+
+The audit passes only if every write log that the leader knows of was compared, and if every node that shared the load
+had one open before the first fault. A write log that is lost with its node or process therefore makes the result
+unknown, even for a leader that never received a report about it.
 """
 
 from __future__ import annotations
@@ -24,103 +26,113 @@ from raftchaos.model.reasons.assertions import (
 from raftchaos.model.reasons.observations import NoWriteConfirmed
 from raftchaos.model.resolved import ResolvedOrchestration
 
-_READING: Final = 60.0  # seconds that the reading of a store may take at least
-_TOLD: Final = 5.0  # seconds until the leader knows what a node has found
-_FIRST_WRITE: Final = 10_000  # ms of failures, after which a load that was never confirmed is given up
+_READING: Final = 60.0
+"""The time that is always allowed for reading the writes back from the store."""
+_TOLD: Final = 5.0
+"""The time that a node's result may take to reach the leader."""
+_FIRST_WRITE: Final = 10_000
+"""The longest wait for the first confirmed write of a load."""
 _FIELDS: Final[dict[Defect, str]] = {"lost": "lost", "doubled": "doubled", "outOfOrder": "out_of_order"}
 
 
-def patience(wanted: ResolvedOrchestration) -> float:
-    """For how many seconds a node tries to read a store."""
-    return max(_READING, wanted.recover_within_seconds)
+def patience(orchestration: ResolvedOrchestration) -> float:
+    """Return for how long a node tries to read the writes back from the store."""
+    return max(_READING, orchestration.recover_within_seconds)
 
 
 class _Heard(NamedTuple):
+    """The latest status of one write log."""
+
     node: str
     opened_ms: int
     tally: Tally
 
 
 class LedgerWatch:
-    """What the leader has heard of the ledger of one load."""
+    """Collects the reports of the nodes for the write audit of one load, and evaluates them."""
 
-    def __init__(self, wanted: ResolvedOrchestration, load: str) -> None:
-        sends = next(one.sends for one in wanted.load if one.name == load)
-        assert sends.ledger is not None  # else nobody asserts it
-        self._load = load
+    def __init__(self, orchestration: ResolvedOrchestration, load_name: str) -> None:
+        sends = next(load.sends for load in orchestration.load if load.name == load_name)
+        assert sends.ledger is not None  # The assertion exists only for a load with a write audit.
+        self._load = load_name
         self._allowed = sends.ledger.allow or ()
-        settling = sends.ledger.settle_seconds * (2 if sends.ledger.read else 1)  # the last write gets its time, too
-        self._longest_ms = 1000 * (settling + sends.timeout_seconds + patience(wanted) + _TOLD)
+        # If writes are read back individually, the last one gets its own time to settle.
+        settle_seconds = sends.ledger.settle_seconds * (2 if sends.ledger.read else 1)
+        self._longest_ms = 1000 * (settle_seconds + sends.timeout_seconds + patience(orchestration) + _TOLD)
         self._books: dict[str, _Heard] = {}
 
-    def hear(self, node: str, at_ms: int, tally: Tally) -> None:
-        """What a node told at this time; its tallies come in their order."""
-        known = self._books.get(tally.book)
-        self._books[tally.book] = _Heard(node, known.opened_ms if known else at_ms - tally.age_ms, tally)
+    def hear(self, node: str, at_ms: int, status: Tally) -> None:
+        """Record the status of a write log at `at_ms`. The reports of a node arrive in order."""
+        previous = self._books.get(status.book)
+        opened_ms = previous.opened_ms if previous else at_ms - status.age_ms
+        self._books[status.book] = _Heard(node, opened_ms, status)
 
     def unready(self, now_ms: int) -> tuple[NoWriteConfirmed | None, bool]:
-        """Why no fault may begin yet, None if one may; and whether waiting is of no use."""
-        books = list(self._books.values())
-        if books and sum(one.tally.confirmed > 0 for one in books) >= max(one.tally.senders for one in books):
+        """Return why the first fault may not begin yet (None if it may), and whether the wait has timed out."""
+        reports = list(self._books.values())
+        with_writes = sum(report.tally.confirmed > 0 for report in reports)
+        if reports and with_writes >= max(report.tally.senders for report in reports):
             return None, False
-        failing = next((one for one in books if not one.tally.confirmed), None)
+        failing = next((report for report in reports if not report.tally.confirmed), None)
         if failing is None:
             return NoWriteConfirmed(self._load), False
-        give_up = now_ms - failing.opened_ms > _FIRST_WRITE
-        return NoWriteConfirmed(self._load, failing.node, failing.tally.failure), give_up
+        timed_out = now_ms - failing.opened_ms > _FIRST_WRITE
+        return NoWriteConfirmed(self._load, failing.node, failing.tally.failure), timed_out
 
     def waits(self, now_ms: int, off_ms: int, nodes: Collection[str]) -> bool:
-        """Whether one of these nodes will still compare a book; the last fault was reverted at `off_ms`."""
-        newest = {one.node: one.tally for one in self._books.values() if one.node in nodes}
-        return now_ms - off_ms < self._longest_ms and (not self._books or not all(t.closed for t in newest.values()))
+        """Return whether any of the nodes has yet to compare its write log. The faults ended at `off_ms`."""
+        if now_ms - off_ms >= self._longest_ms:
+            return False
+        latest_by_node = {report.node: report.tally for report in self._books.values() if report.node in nodes}
+        return not self._books or not all(status.closed for status in latest_by_node.values())
 
     def judged(self, on_ms: int) -> tuple[WritesVerified | LedgerDoubt, bool | None]:
-        """Return the result of the comparison, and whether the ledger holds (None if that is unknown).
+        """Return the result of the comparison, and whether the audit passed (None if that is unknown).
 
         Args:
             on_ms: The time at which the first fault began.
         """
-        compared = [book for book in self._books.values() if book.tally.findings is not None]
-        doubt = self._doubt(on_ms)
+        compared = [report for report in self._books.values() if report.tally.findings is not None]
+        inconclusive_reason = self._doubt(on_ms)
         defects = {defect: _defective_writes(compared, field, on_ms) for defect, field in _FIELDS.items()}
-        broken = any(writes for defect, writes in defects.items() if defect not in self._allowed)
-        if doubt and not broken:
-            return doubt, None
-        tallies = [book.tally for book in compared]
+        is_breached = any(writes for defect, writes in defects.items() if defect not in self._allowed)
+        if inconclusive_reason and not is_breached:
+            return inconclusive_reason, None
+        statuses = [report.tally for report in compared]
         result = WritesVerified(
             self._load,
-            confirmed=sum(tally.confirmed for tally in tallies),
-            failed=sum(tally.failed for tally in tallies),
-            failed_but_stored=sum(tally.findings.unconfirmed.count for tally in tallies if tally.findings),
-            complete=doubt is None,
+            confirmed=sum(status.confirmed for status in statuses),
+            failed=sum(status.failed for status in statuses),
+            failed_but_stored=sum(status.findings.unconfirmed.count for status in statuses if status.findings),
+            complete=inconclusive_reason is None,
             lost=defects["lost"],
             doubled=defects["doubled"],
             out_of_order=defects["outOfOrder"],
         )
-        return result, not broken
+        return result, not is_breached
 
     def _doubt(self, on_ms: int) -> LedgerDoubt | None:
-        """Why the books do not tell everything; None if they do."""
-        books = self._books.values()
-        for node, _, tally in books:
-            if not tally.closed:
+        """Return why the write logs do not account for all writes, or None if they do."""
+        reports = self._books.values()
+        for node, _, status in reports:
+            if not status.closed:
                 return LedgerNotCompared(self._load, node)
-            if tally.failure is not None:
-                return LedgerComparisonFailed(self._load, node, tally.failure)
-        whole = sum(one.opened_ms <= on_ms and one.tally.confirmed > 0 for one in books)
-        if whole < max((one.tally.senders for one in books), default=1):
+            if status.failure is not None:
+                return LedgerComparisonFailed(self._load, node, status.failure)
+        complete_logs = sum(report.opened_ms <= on_ms and report.tally.confirmed > 0 for report in reports)
+        if complete_logs < max((report.tally.senders for report in reports), default=1):
             return LedgerLost(self._load)
         return None
 
 
-def _defective_writes(books: Sequence[_Heard], field: str, on_ms: int) -> DefectiveWrites | None:
-    """Combine the writes in one field of the books' findings, timed from `on_ms`. Return None if there are none."""
-    affected = [(book, writes) for book in books if (writes := getattr(book.tally.findings, field)).count]
+def _defective_writes(reports: Sequence[_Heard], field: str, on_ms: int) -> DefectiveWrites | None:
+    """Combine the writes in one field of the reports' findings, timed from `on_ms`. Return None if there are none."""
+    affected = [(report, writes) for report in reports if (writes := getattr(report.tally.findings, field)).count]
     if not affected:
         return None
     sent_ms = [
-        book.opened_ms - on_ms + offset_ms
-        for book, writes in affected
+        report.opened_ms - on_ms + offset_ms
+        for report, writes in affected
         for offset_ms in (writes.first_ms, writes.last_ms)
     ]
     _, first_writes = affected[0]

@@ -1,4 +1,11 @@
-"""The parts of a task under faults: each of its steps, for the time in which its faults were really active."""
+"""Fault windows: the periods in which the faults of each step of a task were actually active.
+
+The steady state is evaluated separately for each fault window. A window consists of one or more *intervals*, because a
+step may have several runs, and a fault may pulse. A *one-shot* fault, such as killing a process, is over at once, but
+its effects last. Its window therefore stays open until it has been evaluated.
+
+All times are milliseconds by the clock of the log. `INTEGER`, the largest timestamp, stands for an open end.
+"""
 
 from __future__ import annotations
 
@@ -15,143 +22,197 @@ from raftchaos.model.tasks import Task
 from raftchaos.records.record import INTEGER
 
 Place = tuple[int, int, str, tuple[int, ...]]
-_LEAST: Final = 250  # ms; an answer that comes this shortly before the end of a fault may come after its revert
-_SHORT: Final = 2_000  # ms; a shorter pulse need not contain a whole second of traffic
+"""Identifies a fault window by its iteration, step, node and pulse timing."""
+
+_LEAST: Final = 250
+"""A response that arrives this shortly before the recorded end of a fault may have come after the revert."""
+_SHORT: Final = 2_000
+"""A pulse shorter than this may not contain a whole second of traffic."""
+
+# Windows that do not belong to a single step use these step indexes.
+_ALL_STEPS: Final = -1
+_PARALLEL_STEPS: Final = -2
 
 
 class Part(NamedTuple):
-    """A step of one iteration on all of its nodes; of a *sequential* task, on one of them."""
+    """The active time of a step in one iteration, on all its nodes or, in a *sequential* task, on one."""
 
     iteration: int
     step: int
     node: str
-    """Empty: on all of them."""
+    """The name of the node, or an empty string for all nodes."""
     runs: tuple[Run, ...]
     over: bool
-    """Whether nothing of it will follow."""
+    """Whether all runs have ended and no further run will follow."""
     once: bool
-    """Whether its faults were over at once. What they did lasts until it is judged."""
+    """Whether the step has only one-shot faults."""
     spans: tuple[Window, ...]
-    """When runs of it were active, apart from each other and in their order."""
+    """The intervals in which runs of the step were active, disjoint and in chronological order."""
     pulse: Pulse | None = None
-    """When the faults of a run are active."""
+    """The pulse that all faults of the step share, if there is one."""
     pulses: tuple[Pulse, ...] = ()
-    """Those of single faults, if they have none in common."""
+    """The pulses of the individual faults, which matter if there is no shared pulse."""
 
     @property
     def place(self) -> Place:
-        """What tells it from all others."""
+        """The key that distinguishes this window from the others of its task."""
         return self.iteration, self.step, self.node, beat_of(self.pulse) if self.pulse else ()
 
     @property
     def off_ms(self) -> int:
-        """When its last run ended."""
+        """The time at which the last run ended."""
         return max((run.ended_ms for run in self.runs), default=0)
 
     @property
     def away(self) -> Part:
-        """The same until the targets of a one-shot fault served again."""
+        """This window of a one-shot fault, limited to the time until its targets were serving again."""
         return self._replace(
             once=False, spans=apart((run.active_ms, run.ended_ms) for run in self.runs if run.active_ms)
         )
 
     @property
     def views(self) -> list[Part]:
-        """How else a step with pulses may break a service: with the time between them, or in those of one fault."""
-        return [self._replace(pulse=one) for one in ([None] if self.pulse else self.pulses)]
+        """The variants of a pulsing window that are evaluated in addition to the window itself.
+
+        With a shared pulse, the only variant includes the time between the pulses. Otherwise, there is one variant for
+        each fault's own pulse.
+        """
+        if self.pulse:
+            return [self._replace(pulse=None)]
+        return [self._replace(pulse=pulse) for pulse in self.pulses]
 
     def window(self, begin_ms: int, end_ms: int, *, good: bool) -> Window | None:
-        """The time under faults that an answer speaks for, which was asked and came then; None if it speaks for none. A
-        bad one may come later."""
+        """Return the active interval that a request counts for, or None if it counts for none.
+
+        The request must have begun within the interval. A good request must also have ended within it, because it
+        proves nothing otherwise. A bad request may end later.
+        """
         for on_ms, off_ms in self.spans:
             if on_ms <= begin_ms < off_ms:
-                window = self._beat(begin_ms, on_ms, off_ms)
-                return None if window is None or (good and end_ms > window[1] - _LEAST) else window
+                interval = self._beat(begin_ms, on_ms, off_ms)
+                if interval is None or (good and end_ms > interval[1] - _LEAST):
+                    return None
+                return interval
         return None
 
     def whole_ms(self, until_ms: int) -> int:
-        """For how long its faults were active until then."""
+        """Return the total time for which the faults were active before `until_ms`."""
         return sum(active_ms(max(0, min(off_ms, until_ms) - on_ms), self.pulse) for on_ms, off_ms in self.spans)
 
     def _beat(self, at_ms: int, on_ms: int, off_ms: int) -> Window | None:
+        """Return the pulse that contains `at_ms` within an interval, or None if that time is between pulses."""
         if self.pulse is None:
             return on_ms, off_ms
-        delay, active, dormant = beat_of(self.pulse)
-        beat, rest = divmod(at_ms - on_ms - delay, active + dormant)
-        begin_ms = at_ms - rest
-        return (begin_ms, min(begin_ms + active, off_ms)) if beat >= 0 and rest < active else None
+        delay_ms, pulse_ms, gap_ms = beat_of(self.pulse)
+        pulse_number, offset_ms = divmod(at_ms - on_ms - delay_ms, pulse_ms + gap_ms)
+        begin_ms = at_ms - offset_ms
+        return (begin_ms, min(begin_ms + pulse_ms, off_ms)) if pulse_number >= 0 and offset_ms < pulse_ms else None
 
 
 def since(first_ms: int, until_ms: int = INTEGER) -> Part:
-    """All the time from a fault on, whatever steps it has."""
-    return Part(0, -1, "", (), False, False, ((first_ms, until_ms),))
+    """Return a window that covers all the time from `first_ms` on, regardless of the steps."""
+    return Part(0, _ALL_STEPS, "", (), over=False, once=False, spans=((first_ms, until_ms),))
 
 
 def since_one_shot(task: Task, runs: Sequence[Run]) -> Part:
-    """All the time from the last one-shot fault of these runs on, also once it is judged; or from a later pause."""
+    """Return a window that begins at the last one-shot fault of the runs, or at a later pause of the task.
+
+    Unlike the window of the step, this one is kept after the step has been evaluated.
+    """
     steps = task.orchestration.steps
     last_ms = max((run.active_ms for run in runs if not steps[run.id.step].lasts), default=0) or INTEGER
     if all(task.resting_ms > run.ended_ms for run in runs):
         last_ms = max(last_ms, task.resting_ms)
-    return since(last_ms)._replace(iteration=last_ms)  # each has a place of its own
+    return since(last_ms)._replace(iteration=last_ms)  # The start time gives each such window its own key.
 
 
 def side_by_side(task: Task, runs: Iterable[Run]) -> list[Part]:
-    """All the time under steps that may overlap, in which an answer is to be counted once; none if they do not."""
+    """Return one window that covers all overlapping steps, or no window if the steps do not overlap.
+
+    In this window, each request is counted once, however many steps were active.
+    """
     if not (task.orchestration.steps_in_parallel and any(step.lasts for step in task.orchestration.steps)):
         return []
-    spans = apart((run.active_ms, run.ended_ms or INTEGER) for run in runs if run.active_ms)
-    return [Part(0, -2, "", (), False, False, spans)]
+    intervals = apart((run.active_ms, run.ended_ms or INTEGER) for run in runs if run.active_ms)
+    return [Part(0, _PARALLEL_STEPS, "", (), over=False, once=False, spans=intervals)]
 
 
 def parts_of(progress: Progress) -> list[Part]:
-    """Those that have begun and are not judged yet. A step whose condition does not hold is none."""
+    """Return the windows that have begun and are not evaluated yet. Steps whose condition is false have none."""
     task = progress.task
-    alone = task.orchestration.mode is CoordinationMode.SEQUENTIAL
-    groups: dict[tuple[int, int, str], list[Run]] = {}
+    is_sequential = task.orchestration.mode is CoordinationMode.SEQUENTIAL
+    runs_by_window: dict[tuple[int, int, str], list[Run]] = {}
     for run in progress.runs:
         if run.survival is None and run.reason != reasons.NOT_WANTED:
-            groups.setdefault((run.id.iteration, run.id.step, run.id.node if alone else ""), []).append(run)
-    found = []
-    for (iteration, index, node), runs in groups.items():
-        step, there = task.orchestration.steps[index], progress.at(iteration)
-        states = [there.state(index, node)] if alone else there.states(index).values()
-        once = not step.lasts
-        spans = apart((run.active_ms, _end(run, runs, once)) for run in runs if run.active_ms)
+            runs_by_window.setdefault((run.id.iteration, run.id.step, run.id.node if is_sequential else ""), []).append(
+                run
+            )
+    windows = []
+    for (iteration, index, node), runs in runs_by_window.items():
+        step = task.orchestration.steps[index]
+        iteration_progress = progress.at(iteration)
+        states = [iteration_progress.state(index, node)] if is_sequential else iteration_progress.states(index).values()
+        is_one_shot = not step.lasts
+        intervals = apart((run.active_ms, _end(run, runs, is_one_shot)) for run in runs if run.active_ms)
         pulses = {beat_of(pulse): pulse for fault in step.faults if (pulse := fault.common.pulse)}
-        over = UNSETTLED.isdisjoint(states)
-        found.append(
-            Part(iteration, index, node, tuple(runs), over, once, spans, pulse_of(step), tuple(pulses.values()))
+        has_ended = UNSETTLED.isdisjoint(states)
+        windows.append(
+            Part(
+                iteration,
+                index,
+                node,
+                tuple(runs),
+                has_ended,
+                is_one_shot,
+                intervals,
+                pulse_of(step),
+                tuple(pulses.values()),
+            )
         )
-    return found
+    return windows
 
 
 def last_fault_ms(task: Task, runs: Iterable[Run]) -> int:
-    """When a fault of these runs, which have ended, was really active last: that may be long before the end of a step
-    with pulses. 0: never."""
+    """Return the last time at which a fault of these finished runs was active, or 0 if none ever was.
 
-    def dormant(run: Run) -> int:
+    For a step with pulses, this may be long before the end of the step.
+    """
+
+    def trailing_gap_ms(run: Run) -> int:
         lasted_ms = min(run.ended_ms - run.active_ms, int(1000 * run.duration_seconds))
         return dormant_ms(lasted_ms, pulse_of(task.orchestration.steps[run.id.step]))
 
-    return max((run.ended_ms - dormant(run) for run in runs if run.active_ms), default=0)
+    return max((run.ended_ms - trailing_gap_ms(run) for run in runs if run.active_ms), default=0)
 
 
 def windows_of(task: Task, runs: Iterable[Run]) -> tuple[Window, ...]:
-    """When the faults of these runs were really active. Pulses too short for a whole second count as one."""
-    found: list[Window] = []
-    for run in (run for run in runs if run.active_ms):
-        pulse, off_ms = pulse_of(task.orchestration.steps[run.id.step]), run.ended_ms or run.active_ms
-        delay, active, dormant = beat_of(pulse) if pulse else (0, 0, 0)
-        begins = range(run.active_ms + delay, off_ms, active + dormant) if active >= _SHORT else ()
-        found += [(at, min(at + active, off_ms)) for at in begins] or [(min(run.active_ms + delay, off_ms), off_ms)]
-    return apart(found)
+    """Return the disjoint intervals in which the faults of the runs were active.
+
+    Pulses that are too short to contain a whole second of traffic are merged into one interval.
+    """
+    intervals: list[Window] = []
+    for run in runs:
+        if not run.active_ms:
+            continue
+        pulse = pulse_of(task.orchestration.steps[run.id.step])
+        off_ms = run.ended_ms or run.active_ms
+        delay_ms, pulse_ms, gap_ms = beat_of(pulse) if pulse else (0, 0, 0)
+        first_ms = run.active_ms + delay_ms
+        if pulse_ms >= _SHORT and first_ms < off_ms:
+            pulse_starts = range(first_ms, off_ms, pulse_ms + gap_ms)
+            intervals += [(start_ms, min(start_ms + pulse_ms, off_ms)) for start_ms in pulse_starts]
+        else:
+            intervals.append((min(first_ms, off_ms), off_ms))
+    return apart(intervals)
 
 
-def _end(run: Run, runs: Iterable[Run], once: bool) -> int:
-    """When the fault of a run is off: its end is noted a little later. After a one-shot fault nobody knows; if its
-    target was replaced, the fault continues as soon as there is another one."""
+def _end(run: Run, runs: Iterable[Run], is_one_shot: bool) -> int:
+    """Return the time at which the fault of a run stops affecting the service."""
     if run.reason == reasons.REPLACED:
-        return min((one.active_ms for one in runs if one.active_ms >= run.ended_ms), default=INTEGER)
-    ends_ms = INTEGER if once else run.active_ms + int(1000 * run.duration_seconds)
-    return min(ends_ms, run.ended_ms) if run.ended_ms and not once else ends_ms
+        # The fault continues as soon as there is a replacement for its target.
+        return min((other.active_ms for other in runs if other.active_ms >= run.ended_ms), default=INTEGER)
+    if is_one_shot:
+        return INTEGER
+    # The log records the end of a run slightly after the fault was reverted.
+    planned_end_ms = run.active_ms + int(1000 * run.duration_seconds)
+    return min(planned_end_ms, run.ended_ms) if run.ended_ms else planned_end_ms

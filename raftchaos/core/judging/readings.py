@@ -1,4 +1,7 @@
-"""What a node has seen of a service: the readings of probes, which the leader judges (`core.judging.steady_state`)."""
+"""Samples: the results of probes that nodes send to the leader, and the messages that carry them.
+
+The leader evaluates the samples in `raftchaos.core.judging.steady_state`.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,10 @@ class ProbeSource(Record, frozen=True, array_like=True, tag="probe"):
 
 
 class AssertionSource(Record, frozen=True, array_like=True, tag="assertion"):
-    """What a node observes for the assertion with this index. The module `assertions` says what the counts mean."""
+    """The data that a node collects for the assertion with this index.
+
+    `raftchaos.core.judging.assertions` describes the meaning of the counts.
+    """
 
     index: Count
 
@@ -30,53 +36,55 @@ ReadingSource = ProbeSource | AssertionSource | ClientTrafficSource
 
 
 class Reading(Record, frozen=True, array_like=True):
-    """One answer of a probe, or one second of traffic."""
+    """The result of one execution of a probe, or of one second of traffic."""
 
     at_ms: Count
-    """When it was asked, or when the second ended, by the clock of the log."""
+    """The time at which the probe started or the second ended, by the clock of the log."""
     counts: tuple[tuple[Count, Count], ...]
-    """How many requests there were, and how many of them were bad: a pair for each promise of the probe. A probe that
-    is asked once has (1, 0) if the answer was as expected, (1, 1) if not, and (0, 0) if it could not be asked. A second
-    pair of what came through the proxies of a node says how many connections its clients kept, and 0."""
+    """One pair (total, bad) for each objective of the probe.
+
+    A single execution has (1, 0) if it passed, (1, 1) if it failed, and (0, 0) if it could not be run. A sample of all
+    traffic through a node's proxies may have a second pair: (connections that clients kept open, 0).
+    """
     failure: ProbeFailure | None = None
     """Why the probe failed or could not be run; None if it passed."""
     found: Finite | None = None
-    """The number that the answer of a probe has, for conditions."""
+    """The numeric value of the probe's response, which conditions can refer to."""
     took_ms: Count = 0
-    """How long the answer took; of a second of traffic, the one that took longest."""
+    """The response time. For traffic, the longest response time in the second."""
     waiting: Waiting = _NOBODY
-    """Of a second of traffic: the requests that were open at its end."""
+    """For traffic, the requests that were still pending at the end of the second."""
     failed: Count = 0
-    """Of a second of traffic: how many requests failed, whatever was promised."""
+    """For traffic, the number of failed requests, regardless of the objectives."""
     tally: Tally | None = None
-    """Of the ledger of a load."""
+    """For the write audit of a load, its current status."""
 
     @property
     def hung(self) -> bool:
-        """Of a second of traffic: nobody was answered, though somebody had waited for a second or longer."""
+        """Whether no request ended in this second of traffic, although one had waited for at least a second."""
         return not self.counts[0][0] and self.waiting.oldest >= HUNG
 
 
 class Sent(Record, frozen=True, array_like=True):
-    """A reading as it goes to the leader."""
+    """A sample together with the task and the source that it belongs to."""
 
     task: str
-    """Empty for what came through proxies."""
+    """The ID of the task, or an empty string for the traffic through a node's proxies."""
     source: ReadingSource
     reading: Reading
 
 
 class Readings(Message, frozen=True):
-    """A node tells the leader what it has seen."""
+    """The message in which a node sends samples to the leader."""
 
     incarnation: Count
     first: Count
-    """Number of the first of these readings; they are numbered from 1 in each start of a peer."""
+    """The sequence number of the first sample. Numbering restarts at 1 whenever the peer starts."""
     readings: tuple[Sent, ...]
 
 
 class Heard(Message, frozen=True):
-    """The leader of a term has these readings of a node, up to the `last` one."""
+    """The acknowledgment that the leader of a term has a node's samples up to the sequence number `last`."""
 
     term: Count
     incarnation: Count

@@ -1,4 +1,8 @@
-"""Whether a service has recovered after the last fault."""
+"""Decide whether a service recovered in time after the last fault.
+
+A service has recovered if all probes are healthy again within `recoverWithinSeconds`, and remain healthy for
+`CONFIRMATION_SECONDS`. After a one-shot fault, such as a killed process, the length of the outage is checked as well.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +11,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.core.judging.parts import Part, since
 from raftchaos.core.judging.promises import Standing
+from raftchaos.core.judging.stretch import HEALTHY
 from raftchaos.core.judging.watching import ProbeWatch
 from raftchaos.model.reasons.steady_state import (
     AfterOneShotFault,
@@ -23,91 +28,129 @@ from raftchaos.model.runs import Run, Survival
 from raftchaos.model.tasks import Task
 
 WATCHED: Final = 10.0
-"""Seconds for which a service is watched after it has recovered: connection pools and load balancers often fail once
-more, when they use a connection or a server that they had given up."""
+"""The time for which a service is still observed after it has recovered.
 
-_LONG: Final = 180.0  # seconds for which more answers are waited for, if they may still tell
-_NOTED: Final = 400  # ms by which the log may have a run shorter than it was
+Connection pools and load balancers often fail once more, when they reuse a connection or a server that they had given
+up.
+"""
+
+_LONG: Final = 180.0
+"""The longest wait for further samples while they may still change the result."""
+_NOTED: Final = 400
+"""The time by which a run may appear shorter in the log than it was."""
 
 
 class Recovery(NamedTuple):
-    """Whether the service has recovered after the faults."""
+    """The result of evaluating the time after the faults."""
 
     over: bool
+    """False while the service has to be observed for longer."""
     broken: RecoveryFinding | None = None
+    """The evidence that the service did not recover in time."""
     unknown: RecoveryFinding | Confounded | None = None
+    """The reason why the result is inconclusive."""
     recovered_ms: int | None = None
+    """The time from the end of the faults to the recovery, if the service recovered in time."""
     broke: tuple[int, int] = (0, 0)
-    """When it was decided that it is broken."""
+    """The start and end of the period on which the breach rests."""
     anyway: PeriodicOutage | None = None
-    """Why the faults may not be what broke it."""
+    """The evidence that the service also fails without faults."""
 
 
-def recovery(now_ms: int, task: Task, off_ms: int, found: list[Standing]) -> Recovery:
-    """Whether the service has recovered: in time, and for long enough to believe it."""
-    within = task.orchestration.recover_within_seconds
-    if not found:
-        return Recovery(True)
-    open_ = [one for one in found if not one.holds]
-    late = [one for one in found if one.ill_ms - off_ms > within * 1000]
-    if open_:
-        worst = next((one for one in open_ if one.holds is False and one in late), open_[0])
-        broken = worst.holds is False and worst in late
-        if now_ms - off_ms <= (within + WATCHED + (slowest(task) if broken else patience(task, open_))) * 1000:
-            return Recovery(False)
-        assert worst.observation is not None  # Only a standing that holds has none.
-        if broken:
-            return Recovery(True, NotRecovered(within, worst.observation), broke=worst.broke)
-        return Recovery(True, unknown=RecoveryUnknown(within, worst.observation))
-    recovered_ms = max([off_ms, *(one.since_ms for one in found)]) - off_ms
+def recovery(now_ms: int, task: Task, off_ms: int, statuses: list[Standing]) -> Recovery:
+    """Return whether the service recovered in time and has stayed healthy for long enough.
+
+    Args:
+        now_ms: The current time.
+        task: The task.
+        off_ms: The time at which the last fault ended.
+        statuses: The current status of each probe that applies after the faults.
+    """
+    limit_seconds = task.orchestration.recover_within_seconds
+    if not statuses:
+        return Recovery(over=True)
+    unmet = [status for status in statuses if not status.holds]
+    late = [status for status in statuses if status.ill_ms - off_ms > limit_seconds * 1000]
+    if unmet:
+        breached = [status for status in unmet if status.holds is False and status in late]
+        worst = breached[0] if breached else unmet[0]
+        grace_seconds = slowest(task) if breached else patience(task, unmet)
+        if now_ms - off_ms <= (limit_seconds + WATCHED + grace_seconds) * 1000:
+            return Recovery(over=False)
+        assert worst.observation is not None  # Only a status that holds has none.
+        if breached:
+            return Recovery(over=True, broken=NotRecovered(limit_seconds, worst.observation), broke=worst.broke)
+        return Recovery(over=True, unknown=RecoveryUnknown(limit_seconds, worst.observation))
+
+    recovered_ms = max([off_ms, *(status.since_ms for status in statuses)]) - off_ms
     if now_ms - off_ms - recovered_ms < WATCHED * 1000:
-        return Recovery(False)
+        return Recovery(over=False)
     if late:
-        return Recovery(True, RecoveredLate(recovered_ms, within), broke=(off_ms, off_ms + recovered_ms))
-    if recovered_ms >= within * 1000:
-        return Recovery(True, unknown=FirstSeenHealthyLate(recovered_ms, within))
-    return Recovery(True, recovered_ms=max([off_ms, *(one.since_ms for one in found if one.ill_ms)]) - off_ms)
+        finding = RecoveredLate(recovered_ms, limit_seconds)
+        return Recovery(over=True, broken=finding, broke=(off_ms, off_ms + recovered_ms))
+    if recovered_ms >= limit_seconds * 1000:
+        return Recovery(over=True, unknown=FirstSeenHealthyLate(recovered_ms, limit_seconds))
+    # Only probes that were ever unhealthy contribute to the reported recovery time.
+    healthy_since_ms = max([off_ms, *(status.since_ms for status in statuses if status.ill_ms)])
+    return Recovery(over=True, recovered_ms=healthy_since_ms - off_ms)
 
 
-def after_one_shot(now_ms: int, task: Task, runs: list[Run], probes: list[ProbeWatch], part: Part) -> Recovery | None:
-    """What is wrong in `part`, if the last fault of these runs was a one-shot fault; of steps side by side, one that is
-    still felt. An outage after it is its doing, however soon the service has recovered. If its run ended before its
-    target was back, nobody knows when the fault did: it may have lasted until the last wrong answer."""
-    steps, felt_ms = task.orchestration.steps, 1000 * WATCHED * task.orchestration.steps_in_parallel
-    run = max(runs, key=lambda one: one.ended_ms + felt_ms * (not steps[one.id.step].lasts), default=None)
-    if run is None or steps[run.id.step].lasts or run.survival is Survival.BROKE:
+def after_one_shot(
+    now_ms: int, task: Task, runs: list[Run], probe_series: list[ProbeWatch], window: Part
+) -> Recovery | None:
+    """Return a breach or an inconclusive result for the time after a one-shot fault, or None if there is neither.
+
+    The check applies if the last fault of the runs was a one-shot fault. An outage in `window` is then attributed to
+    that fault, however soon the service recovered.
+    """
+    steps = task.orchestration.steps
+    # Among parallel steps, a one-shot fault counts as the last one for as long as its effects may appear.
+    aftereffect_ms = 1000 * WATCHED if task.orchestration.steps_in_parallel else 0
+
+    def effect_end_ms(run: Run) -> float:
+        return run.ended_ms if steps[run.id.step].lasts else run.ended_ms + aftereffect_ms
+
+    last_run = max(runs, key=effect_end_ms, default=None)
+    if last_run is None or steps[last_run.id.step].lasts or last_run.survival is Survival.BROKE:
         return None
-    step = steps[run.id.step].name
-    promises = [one for probe in probes for one in probe.of(part)]
-    outlasted = any(other.ended_ms > run.ended_ms and steps[other.id.step].lasts for other in runs)
-    for one in promises:
-        away = one.away(now_ms)
-        if away and outlasted:
-            return Recovery(True, unknown=AfterOneShotFault(step, away, overlaps_later_step=True))
-        if away:
-            return Recovery(True, AfterOneShotFault(step, away), broke=one.broke(now_ms))
-    if task.judged.unknown:  # one more doubt changes nothing, and later steps may still break it
+    step_name = steps[last_run.id.step].name
+    objectives = [objective for series in probe_series for objective in series.of(window)]
+    overlaps_later_step = any(run.ended_ms > last_run.ended_ms and steps[run.id.step].lasts for run in runs)
+    for objective in objectives:
+        outage = objective.away(now_ms)
+        if outage and overlaps_later_step:
+            return Recovery(over=True, unknown=AfterOneShotFault(step_name, outage, overlaps_later_step=True))
+        if outage:
+            return Recovery(over=True, broken=AfterOneShotFault(step_name, outage), broke=objective.broke(now_ms))
+
+    if task.judged.unknown:
+        # The task is already inconclusive, and later steps may still prove a breach.
         return None
-    for promise in promises:
-        if doubt := promise.maybe_away(now_ms):
-            return Recovery(True, unknown=AfterOneShotFault(step, doubt))
-    ill_ms = max((one.seen.bad_ms for one in promises), default=0)
-    if ill_ms >= run.ended_ms and run.ended_ms - run.active_ms >= 1000 * run.duration_seconds - _NOTED:
-        away_for = [one for probe in probes for one in probe.again(since(run.active_ms, ill_ms + 1))]
-        for promise in away_for:
-            if doubt := promise.maybe_too_many():
-                return Recovery(True, unknown=TargetNotBack(step, doubt))
+    for objective in objectives:
+        if possible_outage := objective.maybe_away(now_ms):
+            return Recovery(over=True, unknown=AfterOneShotFault(step_name, possible_outage))
+
+    # If the run timed out before its target was back, the fault may have lasted until the last bad request.
+    last_bad_ms = max((objective.seen.bad_ms for objective in objectives), default=0)
+    timed_out = last_run.ended_ms - last_run.active_ms >= 1000 * last_run.duration_seconds - _NOTED
+    if timed_out and last_bad_ms >= last_run.ended_ms:
+        extended_window = since(last_run.active_ms, last_bad_ms + 1)
+        replayed = [objective for series in probe_series for objective in series.again(extended_window)]
+        for objective in replayed:
+            if errors := objective.maybe_too_many():
+                return Recovery(over=True, unknown=TargetNotBack(step_name, errors))
     return None
 
 
-def patience(task: Task, found: Iterable[Standing]) -> float:
-    """Seconds until it is known how a service is, or nobody will know."""
-    return _LONG if any(one.few for one in found) else slowest(task)
+def patience(task: Task, statuses: Iterable[Standing]) -> float:
+    """Return how long to wait for undecided statuses before the result counts as inconclusive."""
+    return _LONG if any(status.few for status in statuses) else slowest(task)
 
 
 def slowest(task: Task) -> float:
-    """Seconds until every probe has had some answers and knows how a service is, be it that it never answers."""
-    probes = task.orchestration.steady_state
-    return max(
-        (max(5, one.success_threshold) * one.interval_seconds + 2 * one.timeout_seconds for one in probes), default=0.0
+    """Return the time that the slowest probe needs to determine its status, even if the service never responds."""
+    durations = (
+        max(HEALTHY, probe.success_threshold) * probe.interval_seconds + 2 * probe.timeout_seconds
+        for probe in task.orchestration.steady_state
     )
+    return max(durations, default=0.0)

@@ -1,5 +1,8 @@
-"""What a node counts for a probe of traffic, second by second: a pair for each promise, in the order errorShareBelow,
-latency, requestsPerSecondAbove. The leader adds up the pairs of all nodes, and judges them (`promises`)."""
+"""On each node, `sample_from_bucket` turns one second of traffic into a sample for a traffic probe.
+
+The sample has a pair (total, bad) for each objective, in the order `errorShareBelow`, `latency`,
+`requestsPerSecondAbove`.
+"""
 
 from __future__ import annotations
 
@@ -13,39 +16,48 @@ from raftchaos.records.record import from_plain
 
 
 class TrafficProbe(NamedTuple):
-    """What a probe of the type `traffic` asks and expects."""
+    """The parsed parameters and objectives of a probe of the type `traffic`."""
 
     parameters: TrafficParameters
     expect: TrafficExpected
 
     @classmethod
     def of(cls, probe: ResolvedProbe) -> Self:
-        """The probe of a document. Raises ValueError."""
+        """Parse a probe of a document.
+
+        Raises:
+            ValueError: The parameters or the objectives are invalid.
+        """
         return cls(from_plain(probe.parameters, TrafficParameters), from_plain(probe.expect, TrafficExpected))
 
 
-def reading_of(at_ms: int, cell: bytes, probe: TrafficProbe) -> Reading:
-    """What a node tells the leader of one second, which ended at this time. A request counts in the second in which it
-    ended. Raises UsageError if this is no cell."""
-    seen = _seen(cell, probe.parameters)
-    took_ms = int(seen.latencies.quantile(1.0)) if seen.answered else 0
-    return Reading(at_ms, _counts(seen, probe.expect), waiting=seen.waiting, took_ms=took_ms, failed=seen.errors)
+def reading_of(at_ms: int, bucket: bytes, probe: TrafficProbe) -> Reading:
+    """Return the sample for the second that ended at `at_ms`. A request counts in the second in which it ended.
+
+    Raises:
+        UsageError: `bucket` is not an encoded traffic bucket.
+    """
+    traffic = _seen(bucket, probe.parameters)
+    slowest_ms = int(traffic.latencies.quantile(1.0)) if traffic.answered else 0
+    return Reading(
+        at_ms, _counts(traffic, probe.expect), waiting=traffic.waiting, took_ms=slowest_ms, failed=traffic.errors
+    )
 
 
-def _seen(cell: bytes, parameters: TrafficParameters) -> Totals:
+def _seen(bucket: bytes, parameters: TrafficParameters) -> Totals:
     endpoint = endpoint_of_load(parameters.load) if parameters.load else parameters.endpoint or ALL
-    return totals(cell, endpoint, parameters.proxy)
+    return totals(bucket, endpoint, parameters.proxy)
 
 
-def _counts(seen: Totals, expect: TrafficExpected) -> tuple[tuple[int, int], ...]:
+def _counts(traffic: Totals, expect: TrafficExpected) -> tuple[tuple[int, int], ...]:
     pairs = []
     if expect.error_share_below is not None:
-        pairs.append((seen.requests, seen.errors))
+        pairs.append((traffic.requests, traffic.errors))
     if expect.latency is not None:
-        slow = seen.answered - min(seen.latencies.at_most([expect.latency.below_ms])[0], seen.answered)
-        # An answer may be slow and an error: nobody counts which, so this takes them for the same ones.
-        unanswered = seen.requests - seen.answered
-        pairs.append((seen.requests, unanswered + max(slow, seen.errors - unanswered)))
+        slow = traffic.answered - min(traffic.latencies.at_most([expect.latency.below_ms])[0], traffic.answered)
+        # A response can be both slow and an error. The overlap is not recorded, so the largest possible one is assumed.
+        unanswered = traffic.requests - traffic.answered
+        pairs.append((traffic.requests, unanswered + max(slow, traffic.errors - unanswered)))
     if expect.requests_per_second_above is not None:
-        pairs.append((seen.requests, seen.errors))
+        pairs.append((traffic.requests, traffic.errors))
     return tuple(pairs)

@@ -1,7 +1,7 @@
-"""Whether a service fails at regular intervals, with or without faults.
+"""Detect a service that fails at regular intervals, with or without faults.
 
-Some healthy seconds before the first fault prove nothing if its outages are further apart. Only the time after the last
-fault can tell: outages that keep their rhythm then are not its doing.
+A short healthy baseline cannot rule out outages that are further apart than its length. Only the time after the last
+fault can: if the outages continue with the same period, the faults did not cause them.
 """
 
 from __future__ import annotations
@@ -12,26 +12,40 @@ from typing import Final, NamedTuple
 
 from raftchaos.core.judging.stretch import Answer
 
-_UNEVEN: Final = 1.25  # the longest interval of a rhythm, in shortest ones
-_AGAIN: Final = 2  # outages after the last fault: the first may still be its doing
+_UNEVEN: Final = 1.25
+"""Outages count as periodic if the longest time between them is at most this multiple of the shortest."""
+_AGAIN: Final = 2
+"""The number of outages after the last fault that prove independence. The first one may still be an aftereffect."""
 
 
 class Rhythm(NamedTuple):
-    """Outages at regular intervals."""
+    """A pattern of outages at regular intervals."""
 
     every_ms: int
     due_ms: int
-    """When the next one has begun at the latest."""
+    """The latest time at which the next outage begins if the pattern continues."""
     anyway: bool
-    """Whether they have continued without faults."""
+    """Whether the pattern has continued after the last fault."""
 
 
-def rhythm(answers: Sequence[Answer], off_ms: int) -> Rhythm | None:
-    """That of all answers of a task, whose last fault ended at `off_ms`. None if there is none, or if the service was
-    healthy for longer than that at first."""
-    rows = groupby((one for one in answers if one.asked), lambda one: one.served)
-    begins = [next(row).begin_ms for served, row in rows if not served]
-    apart = [later - earlier for earlier, later in pairwise(begins)]
-    if not apart or max(*apart, begins[0] - answers[0].begin_ms) > _UNEVEN * min(apart) or begins[0] > off_ms:
+def rhythm(measurements: Sequence[Answer], off_ms: int) -> Rhythm | None:
+    """Return the periodic pattern of the outages, or None if there is none.
+
+    There is also no pattern if the service was initially healthy for longer than the period.
+
+    Args:
+        measurements: All measurements of one probe in a task, in chronological order.
+        off_ms: The time at which the last fault ended.
+    """
+    with_requests = (measurement for measurement in measurements if measurement.asked)
+    groups = groupby(with_requests, lambda measurement: measurement.served)
+    outage_starts_ms = [next(group).begin_ms for is_served, group in groups if not is_served]
+    spacings_ms = [later - earlier for earlier, later in pairwise(outage_starts_ms)]
+    if not spacings_ms or outage_starts_ms[0] > off_ms:
         return None
-    return Rhythm(min(apart), begins[-1] + int(_UNEVEN * min(apart)), sum(at > off_ms for at in begins) >= _AGAIN)
+    period_ms = min(spacings_ms)
+    initially_healthy_ms = outage_starts_ms[0] - measurements[0].begin_ms
+    if max(*spacings_ms, initially_healthy_ms) > _UNEVEN * period_ms:
+        return None
+    outages_after_faults = sum(start_ms > off_ms for start_ms in outage_starts_ms)
+    return Rhythm(period_ms, outage_starts_ms[-1] + int(_UNEVEN * period_ms), outages_after_faults >= _AGAIN)

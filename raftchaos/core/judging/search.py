@@ -1,8 +1,8 @@
-"""The breaking point of a service: which stage of a search comes next, and what the search has found.
+"""Find the strength at which a fault breaks a service, by exponential search followed by bisection.
 
-The stages of a search are steps of growing strength, written next to each other in the orchestration. They are run in
-this order: the weakest, then with doubled distances until one breaks the service, then halving what is left between the
-strongest that it survived and the weakest that it did not.
+The *stages* of a search are consecutive steps of the orchestration, in order of increasing strength. The weakest stage
+runs first. The stride then doubles until a stage breaks the service. Finally, the range between the strongest stage
+that the service survived and the weakest one that broke it is halved until they are adjacent.
 """
 
 from __future__ import annotations
@@ -17,25 +17,26 @@ from raftchaos.model.runs import Survival
 
 
 class Found(NamedTuple):
-    """What a search has found so far, as places of its stages."""
+    """The stages between which the breaking point is known to lie, as indexes within the search."""
 
     survives: int
-    """The strongest that the service survived; -1 if none."""
+    """The strongest stage that the service survived, or -1 if there is none."""
     breaks: int
-    """The weakest that it did not survive; the number of stages if none."""
+    """The weakest stage that broke the service, or the number of stages if there is none."""
     unclear: int = -1
-    """One of which nobody can tell; -1 if none. The search ends with it."""
+    """The first stage with an unclear result, or -1 if there is none. Such a stage ends the search."""
 
 
 def found(survivals: Sequence[Survival | None]) -> Found:
-    """`survivals` says of each stage what came of the service; None if it was not run."""
-    breaks = next((place for place, one in enumerate(survivals) if one is Survival.BROKE), len(survivals))
-    survives = max((place for place, one in enumerate(survivals[:breaks]) if one is Survival.SURVIVED), default=-1)
-    return Found(survives, breaks, next((at for at, one in enumerate(survivals) if one is Survival.UNCLEAR), -1))
+    """Return the bracket that follows from the result of each stage, which is None if the stage has not run."""
+    breaks = survivals.index(Survival.BROKE) if Survival.BROKE in survivals else len(survivals)
+    survived = (index for index, survival in enumerate(survivals[:breaks]) if survival is Survival.SURVIVED)
+    unclear = survivals.index(Survival.UNCLEAR) if Survival.UNCLEAR in survivals else -1
+    return Found(max(survived, default=-1), breaks, unclear)
 
 
 def following(survivals: Sequence[Survival | None]) -> int | None:
-    """The stage to run next; None if the search is over."""
+    """Return the index of the stage to run next, or None if the search is finished."""
     survives, breaks, unclear = found(survivals)
     if unclear >= 0 or breaks - survives <= 1:
         return None
@@ -45,50 +46,52 @@ def following(survivals: Sequence[Survival | None]) -> int | None:
 
 
 def most(stages: int) -> int:
-    """How many of this many stages a search runs at most."""
+    """Return the largest number of stages that a search with this many stages can run."""
 
-    def runs(breaks: int) -> int:
-        seen: list[Survival | None] = [None] * stages
-        while (place := following(seen)) is not None:
-            seen[place] = Survival.SURVIVED if place < breaks else Survival.BROKE
-        return stages - seen.count(None)
+    def stages_run(breaks: int) -> int:
+        survivals: list[Survival | None] = [None] * stages
+        while (index := following(survivals)) is not None:
+            survivals[index] = Survival.SURVIVED if index < breaks else Survival.BROKE
+        return stages - survivals.count(None)
 
-    return max(runs(breaks) for breaks in range(stages + 1))
+    return max(stages_run(breaks) for breaks in range(stages + 1))
 
 
 def order(progress: Progress) -> Iterator[int]:
-    """The steps of a task in the order in which they are run. Whoever asks for the next one says that this one is
-    over."""
+    """Yield the indexes of a task's steps in the order in which they run.
+
+    The caller must not advance the iterator until the step that it last yielded has finished.
+    """
     steps = progress.task.orchestration.steps
     index = 0
     while index < len(steps):
-        last = end_of(steps, index)
+        end = end_of(steps, index)
         if steps[index].stage is None or progress.takes_place(index) is False:
             yield index
         else:
-            while (place := following(results(progress, index, last))) is not None:
-                yield index + place
-        index = last
+            while (stage_index := following(results(progress, index, end))) is not None:
+                yield index + stage_index
+        index = end
 
 
 def end_of(steps: Sequence[ResolvedStep], first: int) -> int:
-    """The place behind the last step of the search that begins at `first`; behind `first` if that is no stage."""
+    """Return the index after the last stage of the search at `first`, or `first + 1` for an ordinary step."""
     stage = steps[first].stage
-    last = first + 1
-    while stage is not None and last < len(steps) and (other := steps[last].stage) is not None and other.of == stage.of:
-        last += 1
-    return last
+    end = first + 1
+    while stage is not None and end < len(steps) and (other := steps[end].stage) is not None and other.of == stage.of:
+        end += 1
+    return end
 
 
-def results(progress: Progress, first: int, last: int) -> list[Survival | None]:
-    """What came of the service in each of these stages; None for one that was not run, or is not judged."""
-    return [_survival(progress, index) for index in range(first, last)]
+def results(progress: Progress, first: int, end: int) -> list[Survival | None]:
+    """Return the result of each stage from `first` up to `end`, with None for stages that are not evaluated."""
+    return [_survival(progress, index) for index in range(first, end)]
 
 
 def surpassed(progress: Progress, step: int) -> bool:
-    """Whether this is a stage of a search, and the service has survived a stronger one: then it says nothing."""
-    stronger = results(progress, step + 1, end_of(progress.task.orchestration.steps, step))
-    return Survival.SURVIVED in stronger
+    """Return whether a step is a stage whose result is irrelevant, because the service survived a stronger stage."""
+    stronger_results = results(progress, step + 1, end_of(progress.task.orchestration.steps, step))
+    return Survival.SURVIVED in stronger_results
 
 
 def breaking_points(progress: Progress) -> Iterator[tuple[BreakingPoint, Found]]:
@@ -96,23 +99,23 @@ def breaking_points(progress: Progress) -> Iterator[tuple[BreakingPoint, Found]]
     steps = progress.task.orchestration.steps
     index = 0
     while index < len(steps):
-        last = end_of(steps, index)
+        end = end_of(steps, index)
         stage = steps[index].stage
         if stage is not None and progress.takes_place(index) is not False:
-            seen = found(results(progress, index, last))
-            values = [one.stage.value for one in steps[index:last] if one.stage is not None]
-            yield _breaking_point(stage.of, stage.parameter, values, seen), seen
-        index = last
+            bracket = found(results(progress, index, end))
+            values = [step.stage.value for step in steps[index:end] if step.stage is not None]
+            yield _breaking_point(stage.of, stage.parameter, values, bracket), bracket
+        index = end
 
 
-def _breaking_point(step: str, parameter: str, values: Sequence[float], stages: Found) -> BreakingPoint:
+def _breaking_point(step: str, parameter: str, values: Sequence[float], bracket: Found) -> BreakingPoint:
     value_by_stage = dict(enumerate(values))
     return BreakingPoint(
         step,
         parameter,
-        survives=value_by_stage.get(stages.survives),
-        breaks=value_by_stage.get(stages.breaks),
-        unclear=value_by_stage.get(stages.unclear),
+        survives=value_by_stage.get(bracket.survives),
+        breaks=value_by_stage.get(bracket.breaks),
+        unclear=value_by_stage.get(bracket.unclear),
     )
 
 

@@ -1,11 +1,15 @@
-"""Whether services keep their steady state: the leader's judgement of all tasks, from the readings of the nodes.
+"""The leader's evaluation of the steady state of all tasks, based on the samples that the nodes send.
 
-*A verdict is about time that somebody saw.* An experiment has parts: before the faults, each step while its faults were
-really active, and afterwards. Each part broke the service, or the service survived it, or it is unclear; a part that
-did not take place is of the last kind. The log has what came of a step as soon as it is over.
+A task has three phases: the baseline (`Phase.BEFORE`), the faults (`Phase.CHAOS`) and recovery (`Phase.AFTER`). The
+planner asks the evaluator three questions: whether the task may proceed (`assess_health`), how the service fared in a
+fault window (`window_outcome`), and what to record about the whole task (`evaluate`).
 
-A judge is made anew for every term that a peer leads. The nodes then send all their readings again, so the judgement of
-a new leader is that of the old one. All times are milliseconds of the clock of the log.
+A verdict rests only on time that was observed. In each fault window the service either broke or survived, or the
+outcome is unclear, as it is for a step that never became active. The outcome is written to the log as soon as the step
+has ended.
+
+Each leader creates a new evaluator for its term. The nodes then send all their samples again, so the new leader reaches
+the same conclusions as the old one. All times are milliseconds by the clock of the log.
 """
 
 from __future__ import annotations
@@ -54,43 +58,45 @@ from raftchaos.model.tasks import Task
 from raftchaos.records.record import INTEGER
 
 POOLS: Final = 30.0
-"""Seconds after the last fault for which it is watched until clients keep as many connections as before, at most."""
+"""The longest wait after the last fault for clients to have as many open connections as before."""
 
-_FEW: Final = 5  # answers are waited for after a one-shot fault, unless they take too long
-_BEFORE: Final = 15_000  # ms before the last fault was off, in which what made the service ill may have happened
+_FEW: Final = 5
+"""The number of measurements to wait for after a one-shot fault, unless they take too long."""
+_BEFORE: Final = 15_000
+"""How far before the end of the last fault to search for confounders if the start of a breach is unknown."""
 
 LATEST: Final = 3.0
-"""Seconds after which nobody waits any more for what nodes have seen."""
+"""The longest wait for the samples of the nodes to arrive."""
 
 PATIENCE: Final = 60.0
-"""Seconds until a service has to be known to be healthy before the first fault."""
+"""The time within which a service must be shown to be healthy before the first fault."""
 
 
 class Judgement(NamedTuple):
-    """What the health of the service of a task means for the planner now."""
+    """The consequences of a service's current health for the planner."""
 
     waits: Observation | FaultsStillActive | None = None
-    """Why no fault may begin yet; None if one may."""
+    """The reason why no fault may begin yet, or None if one may."""
     breach: Explanation | None = None
-    """Why the task must end; None if it may continue."""
+    """The reason why the task must end, or None if it may continue."""
     over: bool = True
-    """Whether a task that recovers has been watched for long enough."""
+    """Whether the recovery of the service has been observed for long enough."""
     ill: bool = False
-    """Whether the service was ill since the last fault, or may have been, and has not been judged for that yet."""
+    """Whether the service may have been unhealthy since the last fault, and its recovery is not evaluated yet."""
 
 
 class Outcome(NamedTuple):
-    """What came of a part of a task."""
+    """The result of evaluating one fault window."""
 
     survival: Survival
     reason: SteadyStateReason | None = None
-    """Why the service broke, or the result is unclear; None if it survived."""
+    """The reason why the service broke or the result is unclear. None if the service survived."""
     under: tuple[Under, ...] = ()
-    """What each probe saw."""
+    """The counts of each probe in the window."""
     ill: bool = False
-    """Whether the service still did not answer at its end."""
+    """Whether the service was still down at the end of the window."""
     broke_in: BrokeIn | None = None
-    """Where it broke."""
+    """The step and the time at which the service broke."""
 
     @property
     def confounded(self) -> bool:
@@ -99,140 +105,162 @@ class Outcome(NamedTuple):
 
 
 class Judge:
-    """What the planner asks about the service of a task. This one has no readings and never objects: for previews."""
+    """The interface through which the planner learns about the service of a task.
+
+    This base class has no samples and never objects, which is what a dry run needs.
+    """
 
     def judgement(self, task: Task) -> Judgement:
-        """How healthy it is now."""
+        """Return what the current health of the service means for the task."""
         return Judgement()
 
-    def outcome(self, task: Task, part: Part) -> Outcome | None:
-        """What came of a part; None if it is not certain yet."""
-        return Outcome(Survival.SURVIVED) if part.over else None
+    def outcome(self, task: Task, window: Part) -> Outcome | None:
+        """Return the outcome of a fault window, or None if it is not decided yet."""
+        return Outcome(Survival.SURVIVED) if window.over else None
 
     def heard(self, until_ms: int) -> bool:
-        """Whether nodes have reported what their clients saw until then, or will not any more."""
+        """Return whether the nodes have reported their clients' traffic up to this time, or the wait is over."""
         return True
 
     def failed(self, task: Task) -> int:
-        """How many requests have failed since it was submitted, by the probe that has seen most."""
+        """Return the highest number of bad requests that any probe has counted since the task was submitted."""
         return 0
 
     def judged(self, task: Task) -> Judged:
-        """What is kept of it when the task ends."""
+        """Return the evaluation that is stored with the task."""
         return Judged()
 
 
 def period_of(task: Task, runs: Sequence[Run]) -> tuple[Phase, int]:
-    """The phase that a task with these runs is in, and since when the health of its service counts. Between two steps
-    it is *after* as well."""
+    """Return the phase of a task, and the time from which samples count toward its current health.
+
+    The time between two steps also belongs to `Phase.AFTER`.
+    """
     if not task.touched:
         return Phase.BEFORE, max(task.approved_ms, task.resting_ms)
     since_ms = task.recovering_ms or max([task.resting_ms, *(run.ended_ms for run in runs)])
     if not task.recovering_ms and any(run.live for run in runs):
         return Phase.CHAOS, since_ms
-    ended = any(run.active_ms and run.ended_ms == since_ms for run in runs)  # else it is the end of a pause
-    return Phase.AFTER, last_fault_ms(task, runs) if ended else since_ms
+    began_with_end_of_run = any(run.active_ms and run.ended_ms == since_ms for run in runs)
+    if began_with_end_of_run:
+        return Phase.AFTER, last_fault_ms(task, runs)
+    # The phase began with the end of a pause.
+    return Phase.AFTER, since_ms
 
 
 class _TaskWatch:
-    """The probes and assertions of one task."""
+    """The probe series and the assertions of one task."""
 
     def __init__(self, task: Task) -> None:
-        wanted = task.orchestration
-        allowed = {one.of: 1 - one.bound for one in wanted.assertions if one.claim is Claim.HOLDS}
-        risk = RISK / max(1, sum(probe.type == "traffic" for probe in wanted.steady_state))
+        orchestration = task.orchestration
+        asserted_shares = {
+            assertion.of: 1 - assertion.bound
+            for assertion in orchestration.assertions
+            if assertion.claim is Claim.HOLDS
+        }
+        # The traffic probes divide the significance level among them (Bonferroni correction).
+        alpha = RISK / max(1, sum(probe.type == "traffic" for probe in orchestration.steady_state))
         self.probes: list[ProbeWatch] = [
-            watch_of(probe, partial(promises, probe, allowed.get(probe.name), risk)) for probe in wanted.steady_state
+            watch_of(probe, partial(promises, probe, asserted_shares.get(probe.name), alpha))
+            for probe in orchestration.steady_state
         ]
-        self.assertions = AssertionWatch(wanted)
-        self.period, self.first_ms = period_of(task, ()), INTEGER  # when the first fault began
+        self.assertions = AssertionWatch(orchestration)
+        self.period = period_of(task, ())
+        self.first_ms = INTEGER
         self.since_one_shot = since_one_shot(task, ())
         self.side_by_side: list[Part] = []
-        self.well_ms = 0  # when the service was healthy last, while no fault was active
+        self.well_ms = 0
+        """The last time at which the service was healthy while no fault was active."""
 
-    def hear(self, now_ms: int, node: str, sent: Sent) -> None:
-        """Pass a reading to the assertions and to its probe. An index that the task does not have is ignored."""
-        self.assertions.hear(node, sent)
-        if isinstance(sent.source, ProbeSource) and sent.source.index < len(self.probes):
-            self.probes[sent.source.index].hear(now_ms, node, sent.reading)
+    def hear(self, now_ms: int, node: str, sample: Sent) -> None:
+        """Pass a sample to the assertions and to its probe. An index that the task does not have is ignored."""
+        self.assertions.hear(node, sample)
+        if isinstance(sample.source, ProbeSource) and sample.source.index < len(self.probes):
+            self.probes[sample.source.index].hear(now_ms, node, sample.reading)
 
     def during(self, phase: Phase) -> list[ProbeWatch]:
-        """Those that have to hold then."""
-        return [one for one in self.probes if phase in one.probe.during]
+        """Return the series of the probes that apply in a phase."""
+        return [series for series in self.probes if phase in series.probe.during]
 
-    def look(self, now_ms: int, parts: list[Part], until_ms: int = 0) -> None:
-        """Sort what was heard."""
-        views = [view for part in parts for view in part.views]
-        parts = [*parts, *views, since(self.first_ms), self.since_one_shot, *self.side_by_side]
-        for watch in self.probes:
-            watch.enter(self.period[1], self.first_ms)
-            watch.keep(parts)
-            watch.look(now_ms, parts, until_ms)
+    def look(self, now_ms: int, windows: list[Part], until_ms: int = 0) -> None:
+        """Assign the buffered samples to the windows of the steps, and to the windows derived from them."""
+        views = [view for window in windows for view in window.views]
+        all_windows = [*windows, *views, since(self.first_ms), self.since_one_shot, *self.side_by_side]
+        _, phase_start_ms = self.period
+        for series in self.probes:
+            series.enter(phase_start_ms, self.first_ms)
+            series.keep(all_windows)
+            series.look(now_ms, all_windows, until_ms)
 
 
 class _PartEvidence:
-    """The results of the probes for one part of a task, at one moment."""
+    """The results of all probes in one fault window, at one moment."""
 
-    def __init__(self, watch: _TaskWatch, part: Part, now_ms: int) -> None:
-        self._watch = watch
-        self._part = part
+    def __init__(self, monitor: _TaskWatch, window: Part, now_ms: int) -> None:
+        self._watch = monitor
+        self._part = window
         self._now_ms = now_ms
-        self._probes = watch.during(Phase.CHAOS)
-        self._promises = [promise for probe in self._probes for promise in probe.of(part)]
-        # Pulsing faults are also judged in views, which cover only the time within the pulses or between them.
-        self._views = {promise: view for view in part.views for probe in self._probes for promise in probe.of(view)}
-        self._view_window = PulseWindow.BETWEEN_PULSES if part.pulse else PulseWindow.WITHIN_PULSES
-        self._outage_continues = any(promise.seen.present(now_ms).answers for promise in self._promises)
+        self._probes = monitor.during(Phase.CHAOS)
+        self._promises = [objective for series in self._probes for objective in series.of(window)]
+        # Pulsing faults are also evaluated in views, which add the time between the pulses or isolate one fault's
+        # pulses.
+        self._views = {
+            objective: view for view in window.views for series in self._probes for objective in series.of(view)
+        }
+        self._view_window = PulseWindow.BETWEEN_PULSES if window.pulse else PulseWindow.WITHIN_PULSES
+        self._outage_continues = any(objective.seen.present(now_ms).answers for objective in self._promises)
 
     def first_violation(self) -> tuple[Promise, Observation, PulseWindow | None] | None:
-        """Return the first promise that is certainly broken, the proof, and the window to which the proof applies."""
-        for promise in [*self._promises, *self._views]:
-            if violation := promise.broken(self._now_ms, over=self._part.over):
-                return promise, violation, self._view_window if promise in self._views else None
+        """Return the first objective that is certainly breached, the evidence, and the pulse view that showed it."""
+        for objective in [*self._promises, *self._views]:
+            if breach := objective.broken(self._now_ms, has_ended=self._part.over):
+                return objective, breach, self._view_window if objective in self._views else None
         return None
 
     def doubts(self) -> Iterator[tuple[Observation, PulseWindow | None]]:
-        """Yield each reason why the service is not certain to have survived the part, which must be over."""
-        part = self._part
-        whole_ms = part.whole_ms(part.off_ms)
-        for promise in self._promises:
-            if doubt := promise.doubt(self._now_ms, whole_ms, once=part.once):
-                yield doubt, None
-        for promise, view in self._views.items():
-            if part.pulse or promise.seen.bad:
-                view_ms = min(whole_ms, view.whole_ms(part.off_ms))
-                if doubt := promise.doubt(self._now_ms, view_ms, once=False):
-                    yield doubt, self._view_window
-        if part.once:
-            # Judge once more only the time for which the target of the one-shot fault was away.
-            for probe in self._probes:
-                for promise in probe.again(part.away):
-                    if whole_ms >= promise.hiccup_ms and (doubt := promise.doubt(part.off_ms, whole_ms, once=True)):
-                        yield doubt, None
+        """Yield each reason why the service is not certain to have survived the window, which must have ended."""
+        window = self._part
+        window_ms = window.whole_ms(window.off_ms)
+        for objective in self._promises:
+            if reason := objective.doubt(self._now_ms, window_ms, is_one_shot=window.once):
+                yield reason, None
+        for objective, view in self._views.items():
+            if window.pulse or objective.seen.bad:
+                view_ms = min(window_ms, view.whole_ms(window.off_ms))
+                if reason := objective.doubt(self._now_ms, view_ms, is_one_shot=False):
+                    yield reason, self._view_window
+        if window.once:
+            # Evaluate separately the time for which the target of the one-shot fault was down.
+            for series in self._probes:
+                for objective in series.again(window.away):
+                    if window_ms < objective.hiccup_ms:
+                        continue
+                    if reason := objective.doubt(window.off_ms, window_ms, is_one_shot=True):
+                        yield reason, None
 
-    def awaits_answers(self, task: Task, *, in_doubt: bool) -> bool:
-        """Return whether answers that may change the outcome can still arrive."""
-        if self._now_ms - self._part.off_ms < self._grace_seconds(task, in_doubt=in_doubt) * 1000:
+    def awaits_answers(self, task: Task, *, is_inconclusive: bool) -> bool:
+        """Return whether responses that may change the outcome can still arrive."""
+        if self._now_ms - self._part.off_ms < self._grace_seconds(task, is_inconclusive=is_inconclusive) * 1000:
             return True
-        return any(probe.waits(self._now_ms, self._part) for probe in self._watch.probes)
+        return any(series.waits(self._now_ms, self._part) for series in self._watch.probes)
 
     def outcome(
         self, survival: Survival, reason: SteadyStateReason | None = None, broke_in: BrokeIn | None = None
     ) -> Outcome:
         """Return an outcome with the counts of all probes."""
-        counts = tuple(_under(probe, self._part, self._now_ms) for probe in self._watch.probes)
+        counts = tuple(_under(series, self._part, self._now_ms) for series in self._watch.probes)
         return Outcome(survival, reason, counts, self._outage_continues, broke_in)
 
-    def _grace_seconds(self, task: Task, *, in_doubt: bool) -> float:
-        """Return for how long after the end of the part its judgement is postponed."""
-        slowest_answer_seconds = LATEST + slowest(task)
+    def _grace_seconds(self, task: Task, *, is_inconclusive: bool) -> float:
+        """Return for how long after the end of the window its evaluation is postponed."""
+        slowest_sample_seconds = LATEST + slowest(task)
         if not self._part.once:
-            return slowest_answer_seconds if in_doubt else 0.0
-        if in_doubt or self._outage_continues or not all(promise.seen.good for promise in self._promises):
-            # The outage may still be going on, and its length decides.
+            return slowest_sample_seconds if is_inconclusive else 0.0
+        if is_inconclusive or self._outage_continues or not all(objective.seen.good for objective in self._promises):
+            # The outage may not be over yet, and its length decides the outcome.
             return task.orchestration.recover_within_seconds
-        few_answers = any(promise.seen.answers < _FEW for promise in self._promises)
-        seconds = slowest_answer_seconds if few_answers else 0.0
+        has_few_measurements = any(objective.seen.answers < _FEW for objective in self._promises)
+        seconds = slowest_sample_seconds if has_few_measurements else 0.0
         if not self._watch.during(Phase.AFTER):
             # No probe watches the recovery, so delayed effects must be seen here.
             return max(seconds, WATCHED)
@@ -240,237 +268,295 @@ class _PartEvidence:
 
 
 class SteadyStates(Judge):
-    """The steady states of all tasks, and the traffic of their clients."""
+    """The evaluator of a leader, which tracks the probes of all tasks and the traffic of their clients."""
 
     def __init__(self) -> None:
         self._tasks: dict[str, _TaskWatch] = {}
-        self._clients = {"": ClientTraffic()}  # "" sees what came through proxies, a task with a load what that saw
+        self._clients = {"": ClientTraffic()}
+        """The traffic of each task's loads by task ID, and the traffic through the proxies under the empty string."""
         self._asking = Asking()
-        self._first_ms = self._now_ms = 0  # of the first look, and of the last one
+        self._first_ms = 0
+        self._now_ms = 0
         self._state = ClusterState()
 
-    def hear(self, now_ms: int, state: ClusterState, node: str, readings: Iterable[Sent]) -> None:
-        """New readings of a node, in their order."""
-        for sent in readings:
-            task = state.tasks.get(sent.task)
-            if isinstance(sent.source, ClientTrafficSource) and (task is not None or not sent.task):
-                self._clients.setdefault(sent.task, ClientTraffic()).hear(node, sent.reading)
+    def hear(self, now_ms: int, state: ClusterState, node: str, samples: Iterable[Sent]) -> None:
+        """Record new samples of a node, which must be in their original order."""
+        for sample in samples:
+            task = state.tasks.get(sample.task)
+            if isinstance(sample.source, ClientTrafficSource) and (task is not None or not sample.task):
+                self._clients.setdefault(sample.task, ClientTraffic()).hear(node, sample.reading)
             elif task is not None:
-                self._watch(task).hear(now_ms, node, sent)
+                self._watch(task).hear(now_ms, node, sample)
 
     def look(self, now_ms: int, state: ClusterState) -> None:
-        """The time and the state that the planner's next questions are about."""
-        self._first_ms, self._now_ms, self._state = self._first_ms or now_ms, now_ms, state
-        self._tasks = {key: watch for key, watch in self._tasks.items() if key in state.tasks}
-        runs: dict[str, list[Run]] = {key: [] for key in self._tasks}
-        for run in state.runs.values() if runs else ():
-            if run.id.task in runs:
-                runs[run.id.task].append(run)
-        for key, watch in self._tasks.items():
-            task = state.tasks[key]
+        """Process the buffered samples, and set the time and the state to which the planner's next calls refer."""
+        self._first_ms = self._first_ms or now_ms
+        self._now_ms = now_ms
+        self._state = state
+        self._tasks = {task_id: monitor for task_id, monitor in self._tasks.items() if task_id in state.tasks}
+        runs_by_task: dict[str, list[Run]] = {task_id: [] for task_id in self._tasks}
+        if runs_by_task:
+            for run in state.runs.values():
+                if run.id.task in runs_by_task:
+                    runs_by_task[run.id.task].append(run)
+        for task_id, monitor in self._tasks.items():
+            task = state.tasks[task_id]
+            runs = runs_by_task[task_id]
             if task.status is TaskStatus.PAUSED:
-                watch.assertions.rest(now_ms)
-            watch.period = period_of(task, runs[key])
-            watch.first_ms = min((run.active_ms for run in runs[key] if run.active_ms), default=INTEGER)
-            watch.since_one_shot, watch.side_by_side = since_one_shot(task, runs[key]), side_by_side(task, runs[key])
-            watch.look(now_ms, parts_of(Progress(task, runs[key])) if task.touched else [])
-        self._clients = {key: clients for key, clients in self._clients.items() if not key or key in state.tasks}
-        first_ms = min((task.started_ms or now_ms for task in state.tasks.values()), default=now_ms)
-        for clients in self._clients.values():
-            clients.forget_before(first_ms)
+                monitor.assertions.rest(now_ms)
+            monitor.period = period_of(task, runs)
+            monitor.first_ms = min((run.active_ms for run in runs if run.active_ms), default=INTEGER)
+            monitor.since_one_shot = since_one_shot(task, runs)
+            monitor.side_by_side = side_by_side(task, runs)
+            monitor.look(now_ms, parts_of(Progress(task, runs)) if task.touched else [])
+        self._clients = {
+            task_id: traffic for task_id, traffic in self._clients.items() if not task_id or task_id in state.tasks
+        }
+        earliest_start_ms = min((task.started_ms or now_ms for task in state.tasks.values()), default=now_ms)
+        for traffic in self._clients.values():
+            traffic.forget_before(earliest_start_ms)
 
     def judgement(self, task: Task) -> Judgement:
         if not (task.orchestration.steady_state or task.orchestration.assertions):
             return Judgement()
-        phase, since_ms = self._watch(task).period
+        phase, phase_start_ms = self._watch(task).period
         if phase is Phase.AFTER:
-            return self._recovery(task, since_ms)
-        blind = self._blind(task, phase)
-        if phase is Phase.CHAOS:
-            return Judgement(FaultsStillActive(), Explanation.of(ReasonCategory.UNKNOWN, blind) if blind else None)
-        found = self._standings(task, phase) + self._watch(task).assertions.before(self._now_ms)
-        against = next((one for one in found if one.holds is False), None)
-        if blind:
-            return Judgement(breach=Explanation.of(ReasonCategory.UNKNOWN, blind))
-        if against and not against.known:
-            return Judgement(breach=Explanation.of(ReasonCategory.UNKNOWN, against.observation))
-        if against:
-            interference = self._own_doing(task, (), max(since_ms, task.submitted_ms))
-            return Judgement(breach=Explanation.of(ReasonCategory.NOT_WELL, against.observation, interference))
-        waits = next((standing.observation for standing in found if not standing.holds), None)
-        watch = self._watch(task)
-        watch.well_ms = watch.well_ms if waits else self._now_ms
-        waited = self._now_ms - max(since_ms, task.submitted_ms, self._first_ms, watch.well_ms)
-        if waits and waited > (PATIENCE + patience(task, found)) * 1000:
-            return Judgement(breach=Explanation.of(ReasonCategory.UNKNOWN, waits))
-        return Judgement(waits)
+            return self._recovery(task, phase_start_ms)
+        if phase is Phase.BEFORE:
+            return self._assess_baseline(task, phase_start_ms)
+        obstacle = self._blind(task, Phase.CHAOS)
+        return Judgement(FaultsStillActive(), Explanation.of(ReasonCategory.UNKNOWN, obstacle) if obstacle else None)
 
-    def outcome(self, task: Task, part: Part) -> Outcome | None:
-        watch = self._watch(task)
-        if part.over:
-            if not self.heard(part.off_ms):
+    def _assess_baseline(self, task: Task, phase_start_ms: int) -> Judgement:
+        """Decide whether the first fault may begin. No fault is injected into a service that is not healthy."""
+        monitor = self._watch(task)
+        obstacle = self._blind(task, Phase.BEFORE)
+        statuses = self._standings(task, Phase.BEFORE) + monitor.assertions.before(self._now_ms)
+        breached = next((status for status in statuses if status.holds is False), None)
+        if obstacle:
+            return Judgement(breach=Explanation.of(ReasonCategory.UNKNOWN, obstacle))
+        if breached and not breached.known:
+            return Judgement(breach=Explanation.of(ReasonCategory.UNKNOWN, breached.observation))
+        if breached:
+            confounder = self._own_doing(task, (), max(phase_start_ms, task.submitted_ms))
+            return Judgement(breach=Explanation.of(ReasonCategory.NOT_WELL, breached.observation, confounder))
+        wait_reason = next((status.observation for status in statuses if not status.holds), None)
+        if not wait_reason:
+            monitor.well_ms = self._now_ms
+        waited_ms = self._now_ms - max(phase_start_ms, task.submitted_ms, self._first_ms, monitor.well_ms)
+        if wait_reason and waited_ms > (PATIENCE + patience(task, statuses)) * 1000:
+            return Judgement(breach=Explanation.of(ReasonCategory.UNKNOWN, wait_reason))
+        return Judgement(wait_reason)
+
+    def outcome(self, task: Task, window: Part) -> Outcome | None:
+        monitor = self._watch(task)
+        if window.over:
+            if not self.heard(window.off_ms):
                 return None
-            watch.look(self._now_ms, parts_of(Progress(task, self._state.runs_of(task.id))), part.off_ms)
-        evidence = _PartEvidence(watch, part, self._now_ms)
-        if broken := self._outcome_if_broken(task, part, evidence):
-            return broken
-        if not part.over:
+            monitor.look(self._now_ms, parts_of(Progress(task, self._state.runs_of(task.id))), window.off_ms)
+        evidence = _PartEvidence(monitor, window, self._now_ms)
+        if breached := self._outcome_if_broken(task, window, evidence):
+            return breached
+        if not window.over:
             return None
-        if not part.spans:
-            run_reason = next((run.reason for run in part.runs if run.reason), "")
-            return Outcome(Survival.UNCLEAR, StepNeverActive(task.orchestration.steps[part.step].name, run_reason))
-        doubt = self._first_doubt(task, part, evidence)
-        if evidence.awaits_answers(task, in_doubt=doubt is not None):
+        if not window.spans:
+            run_reason = next((run.reason for run in window.runs if run.reason), "")
+            return Outcome(Survival.UNCLEAR, StepNeverActive(task.orchestration.steps[window.step].name, run_reason))
+        reason = self._first_doubt(task, window, evidence)
+        if evidence.awaits_answers(task, is_inconclusive=reason is not None):
             return None
-        return evidence.outcome(Survival.UNCLEAR, doubt) if doubt else evidence.outcome(Survival.SURVIVED)
+        return evidence.outcome(Survival.UNCLEAR, reason) if reason else evidence.outcome(Survival.SURVIVED)
 
-    def _outcome_if_broken(self, task: Task, part: Part, evidence: _PartEvidence) -> Outcome | None:
-        """Return the outcome of a part in which the service certainly broke a promise, and otherwise None."""
-        violation = evidence.first_violation()
-        if violation is None:
+    def _outcome_if_broken(self, task: Task, fault_window: Part, evidence: _PartEvidence) -> Outcome | None:
+        """Return the outcome of a window in which an objective was certainly breached, and otherwise None."""
+        breach = evidence.first_violation()
+        if breach is None:
             return None
-        promise, observation, window = violation
-        since_ms, until_ms = promise.broke(self._now_ms)
-        on_ms = min((run.active_ms for run in part.runs if run.active_ms), default=0)
+        objective, observation, pulse_view = breach
+        since_ms, until_ms = objective.broke(self._now_ms)
+        on_ms = min((run.active_ms for run in fault_window.runs if run.active_ms), default=0)
         since_ms = max(since_ms, on_ms)
-        suspects = [run for run in self._state.runs_of(task.id) if run in part.runs or there(run, since_ms, until_ms)]
-        finding = DuringFaults(exposures(task, suspects, self._now_ms), observation, window)
-        interference = self._own_doing(task, part.runs, since_ms, until_ms)
-        reason = Confounded(finding, interference) if interference else finding
-        return evidence.outcome(Survival.BROKE, reason, BrokeIn(part.step, since_ms, since_ms - on_ms))
+        suspect_runs = [
+            run for run in self._state.runs_of(task.id) if run in fault_window.runs or there(run, since_ms, until_ms)
+        ]
+        finding = DuringFaults(exposures(task, suspect_runs, self._now_ms), observation, pulse_view)
+        confounder = self._own_doing(task, fault_window.runs, since_ms, until_ms)
+        reason = Confounded(finding, confounder) if confounder else finding
+        return evidence.outcome(Survival.BROKE, reason, BrokeIn(fault_window.step, since_ms, since_ms - on_ms))
 
-    def _first_doubt(self, task: Task, part: Part, evidence: _PartEvidence) -> DuringFaults | None:
-        """Return why the service is not certain to have survived a part that is over, or None if it is."""
-        if kubelet_probes_hit := probes_hit(task, part.runs):
-            return DuringFaults(exposures(task, part.runs, self._now_ms), kubelet_probes_hit)
-        for observation, window in evidence.doubts():
-            return DuringFaults(exposures(task, part.runs, self._now_ms), observation, window)
+    def _first_doubt(self, task: Task, fault_window: Part, evidence: _PartEvidence) -> DuringFaults | None:
+        """Return why the service is not certain to have survived a window that has ended, or None if it is."""
+        if kubelet_probes_hit := probes_hit(task, fault_window.runs):
+            return DuringFaults(exposures(task, fault_window.runs, self._now_ms), kubelet_probes_hit)
+        for observation, pulse_view in evidence.doubts():
+            return DuringFaults(exposures(task, fault_window.runs, self._now_ms), observation, pulse_view)
         return None
 
     def heard(self, until_ms: int) -> bool:
         if not self._listened(self._first_ms):
-            return False  # a new leader is told everything again
-        there = self._there()
-        return self._listened(until_ms) or all(clients.heard(there, until_ms) for clients in self._clients.values())
+            # The nodes are still sending all their samples to this new leader.
+            return False
+        nodes = self._there()
+        return self._listened(until_ms) or all(traffic.heard(nodes, until_ms) for traffic in self._clients.values())
 
     def failed(self, task: Task) -> int:
-        return max((one.bad for one in self._watch(task).probes), default=0)
+        return max((series.bad for series in self._watch(task).probes), default=0)
 
     def judged(self, task: Task) -> Judged:
-        """What is kept of it when its faults are off, and when the task ends. What was seen of the faults is in the log
-        by then: the node that saw it may be lost."""
-        watch = self._watch(task)
+        """Return the evaluation that is stored with the task.
+
+        The planner stores it twice: when the last fault has been reverted, and when the task ends. The results under
+        the faults are thus safe in the log even if the node that measured them is lost during recovery.
+        """
+        monitor = self._watch(task)
         runs = self._state.runs_of(task.id)
-        whole = since(watch.first_ms)
-        seen = tuple(_seen(one, task.judged.probes, runs, _under(one, whole, self._now_ms)) for one in watch.probes)
-        for part in watch.side_by_side if not task.recovering_ms else ():
-            once = (_under(one, part, self._now_ms) for one in watch.probes)
-            seen = tuple(
-                replace(one, under=under if under.asked else one.under) for one, under in zip(seen, once, strict=True)
-            )
+        summaries = self._summarize_probes(task, runs)
         if not task.started_ms:
-            return Judged(probes=seen)
+            return Judged(probes=summaries)
         first_ms = min((run.active_ms for run in runs if run.active_ms), default=task.started_ms)
         off_ms = max((run.ended_ms for run in runs), default=self._now_ms)
-        active = Active(windows_of(task, runs if task.orchestration.assertions else ()) or ((first_ms, off_ms),))
+        intervals = windows_of(task, runs) if task.orchestration.assertions else ()
+        fault_period = Active(intervals or ((first_ms, off_ms),))
+
         if not task.recovering_ms:
-            clients = summarize_clients(*self._clients.get(task.id, self._clients[""]).between(first_ms, off_ms))
-            interference = self._own_doing(task, runs, first_ms, off_ms) if clients else None
+            traffic = self._clients.get(task.id, self._clients[""])
+            clients = summarize_clients(*traffic.between(first_ms, off_ms))
+            confounder = self._own_doing(task, runs, first_ms, off_ms) if clients else None
             return replace(
                 task.judged,
-                clients=Confounded(clients, interference) if clients and interference else clients,
-                survived=None if task.final else summarize_faults(task, runs, seen),
-                probes=seen,
-                assertions=watch.assertions.judged(active, self._there(), seen, {}),
+                clients=Confounded(clients, confounder) if clients and confounder else clients,
+                survived=None if task.final else summarize_faults(task, runs, summaries),
+                probes=summaries,
+                assertions=monitor.assertions.judged(fault_period, self._there(), summaries, {}),
             )
-        found = self._standings(task, Phase.AFTER)
-        after = self._recovered(task, period_of(task, runs)[1], found)
-        names = [probe.name for probe in task.orchestration.steady_state if Phase.AFTER in probe.during]
-        asserted = watch.assertions.judged(active, self._there(), seen, dict(zip(names, found, strict=True)))
+
+        statuses = self._standings(task, Phase.AFTER)
+        _, recovery_start_ms = period_of(task, runs)
+        result = self._recovered(task, recovery_start_ms, statuses)
+        probe_names = [probe.name for probe in task.orchestration.steady_state if Phase.AFTER in probe.during]
+        status_by_probe = dict(zip(probe_names, statuses, strict=True))
+        assertions = monitor.assertions.judged(fault_period, self._there(), summaries, status_by_probe)
         return replace(
             task.judged,
-            broken=after.broken,
-            unknown=task.judged.unknown or after.unknown,
-            anyway=after.anyway,
-            recovered_ms=after.recovered_ms,
-            probes=seen,
-            assertions=_known(task.judged.assertions, asserted),
+            broken=result.broken,
+            unknown=task.judged.unknown or result.unknown,
+            anyway=result.anyway,
+            recovered_ms=result.recovered_ms,
+            probes=summaries,
+            assertions=_known(task.judged.assertions, assertions),
         )
 
-    # ---- the health of a service
+    def _summarize_probes(self, task: Task, runs: Sequence[Run]) -> tuple[ProbeSeen, ...]:
+        """Return the current summary of each probe of a task."""
+        monitor = self._watch(task)
+        since_first_fault = since(monitor.first_ms)
+        summaries = []
+        for series in monitor.probes:
+            summary = _seen(series, task.judged.probes, runs, _under(series, since_first_fault, self._now_ms))
+            if not task.recovering_ms:
+                # The sum over overlapping steps would count a request more than once.
+                for window in monitor.side_by_side:
+                    counts = _under(series, window, self._now_ms)
+                    if counts.asked:
+                        summary = replace(summary, under=counts)
+            summaries.append(summary)
+        return tuple(summaries)
+
+    # ---- Recovery and current health
 
     def _recovery(self, task: Task, off_ms: int) -> Judgement:
-        """Whether it has recovered since then, and the task may continue or end. Between two faults the same holds as
-        after the last one, if the service was ill: else the next fault would hide that, or be blamed for it."""
-        found, watch = self._standings(task, Phase.AFTER), self._watch(task)
-        health = [one for probe in watch.during(Phase.AFTER) for one in probe.health]
-        waits = next((standing.observation for standing in found if not standing.holds), None)
-        until_ms = min(off_ms + 1000 * task.orchestration.recover_within_seconds, self._first_ms - CALM)
-        if watch.well_ms <= off_ms and health and all(0 < one.seen.calm_ms <= until_ms for one in health):
-            watch.well_ms = self._now_ms  # an earlier leader has seen it recover
-        recovered = not task.recovering_ms and watch.well_ms > off_ms  # what happens now, happens without a fault
-        after = self._recovered(task, watch.well_ms if recovered else off_ms, found)
-        sick = after.broken or after.unknown
-        if recovered and all(one.holds is not False for one in found) and not any(one.down for one in health):
-            sick = None
-        well = not (waits or sick) and (after.over or recovered)
-        watch.well_ms = self._now_ms if well else watch.well_ms
-        over = after.over and (bool(sick) or self._reconnected(task))
-        analysed = not watch.assertions.waits(self._now_ms, task.recovering_ms, self._there())
-        heard = self._listened(self._first_ms)
-        if not (over and analysed and heard):
-            was_ill = any(one.troubled(self._now_ms) for one in health) or any(one.ill_ms for one in found)
-            ill = any(one.down for one in health) or (was_ill and not (well or recovered))
-            return Judgement(waits, over=False, ill=ill or not heard)
-        if not sick:
-            return Judgement(waits)
-        category = ReasonCategory.STEADY_STATE if after.broken else ReasonCategory.UNKNOWN
+        """Decide whether the service has recovered from the fault that ended at `off_ms`.
+
+        A service that is unhealthy between two faults must recover just as after the last one. Otherwise the next
+        fault would hide a late recovery, or be blamed for the outage.
+        """
+        statuses = self._standings(task, Phase.AFTER)
+        monitor = self._watch(task)
+        objectives = [objective for series in monitor.during(Phase.AFTER) for objective in series.health]
+        wait_reason = next((status.observation for status in statuses if not status.holds), None)
+        is_down = any(objective.down for objective in objectives)
+
+        # If the service became stable in time and well before this term, an earlier leader saw it recover.
+        deadline_ms = min(off_ms + 1000 * task.orchestration.recover_within_seconds, self._first_ms - CALM)
+        was_stable_earlier = all(0 < objective.seen.calm_ms <= deadline_ms for objective in objectives)
+        if monitor.well_ms <= off_ms and objectives and was_stable_earlier:
+            monitor.well_ms = self._now_ms
+
+        # Once the service has recovered between two steps, later problems are not attributed to the previous fault.
+        already_recovered = not task.recovering_ms and monitor.well_ms > off_ms
+        result = self._recovered(task, monitor.well_ms if already_recovered else off_ms, statuses)
+        problem = result.broken or result.unknown
+        if already_recovered and all(status.holds is not False for status in statuses) and not is_down:
+            problem = None
+        is_healthy = not (wait_reason or problem) and (result.over or already_recovered)
+        if is_healthy:
+            monitor.well_ms = self._now_ms
+
+        is_decided = result.over and (bool(problem) or self._reconnected(task))
+        assertions_ready = not monitor.assertions.waits(self._now_ms, task.recovering_ms, self._there())
+        has_all_samples = self._listened(self._first_ms)
+        if not (is_decided and assertions_ready and has_all_samples):
+            looks_breached = any(objective.troubled(self._now_ms) for objective in objectives)
+            was_unhealthy = looks_breached or any(status.ill_ms for status in statuses)
+            is_recovering = is_down or (was_unhealthy and not (is_healthy or already_recovered))
+            return Judgement(wait_reason, over=False, ill=is_recovering or not has_all_samples)
+        if not problem:
+            return Judgement(wait_reason)
+        category = ReasonCategory.STEADY_STATE if result.broken else ReasonCategory.UNKNOWN
         # A task that is already recovering gets this summary with its verdict.
         summary = None if task.recovering_ms else self.judged(task).survived
-        return Judgement(waits, Explanation.of(category, sick, summary))
+        return Judgement(wait_reason, Explanation.of(category, problem, summary))
 
-    def _recovered(self, task: Task, off_ms: int, found: list[Standing]) -> Recovery:
-        runs, watch = [run for run in self._state.runs_of(task.id) if run.active_ms], self._watch(task)
-        after = recovery(self._now_ms, task, off_ms, found)
-        probes = watch.during(Phase.CHAOS)
-        if after.over and not (after.broken or task.final):
-            after = after_one_shot(self._now_ms, task, runs, probes, watch.since_one_shot) or after
-        for probe in probes if after.over and (after.broken or task.judged.broke_in) else ():
-            if (beat := probe.rhythm(off_ms)) and beat.anyway:
-                periodic = PeriodicOutage(probe.probe.name, beat.every_ms)
-                return Recovery(True, unknown=periodic, anyway=periodic)
-            if beat and self._now_ms < beat.due_ms + LATEST * 1000:
-                return Recovery(False)
-        since_ms = after.broke[0] or watch.well_ms or off_ms - _BEFORE
-        if after.broken and (interference := self._own_doing(task, (), since_ms, after.broke[1])):
-            return Recovery(True, unknown=Confounded(after.broken, interference))
-        return after
+    def _recovered(self, task: Task, off_ms: int, statuses: list[Standing]) -> Recovery:
+        """Evaluate the recovery, and make a breach inconclusive if periodic outages or a confounder explain it."""
+        runs = [run for run in self._state.runs_of(task.id) if run.active_ms]
+        monitor = self._watch(task)
+        result = recovery(self._now_ms, task, off_ms, statuses)
+        probe_series = monitor.during(Phase.CHAOS)
+        if result.over and not (result.broken or task.final):
+            result = after_one_shot(self._now_ms, task, runs, probe_series, monitor.since_one_shot) or result
+        if result.over and (result.broken or task.judged.broke_in):
+            for series in probe_series:
+                pattern = series.rhythm(off_ms)
+                if pattern and pattern.anyway:
+                    periodic = PeriodicOutage(series.probe.name, pattern.every_ms)
+                    return Recovery(over=True, unknown=periodic, anyway=periodic)
+                if pattern and self._now_ms < pattern.due_ms + LATEST * 1000:
+                    # Wait to see whether the next outage comes on schedule.
+                    return Recovery(over=False)
+        breach_start_ms, breach_end_ms = result.broke
+        since_ms = breach_start_ms or monitor.well_ms or off_ms - _BEFORE
+        if result.broken and (confounder := self._own_doing(task, (), since_ms, breach_end_ms)):
+            return Recovery(over=True, unknown=Confounded(result.broken, confounder))
+        return result
 
     def _standings(self, task: Task, phase: Phase) -> list[Standing]:
-        return [one.standing(self._now_ms) for one in self._watch(task).during(phase)]
+        return [series.standing(self._now_ms) for series in self._watch(task).during(phase)]
 
     def _blind(self, task: Task, phase: Phase) -> Observation | None:
         """Return why the service cannot be observed. Return None if it can, or if another probe sees it fail."""
-        watches = zip(self._watch(task).probes, self._asking.of(task, self._state.nodes), strict=True)
-        obstacles = {watch: watch.blind(self._now_ms, nodes) for watch, nodes in watches if phase in watch.probe.during}
-        observing = (watch for watch, obstacle in obstacles.items() if obstacle is None)
-        if phase is Phase.CHAOS and any(not watch.standing(self._now_ms).holds for watch in observing):
+        assignments = zip(self._watch(task).probes, self._asking.of(task, self._state.nodes), strict=True)
+        obstacles = {
+            series: series.blind(self._now_ms, nodes) for series, nodes in assignments if phase in series.probe.during
+        }
+        observing = (series for series, obstacle in obstacles.items() if obstacle is None)
+        if phase is Phase.CHAOS and any(not series.standing(self._now_ms).holds for series in observing):
             return None
         return next((obstacle for obstacle in obstacles.values() if obstacle), None)
 
     def _reconnected(self, task: Task) -> bool:
-        """Whether clients use all their connections again, or have had their time."""
+        """Return whether the clients have reopened all their connections, or the wait for that is over."""
         off_ms = task.recovering_ms or self._now_ms
         return self._now_ms - off_ms >= POOLS * 1000 or self._clients[""].reconnected(task.started_ms, off_ms)
 
-    # ---- who saw it
+    # ---- Helpers
 
     def _there(self) -> list[str]:
-        """The nodes that work."""
+        """Return the names of the nodes that have not failed."""
         return [name for name, node in self._state.nodes.items() if node.status is not NodeStatus.FAILED]
 
     def _listened(self, since_ms: int) -> bool:
-        """Whether all that was seen until then has had its time to arrive."""
+        """Return whether all samples taken before `since_ms` have had time to arrive."""
         return self._now_ms - since_ms >= LATEST * 1000
 
     def _own_doing(self, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int = 0) -> Interference | None:
@@ -478,32 +564,40 @@ class SteadyStates(Judge):
         return own_doing(self._state, task, runs, since_ms, until_ms or self._now_ms)
 
     def _watch(self, task: Task) -> _TaskWatch:
-        watch = self._tasks.get(task.id)
-        if watch is None:
-            watch = self._tasks[task.id] = _TaskWatch(task)
-        return watch
+        monitor = self._tasks.get(task.id)
+        if monitor is None:
+            monitor = self._tasks[task.id] = _TaskWatch(task)
+        return monitor
 
 
-def _seen(watch: ProbeWatch, before: Iterable[ProbeSeen], runs: Iterable[Run], whole: Under) -> ProbeSeen:
-    """What a probe has seen until now, with what is in the log of it."""
-    name = watch.probe.name
-    known = next((one for one in before if one.name == name), ProbeSeen(name))
-    now = replace(known, asked=watch.asked, bad=watch.bad, unknown=watch.unknown, found=watch.found, whole=whole)
-    first, under, last = response_times(watch.took, runs)
-    below_ms = int(watch.probe.expect.get("belowMs") or 0)
+def _seen(series: ProbeWatch, stored: Iterable[ProbeSeen], runs: Iterable[Run], overall_counts: Under) -> ProbeSeen:
+    """Return the summary of a probe that is stored in the log, updated with its current counts and response times."""
+    name = series.probe.name
+    previous = next((summary for summary in stored if summary.name == name), ProbeSeen(name))
+    times_before, times_during, times_after = response_times(series.took, runs)
     return replace(
-        now, before=first or known.before, faults=under or known.faults, after=last or known.after, below_ms=below_ms
+        previous,
+        asked=series.asked,
+        bad=series.bad,
+        unknown=series.unknown,
+        found=series.found,
+        whole=overall_counts,
+        before=times_before or previous.before,
+        faults=times_during or previous.faults,
+        after=times_after or previous.after,
+        below_ms=int(series.probe.expect.get("belowMs") or 0),
     )
 
 
-def _under(watch: ProbeWatch, part: Part, now_ms: int) -> Under:
-    """What a probe saw in a part; of several promises or askers, what was worst."""
-    worst = max((one.really_seen for one in watch.of(part)), key=lambda one: (one.bad, one.asked))
+def _under(series: ProbeWatch, window: Part, now_ms: int) -> Under:
+    """Return the counts of a probe in a window, taken from the objective and vantage point with the most errors."""
+    all_stats = (objective.really_seen for objective in series.of(window))
+    worst = max(all_stats, key=lambda stats: (stats.bad, stats.asked))
     outage = worst.outage(now_ms)
     return Under(int(worst.asked), int(worst.bad), outage.about_ms if outage.answers else 0)
 
 
-def _known(before: tuple[Asserted, ...], now: tuple[Asserted, ...]) -> tuple[Asserted, ...]:
-    """What could be decided when the faults were reverted stays, if nobody can any more: a node was lost since."""
-    pairs = zip(before or now, now, strict=True)
+def _known(stored: tuple[Asserted, ...], current: tuple[Asserted, ...]) -> tuple[Asserted, ...]:
+    """Return the current results, but keep a stored result if the loss of a node has since made it undecidable."""
+    pairs = zip(stored or current, current, strict=True)
     return tuple(old if new.held is None and old.held is not None else new for old, new in pairs)

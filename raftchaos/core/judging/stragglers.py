@@ -1,5 +1,7 @@
-"""Requests that were sent under a fault and end after it. Nobody follows single requests: a second of traffic only says
-how many are open, and for how long the oldest has been."""
+"""`StragglerTracker` estimates the *stragglers*: requests that were sent under a fault and end after it.
+
+Individual requests are not traced. A sample says only how many requests are pending, and how old the oldest one is.
+"""
 
 from __future__ import annotations
 
@@ -12,57 +14,84 @@ from raftchaos.core.judging.parts import Part, Place
 from raftchaos.core.judging.readings import Reading
 from raftchaos.core.measures.cells import Waiting
 
-_POLL: Final = 10.0  # seconds; a service whose requests wait so long without a fault has long polls
+_POLL: Final = 10.0
+"""A service whose requests wait this long without any fault is assumed to use long polling."""
+_BACKLOG_BASELINE_SECONDS: Final = 5
+"""The number of seconds before a window from which the usual number of pending requests is taken."""
 
 
 class _Owed(NamedTuple):
+    """The pending requests that are attributed to one fault window."""
+
     usual: int
-    """How many requests were open before the part."""
+    """The usual number of pending requests before the window."""
     polls: bool
     more: int = 0
-    """How many more were open at the end of its last window, and still may be."""
+    """The number of additional requests that were pending at the end of the last interval, and may still be."""
     off_ms: int = 0
 
 
 class Stragglers:
-    """Takes in the seconds of one probe of traffic, in their order."""
+    """Tracks the stragglers of each fault window for one traffic probe."""
 
     def __init__(self) -> None:
-        self._last = deque([Waiting()], maxlen=5)
+        self._last = deque([Waiting()], maxlen=_BACKLOG_BASELINE_SECONDS)
         self._owed: dict[Place, _Owed] = {}
         self._oldest_ms = 0
 
     @property
     def waiting(self) -> Waiting:
-        """What was open at the end of the last second."""
+        """The requests that were pending at the end of the last second."""
         return self._last[-1]
 
-    def see(self, at_ms: int, one: Reading, parts: Iterable[Part]) -> list[tuple[Part, int, int]]:
-        """The second that ends at `at_ms`. Returns the parts that it is not in, though requests of theirs ended in it:
-        how many did, and at most how many of those that went wrong. A request that goes wrong is taken for one of
-        them while any is open."""
-        found, known, self._owed = [], self._owed, {}
-        self._oldest_ms = int(at_ms - 1000 * one.waiting.oldest)
-        for part in parts:
-            window, owed = part.window(at_ms - 1000, 0, good=False), known.get(part.place)
-            if owed is None and window is None:
+    def see(self, at_ms: int, sample: Reading, windows: Iterable[Part]) -> list[tuple[Part, int, int]]:
+        """Record the next second, which ends at `at_ms`, and return the stragglers that ended in it.
+
+        While a window has stragglers, every bad request is assumed to be one of them.
+
+        Returns:
+            For each affected window: the window, the number of its stragglers that ended, and an upper bound on how
+            many of those were bad.
+        """
+        ended_by_window = []
+        previous_backlogs = self._owed
+        self._owed = {}
+        self._oldest_ms = int(at_ms - 1000 * sample.waiting.oldest)
+        for window in windows:
+            interval = window.window(at_ms - 1000, 0, good=False)
+            backlog = previous_backlogs.get(window.place)
+            if backlog is None:
+                if interval is None:
+                    continue
+                backlog = self._new_backlog()
+            excess = max(0, sample.waiting.requests - backlog.usual)
+            if interval is not None:
+                self._owed[window.place] = backlog._replace(more=excess, off_ms=interval[1])
                 continue
-            usual = median_low(before.requests for before in self._last)
-            owed = owed or _Owed(usual, max(before.oldest for before in self._last) >= _POLL)
-            more = max(0, one.waiting.requests - owed.usual)
-            if window is None:
-                wrong = min(owed.more, max(bad for _, bad in one.counts))
-                more = min(more, owed.more - wrong) * (self._oldest_ms < owed.off_ms)
-                found += [(part, min(owed.more - more, one.counts[0][0]), wrong)] * (more < owed.more)
-            self._owed[part.place] = owed._replace(more=more, off_ms=window[1] if window else owed.off_ms)
-        self._last.append(one.waiting)
-        return found
+            max_bad = min(backlog.more, max(bad for _, bad in sample.counts))
+            # No straggler remains if even the oldest pending request was sent after the fault.
+            remaining = min(excess, backlog.more - max_bad) if self._oldest_ms < backlog.off_ms else 0
+            if remaining < backlog.more:
+                completed, _ = sample.counts[0]
+                ended_by_window.append((window, min(backlog.more - remaining, completed), max_bad))
+            self._owed[window.place] = backlog._replace(more=remaining)
+        self._last.append(sample.waiting)
+        return ended_by_window
 
-    def wait(self, part: Part) -> bool:
-        """Whether some of a part that is over are still open."""
-        return part.place in self._owed and self._owed[part.place].more > 0 and self._oldest_ms < part.off_ms
+    def _new_backlog(self) -> _Owed:
+        return _Owed(
+            usual=median_low(pending.requests for pending in self._last),
+            polls=max(pending.oldest for pending in self._last) >= _POLL,
+        )
 
-    def give_up(self, part: Part) -> int:
-        """Waits no more for them. Returns how many have failed by that: none, if they may be long polls."""
-        owed = self._owed.pop(part.place) if self.wait(part) else None
-        return owed.more if owed and not owed.polls else 0
+    def wait(self, window: Part) -> bool:
+        """Return whether requests of a window that has ended are still pending."""
+        backlog = self._owed.get(window.place)
+        return backlog is not None and backlog.more > 0 and self._oldest_ms < window.off_ms
+
+    def give_up(self, window: Part) -> int:
+        """Stop waiting for a window's stragglers, and return how many count as failed. Long polls do not."""
+        if not self.wait(window):
+            return 0
+        backlog = self._owed.pop(window.place)
+        return 0 if backlog.polls else backlog.more

@@ -1,4 +1,9 @@
-"""The final status of a task, and its verdict on the service."""
+"""Derive the final status of a task, and its verdict, from its runs and the evaluation of its service.
+
+The status says whether the experiment was carried out. The verdict says what it showed about the service: *failed* if
+an objective or assertion was breached, *passed* if all were met under faults that had an effect, *observed* if nothing
+was checked, and otherwise *inconclusive*.
+"""
 
 from __future__ import annotations
 
@@ -31,34 +36,35 @@ from raftchaos.model.statuses import ReasonCategory, TaskStatus, Verdict
 from raftchaos.model.tasks import Task
 
 _TELLING: Final = (RunStatus.SUCCEEDED, RunStatus.DONE, RunStatus.FAILED)
-"""Runs whose reason says why their faults touched nothing; that of others says who ended them."""
-_CUT: Final = (reasons.PAUSED, reasons.NODE_DRAINED)  # nobody waited until the target of a one-shot fault was back
+"""The statuses in which a run's reason explains why its faults had no effect, rather than what ended the run."""
+_CUT: Final = (reasons.PAUSED, reasons.NODE_DRAINED)
+"""The reasons for which a run of a one-shot fault ends without waiting for its target to come back."""
 _LOST: Final = (reasons.NODE_FAILED, reasons.NODE_REMOVED, reasons.NOBODY_ASKED)
 
 
 class Conclusion(NamedTuple):
-    """The end of a task."""
+    """The final status, the verdict and the explanation of a task."""
 
     status: TaskStatus
     verdict: Verdict
     explanation: Explanation
 
 
-def conclude(progress: Progress, judged: Judged) -> Conclusion:
-    """Return the end of a task whose runs have all ended, and whose service the leader has judged.
+def conclude(progress: Progress, evaluation: Judged) -> Conclusion:
+    """Return the conclusion of a task whose runs have all ended, and whose service the leader has evaluated.
 
-    The verdict is *failed* if any part broke the service, *passed* if it survived all parts, and otherwise
+    The verdict is *failed* if the service broke in any fault window, *passed* if it survived all of them, and otherwise
     *inconclusive*.
     """
     for run in progress.runs:
         if run.status is RunStatus.REVERT_FAILED:
             return Conclusion(TaskStatus.REVERT_FAILED, Verdict.FAILED, Explanation.of(None, not_reverted(run)))
     if progress.task.final is not None:
-        return Conclusion(progress.task.final, *_verdict_after_early_end(progress, judged))
+        return Conclusion(progress.task.final, *_verdict_after_early_end(progress, evaluation))
     if failure := first_failure(progress):
         explanation = Explanation.of(None, failure, progress.rollout_position)
         return Conclusion(TaskStatus.FAILED, Verdict.INCONCLUSIVE, explanation)
-    return Conclusion(TaskStatus.COMPLETED, *_verdict(progress, judged))
+    return Conclusion(TaskStatus.COMPLETED, *_verdict(progress, evaluation))
 
 
 def aborted_for_steady_state(task: Task) -> bool:
@@ -66,26 +72,28 @@ def aborted_for_steady_state(task: Task) -> bool:
     return task.final is TaskStatus.ABORTED and task.explanation.category is ReasonCategory.STEADY_STATE
 
 
-def first_assertion(judged: Judged, *, held: bool | None) -> AnyReason | None:
+def first_assertion(evaluation: Judged, *, held: bool | None) -> AnyReason | None:
     """Return the reason of the first assertion with this result, or None if there is none."""
-    return next((assertion.reason for assertion in judged.assertions if assertion.held is held), None)
+    return next((assertion.reason for assertion in evaluation.assertions if assertion.held is held), None)
 
 
-def _verdict_after_early_end(progress: Progress, judged: Judged) -> tuple[Verdict, Explanation]:
+def _verdict_after_early_end(progress: Progress, evaluation: Judged) -> tuple[Verdict, Explanation]:
     task = progress.task
     if not aborted_for_steady_state(task):
-        if judged.broken:
-            return Verdict.FAILED, Explanation.of(ReasonCategory.STEADY_STATE, judged.broken, progress.rollout_position)
+        if evaluation.broken:
+            return Verdict.FAILED, Explanation.of(
+                ReasonCategory.STEADY_STATE, evaluation.broken, progress.rollout_position
+            )
         return Verdict.INCONCLUSIVE, task.explanation
-    if judged.anyway:
-        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, judged.anyway)
+    if evaluation.anyway:
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, evaluation.anyway)
     if task.judged.broke_in is None:
         # It ended between two steps because the service did not recover, and its explanation already says so.
         return Verdict.FAILED, task.explanation
-    return Verdict.FAILED, task.explanation.extended(judged.broken or errors_outside_faults(judged.probes))
+    return Verdict.FAILED, task.explanation.extended(evaluation.broken or errors_outside_faults(evaluation.probes))
 
 
-def _verdict(progress: Progress, judged: Judged) -> tuple[Verdict, Explanation]:
+def _verdict(progress: Progress, evaluation: Judged) -> tuple[Verdict, Explanation]:
     """Return the verdict of a task that ran to its end. The order of the checks is their precedence."""
     orchestration = progress.task.orchestration
     if not progress.task.targets:
@@ -94,38 +102,42 @@ def _verdict(progress: Progress, judged: Judged) -> tuple[Verdict, Explanation]:
     breaking_points = [point for point, _ in searches]
     position = progress.rollout_position
 
-    if judged.broken:
-        return Verdict.FAILED, Explanation.of(ReasonCategory.STEADY_STATE, judged.broken, judged.survived, position)
-    if violated := first_assertion(judged, held=False):
-        return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violated, judged.survived)
+    if evaluation.broken:
+        return Verdict.FAILED, Explanation.of(
+            ReasonCategory.STEADY_STATE, evaluation.broken, evaluation.survived, position
+        )
+    if violated := first_assertion(evaluation, held=False):
+        return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violated, evaluation.survived)
     if any(stages.breaks == 0 for _, stages in searches):
-        return Verdict.FAILED, Explanation.of(None, *breaking_points, judged.survived)
+        return Verdict.FAILED, Explanation.of(None, *breaking_points, evaluation.survived)
 
     if missing := without_evidence(progress):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, missing)
-    if judged.unknown:
-        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, *breaking_points, judged.unknown, position)
-    if undecided := first_assertion(judged, held=None):
+    if evaluation.unknown:
+        return Verdict.INCONCLUSIVE, Explanation.of(
+            ReasonCategory.UNKNOWN, *breaking_points, evaluation.unknown, position
+        )
+    if undecided := first_assertion(evaluation, held=None):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided)
 
     if all(probe.during == (Phase.BEFORE,) for probe in orchestration.steady_state):
-        return _verdict_without_probes(progress, judged)
+        return _verdict_without_probes(progress, evaluation)
     if breaking_points:
-        explanation = Explanation.of(None, *breaking_points, judged.survived)
+        explanation = Explanation.of(None, *breaking_points, evaluation.survived)
     else:
-        explanation = Explanation.of(None, judged.survived, errors_outside_faults(judged.probes))
+        explanation = Explanation.of(None, evaluation.survived, errors_outside_faults(evaluation.probes))
     return Verdict.PASSED, explanation.extended(_tolerated_losses(progress))
 
 
-def _verdict_without_probes(progress: Progress, judged: Judged) -> tuple[Verdict, Explanation]:
+def _verdict_without_probes(progress: Progress, evaluation: Judged) -> tuple[Verdict, Explanation]:
     """Return the verdict of a task whose assertions all hold, but which had no probe under or after its faults.
 
-    Only a ledger proves that the service is alive. A dead service also satisfies the other assertions.
+    Only a write audit proves that the service is alive. A dead service also satisfies the other assertions.
     """
-    for assertion, result in zip(progress.task.orchestration.assertions, judged.assertions, strict=False):
+    for assertion, result in zip(progress.task.orchestration.assertions, evaluation.assertions, strict=False):
         if assertion.claim is Claim.LEDGER:
             return Verdict.PASSED, Explanation.of(None, result.reason)
-    return Verdict.OBSERVED, Explanation.of(None, first_assertion(judged, held=True) or judged.clients)
+    return Verdict.OBSERVED, Explanation.of(None, first_assertion(evaluation, held=True) or evaluation.clients)
 
 
 def _tolerated_losses(progress: Progress) -> ContinuedWithoutNodes | None:
@@ -163,34 +175,36 @@ def not_reverted(run: Run) -> FaultNotReverted:
     return FaultNotReverted(str(run.id), run.node, run.reason)
 
 
-def touched(runs: list[Run], fault: int) -> int:
-    """How often a fault of a step did something, over the runs of the step."""
-    return sum(run.effects[fault].get(TOUCHED, 0) for run in runs if fault < len(run.effects))
+def touched(runs: list[Run], fault_index: int) -> int:
+    """Return how often one fault of a step had an effect, summed over the runs of the step."""
+    return sum(run.effects[fault_index].get(TOUCHED, 0) for run in runs if fault_index < len(run.effects))
 
 
 def without_evidence(progress: Progress) -> MissingEvidence | None:
-    """The first step that did not take place on a node, or fault that touched nothing or too little; None if
-    there is none. Without evidence a task has not passed."""
+    """Return the first reason why the faults did not really test the service, or None if they did.
+
+    A task cannot pass if a step did not take place on some node, or if a fault had no effect or too little.
+    """
     steps = progress.task.orchestration.steps
     if progress.runs and all(run.reason == reasons.NOT_WANTED for run in progress.runs):
         return NoConditionHeld()
-    there: dict[tuple[int, int], list[Run]] = {}
+    runs_by_step: dict[tuple[int, int], list[Run]] = {}
     for run in progress.runs:
         if run.reason != reasons.NOT_WANTED and not search.surpassed(progress, run.id.step):
-            there.setdefault((run.id.iteration, run.id.step), []).append(run)
-    for (iteration, index), runs in there.items():
-        name = steps[index].name
+            runs_by_step.setdefault((run.id.iteration, run.id.step), []).append(run)
+    for (iteration, index), runs in runs_by_step.items():
+        step_name = steps[index].name
         for slot, state in progress.at(iteration).states(index).items():
-            last = next((run for run in reversed(runs) if slot_of(progress.task, run.id) == slot), None)
-            if state in (SlotState.SKIPPED, SlotState.FAILED) and last is not None:
-                return StepIncomplete(name, last.node, state is SlotState.FAILED, last.reason)
-        if not steps[index].lasts and (cut := next((run.reason for run in runs if run.reason in _CUT), "")):
-            return StepCutShort(name, cut)
-        for place, fault in enumerate(steps[index].faults):
+            last_run = next((run for run in reversed(runs) if slot_of(progress.task, run.id) == slot), None)
+            if state in (SlotState.SKIPPED, SlotState.FAILED) and last_run is not None:
+                return StepIncomplete(step_name, last_run.node, state is SlotState.FAILED, last_run.reason)
+        if not steps[index].lasts and (cut_reason := next((run.reason for run in runs if run.reason in _CUT), "")):
+            return StepCutShort(step_name, cut_reason)
+        for fault_index, fault in enumerate(steps[index].faults):
             for run in runs:
-                if len(run.effects) > place and (deficit := shortfall(fault.type, run.effects[place])):
-                    return FaultFellShort(fault.type, name, run.node, deficit)
-            if touched(runs, place) <= 0:
-                why = next((run.reason for run in runs if run.status in _TELLING and run.reason), "")
-                return FaultTouchedNothing(fault.type, name, "" if why == reasons.BROKE else why)
+                if len(run.effects) > fault_index and (deficit := shortfall(fault.type, run.effects[fault_index])):
+                    return FaultFellShort(fault.type, step_name, run.node, deficit)
+            if touched(runs, fault_index) <= 0:
+                run_reason = next((run.reason for run in runs if run.status in _TELLING and run.reason), "")
+                return FaultTouchedNothing(fault.type, step_name, "" if run_reason == reasons.BROKE else run_reason)
     return None

@@ -1,4 +1,12 @@
-"""All that was seen of one probe: for each part under faults, and for the health of the service since a moment."""
+"""The series of samples of one probe, and their assignment to fault windows.
+
+A `ProbeSeries` converts samples into measurements, one for each objective of the probe, and feeds them to two kinds of
+objectives: those of each fault window that the measurement falls in, and those that track the *current health* since
+the start of the task's present phase.
+
+Measurements are kept apart by *vantage point*. That is the name of the node if several nodes run the probe
+independently, and otherwise an empty string.
+"""
 
 from __future__ import annotations
 
@@ -29,288 +37,375 @@ from raftchaos.model.reasons.observations import (
 from raftchaos.model.resolved import Askers, ResolvedProbe
 from raftchaos.records.record import INTEGER
 
-_SILENCE: Final = limits.FAILURE_AFTER + 2 * limits.PING_INTERVAL  # seconds until a lost node has a successor
-_RECENT: Final = 300_000  # ms; a new phase begins some time before the leader has judged the last one
-_LAG: Final = 2_000  # ms until a second has arrived from all nodes; later ones count for the next
-_LATE: Final = 12_000  # ms after a fault in which some of its clients are answered, if they ever are
-_NEVER: Final = 35_000  # ms after a fault until all are: clients seldom wait for more than half a minute
-_QUIET: Final = 60.0  # seconds without any request, after which nobody can tell how the service does
-_PAST: Final = 100  # answers that say how a service was before the faults
-_TIMES: Final = 10_000  # answers whose response times are kept
+_SILENCE: Final = limits.FAILURE_AFTER + 2 * limits.PING_INTERVAL
+"""The time until another node takes over the probe of a lost node."""
+_RECENT: Final = 300_000
+"""How long measurements are kept for replay. A phase may begin well before the previous one has been evaluated."""
+_LAG: Final = 2_000
+"""The wait for all nodes to report a second of traffic. Samples that arrive later are added to the next second."""
+_LATE: Final = 12_000
+"""The time after a fault within which some of its stalled requests are answered, if any ever are."""
+_NEVER: Final = 35_000
+"""The time after a fault by which all of its requests have ended. Clients rarely wait for more than 30 seconds."""
+_QUIET: Final = 60.0
+"""The time without any request after which the service counts as unobservable."""
+_PAST: Final = 100
+"""The number of measurements before the first fault that form the baseline."""
+_TIMES: Final = 10_000
+"""The number of response times that are kept."""
+
+_FAILED_REQUEST: Final = Answer(0, 0, asked=1, bad=1)
+_NO_REQUEST: Final = Answer(0, 0, asked=0)
 
 Make = Callable[[], list[Promise]]
-"""The promises of a probe for another stretch of time."""
+"""Creates the objectives of a probe for a new window."""
 _Parts = dict[tuple[Place, str], list[Promise]]
+"""The objectives of a probe for each combination of window and vantage point."""
 
 
 class ProbeWatch(ABC):
-    """Sorts the answers to one probe into the parts of its task."""
+    """The measurements of one probe in one task, and the objectives that evaluate them."""
 
-    def __init__(self, probe: ResolvedProbe, make: Make) -> None:
-        self.probe, self._make = probe, make
+    def __init__(self, probe: ResolvedProbe, new_objectives: Make) -> None:
+        self.probe = probe
+        self._make = new_objectives
         self._parts: _Parts = {}
         self._health: dict[str, list[Promise]] = {}
-        self._past: dict[str, deque[tuple[Answer, ...]]] = {}  # before the first fault
+        self._past: dict[str, deque[tuple[Answer, ...]]] = {}
         self._first_ms = 0
         self._since_ms = 0
         self._recent: deque[tuple[str, tuple[Answer, ...]]] = deque()
-        self.asked = self.bad = self.unknown = 0
-        """How often it was asked, how often the answer was bad, and how often it could not be asked."""
+        self.asked = 0
+        self.bad = 0
+        self.unknown = 0
+        """The number of times that the probe could not be run."""
         self.found: float | None = None
-        """The last number that an answer had."""
+        """The numeric value of the latest response that had one."""
         self.took: deque[tuple[int, int]] = deque(maxlen=_TIMES)
-        """When the last answers were asked for, and how many milliseconds each took."""
+        """The start time and the duration of the latest requests, in milliseconds."""
 
     @abstractmethod
-    def hear(self, now_ms: int, node: str, reading: Reading) -> None:
-        """The next reading of a node."""
+    def hear(self, now_ms: int, node: str, sample: Reading) -> None:
+        """Buffer the next sample of a node."""
 
     @abstractmethod
-    def look(self, now_ms: int, parts: Sequence[Part], until_ms: int) -> None:
-        """Sort what was heard into these parts; all that was asked before `until_ms` has arrived."""
+    def look(self, now_ms: int, windows: Sequence[Part], until_ms: int) -> None:
+        """Assign the buffered samples to the windows. All samples from before `until_ms` are known to have arrived."""
 
     @abstractmethod
     def blind(self, now_ms: int, nodes: Sequence[str]) -> Observation | None:
         """Return why the service cannot be observed now by the nodes that are to probe it, or None if it can."""
 
-    def waits(self, now_ms: int, part: Part) -> bool:
-        """Whether somebody who asked before the fault was off may still wait for the answer."""
-        asked_ms = min((some[0].seen.last_ms for some in self._health.values()), default=0)
-        return asked_ms < part.off_ms and now_ms - part.off_ms < 1000 * self.probe.timeout_seconds + _LAG
+    def waits(self, now_ms: int, window: Part) -> bool:
+        """Return whether a request that began before the end of the window may still be pending."""
+        last_request_ms = min((objectives[0].seen.last_ms for objectives in self._health.values()), default=0)
+        return last_request_ms < window.off_ms and now_ms - window.off_ms < 1000 * self.probe.timeout_seconds + _LAG
 
-    def enter(self, since_ms: int, first_ms: int) -> None:
-        """Only what was asked since then says how healthy the service is. The first fault began at `first_ms`."""
-        self._first_ms = first_ms
-        if since_ms != self._since_ms:
-            self._since_ms, self._health = since_ms, {}
-            for asker, answers in self._recent:
-                self._look_after(asker, answers)
+    def enter(self, phase_start_ms: int, first_fault_ms: int) -> None:
+        """Base the current health on the time since `phase_start_ms`, and end the baseline at the first fault."""
+        self._first_ms = first_fault_ms
+        if phase_start_ms != self._since_ms:
+            self._since_ms = phase_start_ms
+            self._health = {}
+            for vantage, measurements in self._recent:
+                self._look_after(vantage, measurements)
 
     def standing(self, now_ms: int) -> Standing:
-        """How healthy the service is now: as it is for the asker that finds it worst."""
-        found = [one.standing(now_ms) for one in self.health]
-        if not found:
+        """Return the current health, which is the worst status of any objective at any vantage point."""
+        statuses = [objective.standing(now_ms) for objective in self.health]
+        if not statuses:
             return Standing(None, NotProbedYet(self.probe.name))
-        worst = min(found, key=lambda one: (one.holds is not False, one.holds is True))
-        if not worst.holds:
-            return worst
-        since_ms, ill_ms = (max(getattr(one, of) for one in found) for of in ("since_ms", "ill_ms"))
-        return Standing(True, since_ms=since_ms, ill_ms=ill_ms)
+        unmet = [status for status in statuses if not status.holds]
+        if unmet:
+            return next((status for status in unmet if status.holds is False), unmet[0])
+        return Standing(
+            True,
+            since_ms=max(status.since_ms for status in statuses),
+            ill_ms=max(status.ill_ms for status in statuses),
+        )
 
     @property
     def health(self) -> list[Promise]:
-        """Its promises since that moment, of each asker."""
-        return [one for some in self._health.values() for one in some]
+        """The objectives of all vantage points that track the health in the present phase."""
+        return [objective for objectives in self._health.values() for objective in objectives]
 
     def rhythm(self, off_ms: int) -> Rhythm | None:
-        """That of its outages, if the last fault ended then and all its answers are still known."""
-        answers = [some[0] for asker, some in self._recent if asker == self._recent[-1][0]]
-        return rhythm(answers, off_ms) if answers and answers[0].begin_ms < self._first_ms else None
+        """Return the periodic pattern of the outages, given that the last fault ended at `off_ms`.
 
-    def of(self, part: Part) -> list[Promise]:
-        """Its promises in a part, of each asker. Without any answer they have seen nothing."""
-        return [one for (place, _), some in self._parts.items() if place == part.place for one in some] or self._make()
+        The result is None if there is no pattern, or if the history no longer reaches back to the baseline.
+        """
+        history = [measurements[0] for vantage, measurements in self._recent if vantage == self._recent[-1][0]]
+        return rhythm(history, off_ms) if history and history[0].begin_ms < self._first_ms else None
 
-    def again(self, part: Part) -> list[Promise]:
-        """The same of what was asked lately, if the part had been like this."""
-        found: _Parts = {}
-        for asker, answers in self._recent:
-            self._sort(found, part, asker, answers)
-        return [one for some in found.values() for one in some] or self._make()
+    def of(self, window: Part) -> list[Promise]:
+        """Return the objectives of all vantage points in a window, or empty objectives if it has no measurements."""
+        matching = (objectives for (key, _), objectives in self._parts.items() if key == window.place)
+        return [objective for objectives in matching for objective in objectives] or self._make()
 
-    def keep(self, parts: Iterable[Part]) -> None:
-        """All others are judged."""
-        places = {part.place for part in parts}
-        self._parts = {key: some for key, some in self._parts.items() if key[0] in places}
+    def again(self, window: Part) -> list[Promise]:
+        """Return new objectives that have evaluated the recent history against a window that was not tracked."""
+        by_window: _Parts = {}
+        for vantage, measurements in self._recent:
+            self._sort(by_window, window, vantage, measurements)
+        return [objective for objectives in by_window.values() for objective in objectives] or self._make()
 
-    def _take(self, asker: str, answers: tuple[Answer, ...], parts: Iterable[Part]) -> None:
-        """The next answer, one for each promise."""
-        self._recent.append((asker, answers))
-        if answers[0].begin_ms < self._first_ms:
-            self._past.setdefault(asker, deque(maxlen=_PAST)).append(answers)
-        while self._recent[0][1][0].begin_ms < answers[0].begin_ms - _RECENT:
+    def keep(self, windows: Iterable[Part]) -> None:
+        """Discard the objectives of all other windows, which have been evaluated."""
+        keys = {window.place for window in windows}
+        self._parts = {(key, vantage): objectives for (key, vantage), objectives in self._parts.items() if key in keys}
+
+    def _take(self, vantage: str, measurements: tuple[Answer, ...], windows: Iterable[Part]) -> None:
+        """Record the measurements of one sample, of which there is one for each objective."""
+        begin_ms = measurements[0].begin_ms
+        self._recent.append((vantage, measurements))
+        if begin_ms < self._first_ms:
+            self._past.setdefault(vantage, deque(maxlen=_PAST)).append(measurements)
+        while self._oldest_begin_ms() < begin_ms - _RECENT:
             self._recent.popleft()
-        for part in parts:
-            self._sort(self._parts, part, asker, answers)
-        self._look_after(asker, answers)
+        for window in windows:
+            self._sort(self._parts, window, vantage, measurements)
+        self._look_after(vantage, measurements)
 
-    def _sort(self, found: _Parts, part: Part, asker: str, answers: tuple[Answer, ...]) -> None:
-        for place, one in enumerate(answers):
-            window = part.window(one.begin_ms, one.end_ms, good=not one.bad)
-            sent_ms = (one.begin_ms if one.took_ms > 1000 else one.end_ms) - one.took_ms  # who is slow may be early
-            if window and (one.bad or sent_ms >= window[0]):
-                self._in(found, part, asker)[place].take(one, window)
-            elif one.bad and (window := part.window(min(one.end_ms, one.begin_ms + 1000) - 1, 0, good=False)):
-                within = round(one.asked * (one.begin_ms + 1000 - window[0]) / 1000)  # the fault began in this second
-                self._in(found, part, asker)[place].take_late(one._replace(asked=max(one.bad, within), waited=0))
+    def _oldest_begin_ms(self) -> int:
+        _, measurements = self._recent[0]
+        return measurements[0].begin_ms
 
-    def _in(self, found: _Parts, part: Part, asker: str) -> list[Promise]:
-        key = part.place, asker
-        return found.get(key) or found.setdefault(key, self._made(asker))
+    def _sort(self, by_window: _Parts, window: Part, vantage: str, measurements: tuple[Answer, ...]) -> None:
+        """Pass each measurement to its objective in a window, if it counts for that window."""
+        for index, measurement in enumerate(measurements):
+            interval = window.window(measurement.begin_ms, measurement.end_ms, good=not measurement.bad)
+            # A good response proves nothing if its request was sent before the fault. A slow response may have
+            # arrived at the very beginning of its second.
+            answered_ms = measurement.begin_ms if measurement.took_ms > 1000 else measurement.end_ms
+            sent_ms = answered_ms - measurement.took_ms
+            if interval and (measurement.bad or sent_ms >= interval[0]):
+                self._in(by_window, window, vantage)[index].take(measurement, interval)
+            elif measurement.bad:
+                # Errors in the second in which the fault began count for the fault, with a prorated total.
+                second_end_ms = measurement.begin_ms + 1000
+                if interval := window.window(min(measurement.end_ms, second_end_ms) - 1, 0, good=False):
+                    prorated_total = round(measurement.asked * (second_end_ms - interval[0]) / 1000)
+                    prorated = measurement._replace(asked=max(measurement.bad, prorated_total), waited=0)
+                    self._in(by_window, window, vantage)[index].take_late(prorated)
 
-    def _look_after(self, asker: str, answers: tuple[Answer, ...]) -> None:
-        if answers[0].begin_ms >= self._since_ms:
-            if asker not in self._health:
-                self._health[asker] = self._made(asker)
-            for promise, one in zip(self._health[asker], answers, strict=True):
-                promise.take(one)
+    def _in(self, by_window: _Parts, window: Part, vantage: str) -> list[Promise]:
+        key = (window.place, vantage)
+        return by_window.get(key) or by_window.setdefault(key, self._made(vantage))
 
-    def _made(self, asker: str) -> list[Promise]:
-        """Promises that know how the service was before."""
-        made = self._make()
-        past = [some for some in self._past.get(asker, ()) if some[0].begin_ms < self._first_ms]
-        for place, one in enumerate(made if self._first_ms < INTEGER else ()):
-            one.compare([some[place] for some in past])
-        return made
+    def _look_after(self, vantage: str, measurements: tuple[Answer, ...]) -> None:
+        if measurements[0].begin_ms >= self._since_ms:
+            if vantage not in self._health:
+                self._health[vantage] = self._made(vantage)
+            for objective, measurement in zip(self._health[vantage], measurements, strict=True):
+                objective.take(measurement)
+
+    def _made(self, vantage: str) -> list[Promise]:
+        """Return new objectives. Once the first fault has begun, they are given the baseline."""
+        objectives = self._make()
+        if self._first_ms < INTEGER:
+            candidates = self._past.get(vantage, ())
+            baseline = [measurements for measurements in candidates if measurements[0].begin_ms < self._first_ms]
+            for index, objective in enumerate(objectives):
+                objective.compare([measurements[index] for measurements in baseline])
+        return objectives
 
 
 class AskedWatch(ProbeWatch):
-    """Of a probe that nodes ask, one answer at a time."""
+    """The series of a probe that nodes run periodically, one request at a time."""
 
-    def __init__(self, probe: ResolvedProbe, make: Make) -> None:
-        super().__init__(probe, make)
+    def __init__(self, probe: ResolvedProbe, new_objectives: Make) -> None:
+        super().__init__(probe, new_objectives)
         self._heard: list[tuple[str, Answer]] = []
-        self._found_ms = 0  # when `found` was asked: a new leader hears an earlier asker after the present one
+        self._found_ms = 0
+        """The time of the sample with `last_value`. A new leader may receive older samples after newer ones."""
         self._heard_ms: dict[str, int] = {}
-        self._unknown: dict[str, tuple[int, ProbeFailure | None]] = {}  # inconclusive results in a row, and the last
-        self._there_ms = 0  # when there last was a node to ask
+        self._unknown: dict[str, tuple[int, ProbeFailure | None]] = {}
+        """For each node, how many times in a row the probe could not be run, and the latest cause."""
+        self._there_ms = 0
+        """The last time at which any node was assigned to the probe."""
         self._late_ms = int(probe.expect.get("belowMs") or 1000 * probe.timeout_seconds)
 
-    def hear(self, now_ms: int, node: str, reading: Reading) -> None:
-        asked, bad = reading.counts[0]
-        self.asked, self.bad, self.unknown = self.asked + asked, self.bad + bad, self.unknown + (not asked)
-        if reading.found is not None and reading.at_ms >= self._found_ms:
-            self.found, self._found_ms = reading.found, reading.at_ms
+    def hear(self, now_ms: int, node: str, sample: Reading) -> None:
+        total, bad = sample.counts[0]
+        self.asked += total
+        self.bad += bad
+        if total:
+            self._unknown[node] = (0, None)
+        else:
+            self.unknown += 1
+            streak, _ = self._unknown.get(node, (0, None))
+            self._unknown[node] = (streak + 1, sample.failure)
+        if sample.found is not None and sample.at_ms >= self._found_ms:
+            self.found = sample.found
+            self._found_ms = sample.at_ms
         self._heard_ms[node] = now_ms
-        self._unknown[node] = (0, None) if asked else (self._unknown.get(node, (0, None))[0] + 1, reading.failure)
-        failure = reading.failure if bad else None
-        if asked and (not bad or reading.took_ms >= self._late_ms):  # an error that comes at once is no fast answer
-            self.took.append((reading.at_ms, reading.took_ms))
-        answer = Answer(reading.at_ms, reading.at_ms + reading.took_ms, asked, bad, failure)
-        self._heard.append((node if self.probe.asked_by is not Askers.ONE else "", answer))
+        # An immediate error must not count as a fast response.
+        if total and (not bad or sample.took_ms >= self._late_ms):
+            self.took.append((sample.at_ms, sample.took_ms))
+        failure = sample.failure if bad else None
+        vantage = "" if self.probe.asked_by is Askers.ONE else node
+        self._heard.append((vantage, Answer(sample.at_ms, sample.at_ms + sample.took_ms, total, bad, failure)))
 
-    def look(self, now_ms: int, parts: Sequence[Part], until_ms: int) -> None:
-        heard, self._heard = self._heard, []
-        for asker, answer in heard:
-            self._take(asker, (answer,), parts)
+    def look(self, now_ms: int, windows: Sequence[Part], until_ms: int) -> None:
+        buffered = self._heard
+        self._heard = []
+        for vantage, measurement in buffered:
+            self._take(vantage, (measurement,), windows)
 
     def blind(self, now_ms: int, nodes: Sequence[str]) -> Observation | None:
         probe = self.probe
-        patience = _SILENCE + probe.failure_threshold * probe.interval_seconds + probe.timeout_seconds
-        self._there_ms = now_ms if nodes else self._there_ms or now_ms
-        if now_ms - self._there_ms > 1000 * patience:
+        timeout_seconds = _SILENCE + probe.failure_threshold * probe.interval_seconds + probe.timeout_seconds
+        if nodes or not self._there_ms:
+            self._there_ms = now_ms
+        if now_ms - self._there_ms > 1000 * timeout_seconds:
             return NoNodeCanProbe(probe.name)
-        # whoever is to ask again, after others did, has its time from now on
+        # The timeout of a node that is newly assigned, or assigned again, starts now.
         self._heard_ms = {node: self._heard_ms.get(node, now_ms) for node in nodes}
         for node in nodes:
-            count, failure = self._unknown.get(node, (0, None))
-            if count >= probe.failure_threshold:
-                return ProbeCouldNotRun(probe.name, node, count, failure)
-            silent = (now_ms - max(self._heard_ms[node], self._since_ms)) / 1000
-            if silent > patience:
-                return ProbeNotReported(probe.name, node, silent)
+            streak, failure = self._unknown.get(node, (0, None))
+            if streak >= probe.failure_threshold:
+                return ProbeCouldNotRun(probe.name, node, streak, failure)
+            silent_seconds = (now_ms - max(self._heard_ms[node], self._since_ms)) / 1000
+            if silent_seconds > timeout_seconds:
+                return ProbeNotReported(probe.name, node, silent_seconds)
         return None
 
 
 class TrafficWatch(ProbeWatch):
-    """Of a probe of traffic: the seconds of all nodes are added up and judged in their order.
+    """The series of a traffic probe. The samples of all nodes are summed per second and processed in order.
 
-    A request counts once, when it has ended. If that is after a fault under which it was sent, and it went wrong, it
-    counts for that fault. If requests piled up in a second, or only waited, the next answers say how it was:
-    clients that give up were not served from the first second on.
+    A request is counted once, when it ends. If it was sent under a fault and fails afterward, it counts for that fault.
+
+    A second is *stalled* if requests only waited or piled up in it. The responses that follow decide whether it was an
+    outage: if the clients eventually gave up, they were not served from the first stalled second on.
     """
 
-    def __init__(self, probe: ResolvedProbe, make: Make) -> None:
-        super().__init__(probe, make)
-        self._open: dict[int, Reading] = {}  # sums of the seconds that are not judged yet
+    def __init__(self, probe: ResolvedProbe, new_objectives: Make) -> None:
+        super().__init__(probe, new_objectives)
+        self._open: dict[int, Reading] = {}
+        """The sum of the samples of all nodes, for each second that is not processed yet."""
         self._hung: list[int] = []
-        self._judged = self._asked_ms = self._began_ms = 0
+        self._judged = 0
+        self._asked_ms = 0
+        self._began_ms = 0
         self._stragglers = Stragglers()
-        self._usual_ms = 0  # the longest that an answer ever took
+        self._usual_ms = 0
 
-    def hear(self, now_ms: int, node: str, reading: Reading) -> None:
+    def hear(self, now_ms: int, node: str, sample: Reading) -> None:
         self._began_ms = self._began_ms or now_ms
-        second = max(reading.at_ms // 1000, self._judged + 1)
-        known = self._open.get(second)
-        self._open[second] = reading if known is None else _together(known, reading)
-        asked, bad = max(reading.counts)
-        self.asked, self.bad = self.asked + asked, self.bad + bad
+        second = max(sample.at_ms // 1000, self._judged + 1)
+        earlier = self._open.get(second)
+        self._open[second] = sample if earlier is None else _together(earlier, sample)
+        total, bad = max(sample.counts)
+        self.asked += total
+        self.bad += bad
 
-    def look(self, now_ms: int, parts: Sequence[Part], until_ms: int) -> None:
+    def look(self, now_ms: int, windows: Sequence[Part], until_ms: int) -> None:
         if now_ms - self._began_ms < _LAG:
-            return  # else the past of the first node that tells would be judged alone
-        for second in sorted(second for second in self._open if 1000 * second <= max(now_ms - _LAG, until_ms + 999)):
-            self._judge(second, self._open.pop(second), parts)
-        waited = until_ms and now_ms - until_ms >= _LATE
-        if waited and len(self._hung) * 1000 > max(self._usual_ms, 1000 * self.probe.hiccup_seconds):
-            self._resolve((Answer(0, 0, 1, 1),) * len(self._make()), parts)  # longer than anybody ever waited
-        for part in parts if until_ms and now_ms - until_ms >= _NEVER else ():
-            if part.off_ms == until_ms and (lost := self._stragglers.give_up(part)):
-                for promise in self._in(self._parts, part, ""):
-                    promise.take_late(Answer(until_ms, now_ms, lost, lost, failed=lost, waited=lost))
+            # Otherwise the backlog of the first node to report would be processed without that of the others.
+            return
+        complete_until_ms = max(now_ms - _LAG, until_ms + 999)
+        for second in sorted(second for second in self._open if 1000 * second <= complete_until_ms):
+            self._judge(second, self._open.pop(second), windows)
+        if not until_ms:
+            return
+        # A stall counts as an outage once it is longer than both the tolerated outage and any response so far.
+        stall_limit_ms = max(self._usual_ms, 1000 * self.probe.hiccup_seconds)
+        if now_ms - until_ms >= _LATE and len(self._hung) * 1000 > stall_limit_ms:
+            self._resolve((_FAILED_REQUEST,) * len(self._make()), windows)
+        if now_ms - until_ms >= _NEVER:
+            for window in windows:
+                if window.off_ms == until_ms and (abandoned := self._stragglers.give_up(window)):
+                    failures = Answer(until_ms, now_ms, abandoned, abandoned, failed=abandoned, waited=abandoned)
+                    for objective in self._in(self._parts, window, ""):
+                        objective.take_late(failures)
 
     def blind(self, now_ms: int, nodes: Sequence[str]) -> Observation | None:
         if (now_ms - max(self._asked_ms, self._began_ms, self._since_ms)) / 1000 < _QUIET or not self._began_ms:
             return None
         return NoTrafficToObserve(self.probe.name, _QUIET, from_load=bool(self.probe.parameters.get("load")))
 
-    def waits(self, now_ms: int, part: Part) -> bool:
-        return self._stragglers.wait(part) or (bool(self._hung) and now_ms - part.off_ms < _LATE)
+    def waits(self, now_ms: int, window: Part) -> bool:
+        return self._stragglers.wait(window) or (bool(self._hung) and now_ms - window.off_ms < _LATE)
 
     def standing(self, now_ms: int) -> Standing:
-        found = super().standing(now_ms)
-        if self._hung and found.holds is not False:
+        status = super().standing(now_ms)
+        if self._hung and status.holds is not False:
             return Standing(None, RequestsHanging(self.probe.name, len(self._hung)))
-        lately = (zip(self.health, one.counts, strict=False) for one in self._open.values())
-        if found.holds and any(bad > one.share * asked for some in lately for one, (asked, bad) in some):
+        if status.holds and self._has_unprocessed_errors():
             return Standing(None, LatestRequestsFailed(self.probe.name))
-        return found
+        return status
 
-    def _judge(self, second: int, one: Reading, parts: Sequence[Part]) -> None:
-        self._judged, waited = second, self._stragglers.waiting.requests
-        span = 1000 * (second - 1), 1000 * second
-        for part, ended, most in self._stragglers.see(span[1], one, parts):
-            for promise, (_, bad) in zip(self._in(self._parts, part, ""), one.counts, strict=True):
-                promise.take_late(Answer(*span, ended, min(bad, most), failed=min(one.failed, most), waited=ended))
-        piled_up = one.waiting.requests > 2 * waited + one.counts[0][0] and not any(bad for _, bad in one.counts)
-        if one.hung or piled_up:
+    def _has_unprocessed_errors(self) -> bool:
+        """Return whether a second that is not processed yet already exceeds the share that an objective allows."""
+        return any(
+            bad > objective.share * total
+            for sample in self._open.values()
+            for objective, (total, bad) in zip(self.health, sample.counts, strict=False)
+        )
+
+    def _judge(self, second: int, sample: Reading, windows: Sequence[Part]) -> None:
+        """Convert the sample of one second into measurements, or postpone it if the second is stalled."""
+        self._judged = second
+        carried_over = self._stragglers.waiting.requests
+        begin_ms = 1000 * (second - 1)
+        end_ms = 1000 * second
+        for window, ended, max_bad in self._stragglers.see(end_ms, sample, windows):
+            failed = min(sample.failed, max_bad)
+            for objective, (_, bad) in zip(self._in(self._parts, window, ""), sample.counts, strict=True):
+                objective.take_late(Answer(begin_ms, end_ms, ended, min(bad, max_bad), failed=failed, waited=ended))
+
+        completed, _ = sample.counts[0]
+        has_errors = any(bad for _, bad in sample.counts)
+        is_piling_up = sample.waiting.requests > 2 * carried_over + completed and not has_errors
+        if sample.hung or is_piling_up:
             self._hung.append(second)
-            self._asked_ms = 1000 * second
+            self._asked_ms = end_ms
             return
-        answers = tuple(Answer(*span, asked, bad, None, one.failed, one.took_ms, waited) for asked, bad in one.counts)
-        if one.counts[0][0]:
-            self._asked_ms = 1000 * second
-            # quick answers come from others than those who had waited: these have failed, or still wait
-            others = Answer(0, 0, 1, 1) if one.failed else Answer(0, 0, 0)
-            quick = one.took_ms < 500 * len(self._hung)
-            self._resolve(tuple(others if quick and like.served else like for like in answers), parts)
-            self._usual_ms = max(self._usual_ms, one.took_ms)
-        self._take("", answers, parts)
 
-    def _resolve(self, like: tuple[Answer, ...], parts: Sequence[Part]) -> None:
-        """The seconds in which nobody was answered were like these answers."""
-        hung, self._hung = self._hung, []
-        for second in hung:
-            begin_ms, end_ms = 1000 * (second - 1), 1000 * second
-            bad = Answer(begin_ms, end_ms, 1, 1, open=True)
-            good = Answer(
-                begin_ms, max(end_ms, like[0].end_ms), min(1, like[0].asked), took_ms=like[0].took_ms, open=True
-            )
-            self._take("", tuple(good if one.served else bad for one in like), parts)
+        measurements = tuple(
+            Answer(begin_ms, end_ms, total, bad, failed=sample.failed, took_ms=sample.took_ms, waited=carried_over)
+            for total, bad in sample.counts
+        )
+        if completed:
+            self._asked_ms = end_ms
+            outcomes = measurements
+            stall_ms = 1000 * len(self._hung)
+            if sample.took_ms < stall_ms / 2:
+                # Responses this fast belong to new requests. The stalled ones have failed or are still waiting.
+                stalled_outcome = _FAILED_REQUEST if sample.failed else _NO_REQUEST
+                outcomes = tuple(stalled_outcome if outcome.served else outcome for outcome in measurements)
+            self._resolve(outcomes, windows)
+            self._usual_ms = max(self._usual_ms, sample.took_ms)
+        self._take("", measurements, windows)
+
+    def _resolve(self, outcomes: tuple[Answer, ...], windows: Sequence[Part]) -> None:
+        """Record the stalled seconds as served or not, according to how their requests ended for each objective."""
+        stalled_seconds = self._hung
+        self._hung = []
+        first = outcomes[0]
+        for second in stalled_seconds:
+            begin_ms = 1000 * (second - 1)
+            end_ms = 1000 * second
+            bad = Answer(begin_ms, end_ms, asked=1, bad=1, open=True)
+            good = Answer(begin_ms, max(end_ms, first.end_ms), min(1, first.asked), took_ms=first.took_ms, open=True)
+            self._take("", tuple(good if outcome.served else bad for outcome in outcomes), windows)
 
 
-def _together(one: Reading, other: Reading) -> Reading:
-    """The same second of two nodes."""
-    counts = zip(one.counts, other.counts, strict=False)
+def _together(first: Reading, second: Reading) -> Reading:
+    """Return the sum of two samples that different nodes took at the same time."""
+    pairs = zip(first.counts, second.counts, strict=False)
     return Reading(
-        one.at_ms,
-        tuple((asked + more, bad + worse) for (asked, bad), (more, worse) in counts),
-        took_ms=max(one.took_ms, other.took_ms),
-        waiting=one.waiting.plus(other.waiting),
-        failed=one.failed + other.failed,
+        first.at_ms,
+        tuple((total + other_total, bad + other_bad) for (total, bad), (other_total, other_bad) in pairs),
+        took_ms=max(first.took_ms, second.took_ms),
+        waiting=first.waiting.plus(second.waiting),
+        failed=first.failed + second.failed,
     )
 
 
-def watch_of(probe: ResolvedProbe, make: Make) -> ProbeWatch:
-    """The watch for a probe."""
-    return (TrafficWatch if probe.type == traffic.PROBE.type else AskedWatch)(probe, make)
+def watch_of(probe: ResolvedProbe, new_objectives: Make) -> ProbeWatch:
+    """Return an empty series of the kind that the probe needs."""
+    if probe.type == traffic.PROBE.type:
+        return TrafficWatch(probe, new_objectives)
+    return AskedWatch(probe, new_objectives)

@@ -51,7 +51,7 @@ def test_ten_times_the_promise_is_found_soon_and_a_little_later_if_it_begins_lat
 @pytest.mark.parametrize("later", range(8))
 def test_a_burst_of_the_length_that_the_service_may_have_is_borne(hiccup: int, later: int) -> None:
     burst = [(50, 0)] * later + [(50, 50)] * hiccup + [(50, 0)] * 600
-    assert until(Breach(PROMISE, hiccup=hiccup), iter(burst), 600) is None
+    assert until(Breach(PROMISE, burst_seconds=hiccup), iter(burst), 600) is None
 
 
 def test_bursts_at_half_of_the_promise_are_borne() -> None:

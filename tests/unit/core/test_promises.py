@@ -74,22 +74,22 @@ def asked(answers: str, every_ms: int = 1000, **changes: Any) -> Promise:
 def test_the_answers_of_a_step(answers: str, broken: Observation | None, doubt: Observation | None) -> None:
     promise = asked(answers)
     until_ms = 1000 * (len(answers) + 1)
-    assert promise.broken(until_ms, over=True) == broken
-    assert broken or promise.doubt(until_ms, 1000 * len(answers), once=False) == doubt
+    assert promise.broken(until_ms, has_ended=True) == broken
+    assert broken or promise.doubt(until_ms, 1000 * len(answers), is_one_shot=False) == doubt
 
 
 @pytest.mark.parametrize(("before", "broken"), [("+" * 9, True), ("+-+++-+-+", False)])
 def test_a_fault_breaks_only_what_was_certainly_better_before(before: str, broken: bool) -> None:
     promise = asked("++-++--+-+++-+-++-+-+++-+++-+-")
     promise.compare([Answer(0, 10, 1, answer == "-") for answer in before])
-    assert bool(promise.broken(31_000, over=True)) is broken
+    assert bool(promise.broken(31_000, has_ended=True)) is broken
 
 
 def test_one_bad_answer_among_few_is_no_outage_unless_it_hangs() -> None:
     promise = asked("++-+++", every_ms=10_000)
-    assert (promise.broken(61_000, over=True), promise.doubt(61_000, 60_000, once=False)) == (None, None)
+    assert (promise.broken(61_000, has_ended=True), promise.doubt(61_000, 60_000, is_one_shot=False)) == (None, None)
     promise.take(Answer(61_000, 69_000, 1, 1))
-    assert promise.doubt(71_000, 70_000, once=False)
+    assert promise.doubt(71_000, 70_000, is_one_shot=False)
 
 
 @pytest.mark.parametrize(
@@ -105,7 +105,7 @@ def test_one_bad_answer_among_few_is_no_outage_unless_it_hangs() -> None:
     ],
 )
 def test_a_pass_does_not_hinge_on_one_answer_nor_on_missing_ones(answers: str, doubt: Observation | None) -> None:
-    assert asked(answers).doubt(1000 * len(answers) + 1000, 1000 * len(answers), once=False) == doubt
+    assert asked(answers).doubt(1000 * len(answers) + 1000, 1000 * len(answers), is_one_shot=False) == doubt
 
 
 def test_requests_that_time_out_among_good_ones_were_an_outage_when_they_were_sent() -> None:
@@ -114,18 +114,18 @@ def test_requests_that_time_out_among_good_ones_were_an_outage_when_they_were_se
     for second in range(10, 70):
         late = 5 * (20 <= second < 23)
         promise.take(Answer(1000 * second, 1000 * second + 1000, 5 + late, late, failed=late, waited=late))
-    assert promise.doubt(70_000, 60_000, once=False) == OutageMaybeTooLong("shop", 0, about_seconds(3), 1000)
+    assert promise.doubt(70_000, 60_000, is_one_shot=False) == OutageMaybeTooLong("shop", 0, about_seconds(3), 1000)
 
 
 def test_a_step_ends_early_only_after_so_many_bad_answers() -> None:
-    assert not asked("+++" + "-" * 7, failure_threshold=8).broken(11_000, over=False)
-    assert asked("+++" + "-" * 8, failure_threshold=8).broken(12_000, over=False)
+    assert not asked("+++" + "-" * 7, failure_threshold=8).broken(11_000, has_ended=False)
+    assert asked("+++" + "-" * 8, failure_threshold=8).broken(12_000, has_ended=False)
 
 
 def test_a_slow_worker_is_not_blamed_for_what_it_was_never_asked() -> None:
     """Asked every 20 s, it answers well each time."""
     promise = asked("++++", every_ms=20_000)
-    assert (promise.broken(80_000, over=True), promise.doubt(80_000, 80_000, once=False)) == (None, None)
+    assert (promise.broken(80_000, has_ended=True), promise.doubt(80_000, 80_000, is_one_shot=False)) == (None, None)
 
 
 @pytest.mark.parametrize(("answers", "holds"), [("+" * 9, True), ("+" * 4, None), ("+-" * 9, False), ("-" * 9, False)])
@@ -151,14 +151,14 @@ def test_a_healthy_service_answers_well_for_a_while(answers: str, holds: bool | 
 )
 def test_a_broken_promise_carries_its_counts(expect: dict[str, Any], errors: ErrorCount, share: float) -> None:
     promise = of_traffic(expect, [(56, 0)] * 60 + [(56, 20)] * 40)
-    assert promise.broken(100_000, over=True) == TooManyErrors(errors, pytest.approx(share))
+    assert promise.broken(100_000, has_ended=True) == TooManyErrors(errors, pytest.approx(share))
 
 
 @pytest.mark.parametrize(("succeeded", "holds"), [(0, False), (10, False), (24, True)])
 def test_too_few_requests_are_found_and_enough_are_borne(succeeded: int, holds: bool) -> None:
     promise = of_traffic({"requestsPerSecondAbove": 20}, [(succeeded, 0)] * 60)
     assert promise.standing(60_000).holds is holds
-    assert bool(promise.broken(60_000, over=True)) is not holds
+    assert bool(promise.broken(60_000, has_ended=True)) is not holds
 
 
 @pytest.mark.parametrize("hiccup", [5, 30])
@@ -168,4 +168,4 @@ def test_a_total_outage_breaks_every_promise_once_it_is_clearly_longer_than_a_bu
 ) -> None:
     for lasts, broken in ((hiccup, False), (hiccup + 3, True)):
         promise = of_traffic({"errorShareBelow": promised}, [(20, 0)] * 300 + [(20, 20)] * lasts, hiccup)
-        assert bool(promise.broken(1000 * (300 + lasts), over=False)) is broken
+        assert bool(promise.broken(1000 * (300 + lasts), has_ended=False)) is broken
