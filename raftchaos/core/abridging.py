@@ -19,7 +19,7 @@ from raftchaos.model.reasons.sentences import describe, describe_explanation
 from raftchaos.records.record import pack
 
 _FRAMING_BYTES: Final = 24
-"""Enough for the length of a text, and for the category and the array headers of an explanation."""
+"""The space reserved for the length prefix of a text, and for the category and array headers of an explanation."""
 
 OptionalReason = TypeVar("OptionalReason", bound=AnyReason | None)
 
@@ -32,16 +32,16 @@ def abridge_explanation(explanation: Explanation, max_bytes: int = limits.EXPLAN
     return Explanation.of(explanation.category, _abridged(explanation.reasons[0], text, max_bytes))
 
 
-def abridge_judged(judged: Judged, max_bytes: int = limits.JUDGED_REASON) -> Judged:
-    """Return a judgement in which the encoding of each reason has at most `max_bytes`."""
+def abridge_judged(evaluation: Judged, max_bytes: int = limits.JUDGED_REASON) -> Judged:
+    """Return an evaluation in which the encoding of each reason has at most `max_bytes`."""
     return replace(
-        judged,
-        broken=_fit(judged.broken, max_bytes),
-        unknown=_fit(judged.unknown, max_bytes),
-        clients=_fit(judged.clients, max_bytes),
-        survived=_fit(judged.survived, max_bytes),
-        anyway=_fit(judged.anyway, max_bytes),
-        assertions=tuple(replace(result, reason=_fit(result.reason, max_bytes)) for result in judged.assertions),
+        evaluation,
+        broken=_fit(evaluation.broken, max_bytes),
+        unknown=_fit(evaluation.unknown, max_bytes),
+        clients=_fit(evaluation.clients, max_bytes),
+        survived=_fit(evaluation.survived, max_bytes),
+        anyway=_fit(evaluation.anyway, max_bytes),
+        assertions=tuple(replace(result, reason=_fit(result.reason, max_bytes)) for result in evaluation.assertions),
     )
 
 

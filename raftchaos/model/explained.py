@@ -1,4 +1,4 @@
-"""Reasons and verdicts of tasks in plain words."""
+"""Explain the reasons and verdicts of tasks in plain words."""
 
 from __future__ import annotations
 
@@ -49,18 +49,20 @@ def _reason_texts(task: TaskRow) -> str:
 
 
 def verdict_words(task: TaskRow) -> str:
-    """Why a task that has ended has its verdict, for people."""
+    """Return one line that explains the verdict of a finished task."""
     service = task.service
-    asserted, probes = (len(service.assertions), service.probes) if service else (0, ())
+    assertion_count = len(service.assertions) if service else 0
+    probes = service.probes if service else ()
     # The verdict "failed" makes the heading "the service failed" redundant.
-    parts = [_reason_texts(task) if task.reason_category is ReasonCategory.STEADY_STATE else explain_task(task)]
-    if task.status is TaskStatus.CANCELLED and task.reason != task.status:  # these are the caller's own words
-        parts = [f"{task.status}: {task.reason}"]
-    if task.verdict is Verdict.PASSED and asserted:
-        parts.insert(0, "all assertions hold" if asserted > 1 else "its assertion holds")
-    if task.verdict is Verdict.PASSED and not task.reason and (probes or not asserted):
-        parts.insert(0, "the service kept its steady state")
+    clauses = [_reason_texts(task) if task.reason_category is ReasonCategory.STEADY_STATE else explain_task(task)]
+    if task.status is TaskStatus.CANCELLED and task.reason != task.status:
+        # The reason is the message of the caller who cancelled the task.
+        clauses = [f"{task.status}: {task.reason}"]
+    if task.verdict is Verdict.PASSED and assertion_count:
+        clauses.insert(0, "all assertions hold" if assertion_count > 1 else "its assertion holds")
+    if task.verdict is Verdict.PASSED and not task.reason and (probes or not assertion_count):
+        clauses.insert(0, "the service kept its steady state")
     if service and service.recovered_ms:
         seconds = f"{service.recovered_ms / 1000:.1f}".removesuffix(".0")
-        parts.append(f"it recovered {seconds} s after the last fault")
-    return "; ".join(filter(None, parts))
+        clauses.append(f"it recovered {seconds} s after the last fault")
+    return "; ".join(filter(None, clauses))

@@ -1,4 +1,4 @@
-"""What the leader makes of the service when a task ends."""
+"""The leader's evaluation of a task's service, in the form in which it is stored in the replicated state."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from raftchaos.records.record import Count, Finite, Record
 
 
 class Times(Record, frozen=True, array_like=True):
-    """Response times of a probe in a part of the time, in milliseconds."""
+    """Percentiles of a probe's response times in one phase, in milliseconds."""
 
     p50: Count
     p95: Count
@@ -23,70 +23,70 @@ class Times(Record, frozen=True, array_like=True):
 
 
 class ProbeSeen(Record, frozen=True, omit_defaults=True):
-    """All that a probe of the steady state has seen in the whole task."""
+    """The results of one steady-state probe over the whole task."""
 
     name: Annotated[str, Meta(max_length=limits.NAME)]
     asked: Count = 0
-    """How often it was asked; of traffic, the requests."""
+    """The number of times that the probe ran. For traffic, the number of requests."""
     bad: Count = 0
-    """How often the answer was not as expected; of traffic, the requests that failed, or were too slow."""
+    """The number of responses that were not as expected. For traffic, the requests that failed or were too slow."""
     unknown: Count = 0
-    """How often it could not be asked."""
+    """The number of times that the probe could not be run."""
     found: Finite | None = None
-    """The number that its last answer had, if it finds one."""
+    """The numeric value of the latest response, if the probe extracts one."""
     under: Under = Under()
-    """What it saw while faults were active."""
+    """The counts while faults were active."""
     before: Times | None = None
-    """Its response times before the first fault; None: it was not asked, or has none."""
+    """The response times before the first fault, or None if there are none."""
     faults: Times | None = None
-    """While faults were active."""
+    """The response times while faults were active."""
     after: Times | None = None
-    """After the last one."""
+    """The response times after the last fault."""
     below_ms: Count = 0
-    """The longest response time that is good; 0: any."""
+    """The limit on the response time, or 0 if there is none."""
     whole: Under = Under()
-    """What it saw from the first fault to the end, also between faults."""
+    """The counts from the first fault to the end of the task, including the time between faults."""
 
 
 class Asserted(Record, frozen=True, omit_defaults=True):
-    """What became of an assertion."""
+    """The result of one assertion."""
 
     name: Annotated[str, Meta(max_length=2 * limits.NAME)]
-    """In the words of the document."""
+    """The name of the assertion, as the document words it."""
     claim: Annotated[str, Meta(max_length=limits.NAME)]
-    """The value of its `Claim`."""
+    """The kind of assertion, as a value of `Claim`."""
     reason: AssertionReason | Abridged
     held: bool | None = None
-    """None: unknown."""
+    """Whether the assertion held, or None if that is unknown."""
 
 
 class BrokeIn(Record, frozen=True, array_like=True):
-    """Where a service stopped keeping its steady state."""
+    """The step and the time at which a service lost its steady state."""
 
     step: Count
-    """Index of the step that it did not survive."""
+    """The index of the step that the service did not survive."""
     at_ms: Count
     after_ms: Count
-    """How long the faults of the step had been active then."""
+    """The time for which the faults of the step had been active."""
 
 
 class Judged(Record, frozen=True, omit_defaults=True):
-    """The judgement on the service. Without `broken` and `unknown` the steady state held."""
+    """The evaluation of a task's service. If `broken`, `unknown` and `broke_in` are all None, the steady state held."""
 
     broken: SteadyStateReason | None = None
-    """Why the service has not recovered; None if it has, or if that was not checked."""
+    """The reason why the service did not recover. None if it recovered, or if that was not checked."""
     unknown: SteadyStateReason | None = None
-    """Why it is unknown."""
+    """The reason why the result is inconclusive."""
     recovered_ms: Count | None = None
-    """How long after the last fault the steady state held again; None if it does not, or nobody asked."""
+    """The time from the last fault until the steady state held again. None if it did not, or was not checked."""
     clients: SteadyStateReason | None = None
-    """What the clients of the peers' proxies saw while the faults were active."""
+    """A summary of what the clients of the proxies experienced while the faults were active."""
     broke_in: BrokeIn | None = None
-    """None: it has survived every step, or nobody can tell."""
+    """The location of the breach. None if the service survived every step, or if that is unknown."""
     survived: SteadyStateReason | None = None
-    """How long faults were active, and how many answers were wrong meanwhile."""
+    """A summary of how long the faults were active, and how many requests were bad in that time."""
     probes: tuple[ProbeSeen, ...] = ()
     assertions: tuple[Asserted, ...] = ()
-    """In the order of the document."""
+    """The results of the assertions, in the order of the document."""
     anyway: SteadyStateReason | None = None
-    """Why the step that it broke in may not be the cause; None if it is."""
+    """The reason why the step in `broke_in` may not have caused the breach, or None if it did."""

@@ -1,4 +1,4 @@
-"""What makes services fail under a fault: where to look in one that did."""
+"""`typical_causes` adds a hint about what usually makes a service fail under a given kind of fault."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _LOOK_FOR: Final = {
 
 
 def look_for(task: TaskView) -> str:
-    """What to look for in the service that a task has broken; empty if nothing is typical of the fault."""
+    """Return the typical causes of a failure under the fault that broke the service, or an empty string."""
     steps = (step for step in task.steps if task.broke_in and step.index == task.broke_in.step)
-    shown = (FAULTS[fault.type].shows for step in steps for fault in step.faults if fault.type in FAULTS)
-    return next((_LOOK_FOR[one] for one in shown if one in _LOOK_FOR), "")
+    symptoms = (FAULTS[fault.type].shows for step in steps for fault in step.faults if fault.type in FAULTS)
+    return next((_LOOK_FOR[symptom] for symptom in symptoms if symptom in _LOOK_FOR), "")

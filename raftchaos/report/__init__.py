@@ -1,4 +1,21 @@
-"""The report of a task as a file: for people, for CI, and for other tools. Made from the API's record alone."""
+"""Render the report of a task as a file for people, for CI, or for other tools.
+
+Every format is a pure function of a `TaskReport`, the record that the API returns.
+Each format has a module of the same name with a function `render`, which is imported only when it is needed:
+
+- `html`: a self-contained page, built with `markup` (escaping) and `charts` (the SVG timeline).
+- `markdown`: for a pull request or a wiki.
+- `junit`: JUnit XML, for the test pages of CI servers.
+- `json`: the record itself.
+
+The formats share these modules:
+
+- `text`: the formatting of numbers, durations, runs and tables.
+- `advice`: the suggested next steps for each verdict.
+- `weak_spots`: the wording of an exploration's findings, which the CLI, the console and MCP also use.
+
+`regression` generates an ordinary experiment that reproduces one weak spot.
+"""
 
 from __future__ import annotations
 
@@ -17,19 +34,25 @@ FORMATS: Final = {
     "junit": ".xml",
     "markdown": ".md",
 }
-"""Each format, and how the name of its files ends."""
+"""The file name extension of each format."""
 
 
 def rendered(*reports: TaskReport, form: str) -> str:
-    """The report in one of `FORMATS`; `junit` takes several."""
+    """Render a report in `form`, one of the `FORMATS`. Only `junit` accepts more than one report."""
     text: str = importlib.import_module(f"raftchaos.report.{form}").render(*reports)
     return text
 
 
 def form_of(path: Path) -> str:
-    """The format that the name of a file asks for. Raises UsageError."""
-    fitting = [(len(ending), form) for form, ending in FORMATS.items() if path.name.endswith(ending)]
-    if not fitting:
-        expected = ", ".join(f"{ending} ({form})" for form, ending in FORMATS.items())
+    """Return the format that the extension of a file name selects.
+
+    Raises:
+        UsageError: No format has that extension.
+    """
+    matches = [
+        (len(extension), format_name) for format_name, extension in FORMATS.items() if path.name.endswith(extension)
+    ]
+    if not matches:
+        expected = ", ".join(f"{extension} ({format_name})" for format_name, extension in FORMATS.items())
         raise UsageError(f"found the file {path.name!r} for a report, expected a name that ends with {expected}")
-    return max(fitting)[1]
+    return max(matches)[1]

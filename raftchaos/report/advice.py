@@ -1,4 +1,4 @@
-"""What a report tells people to do next."""
+"""Suggest next steps to the reader of a report, based on the verdict and its category."""
 
 from __future__ import annotations
 
@@ -20,27 +20,28 @@ _UNMET: Final = {
     Claim.LEDGER: "Confirm a write only when a replica has it, and give each write an idempotency key.",
     Claim.ANOMALIES: "See what else the fault has reached.",
 }
-"""What to do if an assertion does not hold."""
+"""The advice for each kind of assertion that did not hold."""
 _OF_THE_SERVICE: Final = (
     ReasonCategory.ASSERTION,
     ReasonCategory.UNDECIDED,
     ReasonCategory.STEADY_STATE,
     ReasonCategory.NOT_WELL,
 )
-"""Categories that mean the same for a search as for any experiment."""
+"""The categories that mean the same for a search as for any other experiment."""
 
 
 class Advice(NamedTuple):
-    """What to do next."""
+    """A suggested next step."""
 
     text: str
     command: str = ""
-    """On the command line; empty if there is none for it."""
+    """A command that carries out the step, or an empty string if there is none."""
 
 
 def advice(report: TaskReport) -> list[Advice]:
-    """What to do next."""
-    task, search = report.task, report.search
+    """Return the suggested next steps for a report."""
+    task = report.task
+    search = report.search
     if search is None or task.status is TaskStatus.REVERT_FAILED:
         return _of_steps(report)
     if search.weak_spots:
@@ -59,33 +60,34 @@ def advice(report: TaskReport) -> list[Advice]:
 
 
 def _of_steps(report: TaskReport) -> list[Advice]:
+    """Return the advice that does not depend on the findings of a search."""
     task = report.task
-    again = Advice("Then run the same experiment again and compare.", f"raftchaos task rerun {task.id}")
+    rerun = Advice("Then run the same experiment again and compare.", f"raftchaos task rerun {task.id}")
     if task.status is TaskStatus.REVERT_FAILED:
         return [Advice("A fault may still be active. See which, and where.", "raftchaos fault list")]
     if task.verdict is Verdict.PASSED:
-        regularly = Advice("Run it again after each release.", "raftchaos run FILE --report report.xml")
-        limit = Advice("Find the limit of the service: let a step search for the strength at which it breaks.")
-        return [regularly] if _searched(report) else [regularly, limit]
+        run_regularly = Advice("Run it again after each release.", "raftchaos run FILE --report report.xml")
+        find_limit = Advice("Find the limit of the service: let a step search for the strength at which it breaks.")
+        return [run_regularly] if _searched(report) else [run_regularly, find_limit]
     if task.verdict is Verdict.OBSERVED:
-        steady = "Say what must stay true of the service, and the next report shows whether it did."
-        return [Advice(steady, "raftchaos template steady-state")]
+        add_steady_state = "Say what must stay true of the service, and the next report shows whether it did."
+        return [Advice(add_steady_state, "raftchaos template steady-state")]
     if task.status in (TaskStatus.CANCELLED, TaskStatus.HALTED):
         return [Advice("It was ended before it could prove anything. Run it again.")]
     category = task.reason_category
     if category is ReasonCategory.ASSERTION:
-        unmet = {assertion.claim for assertion in words.assertions(report) if assertion.held is False}
-        return [*(Advice(text) for claim, text in _UNMET.items() if claim in unmet), again]
+        failed_claims = {assertion.claim for assertion in words.assertions(report) if assertion.held is False}
+        return [*(Advice(text) for claim, text in _UNMET.items() if claim in failed_claims), rerun]
     if category is ReasonCategory.UNDECIDED:
         return [
             Advice("See what was asserted, and what was missing to decide it."),
             Advice("Then run the experiment again."),
         ]
     if category is ReasonCategory.STEADY_STATE:
-        named = next((probe for probe in report.probes if words.blamed(report, probe) and probe.told), None)
-        when = f" from {words.moment(named.told[0].at_ms)} on" if named else ""
-        places = look_for(task) or "time-outs, retries and fallbacks are the usual places"
-        return [Advice(f"Look at the logs of the service{when}, and for this: {places}."), again]
+        failed_probe = next((probe for probe in report.probes if words.blamed(report, probe) and probe.told), None)
+        when = f" from {words.moment(failed_probe.told[0].at_ms)} on" if failed_probe else ""
+        causes = look_for(task) or "time-outs, retries and fallbacks are the usual places"
+        return [Advice(f"Look at the logs of the service{when}, and for this: {causes}."), rerun]
     if category is ReasonCategory.NOT_WELL:
         return [
             Advice("Make the service healthy first: no fault was injected."),
@@ -105,11 +107,11 @@ def _of_steps(report: TaskReport) -> list[Advice]:
             ),
             Advice("See what each step would touch.", "raftchaos run FILE --dry-run"),
         ]
-    failed = next((run.node for _, run in words.runs(report) if run.status is RunStatus.FAILED), "")
-    where = f" on {failed}" if failed else ""
-    return [Advice(f"See what the peer{where} lacks for this fault.", "raftchaos fault types"), again]
+    failed_node = next((run.node for _, run in words.runs(report) if run.status is RunStatus.FAILED), "")
+    where = f" on {failed_node}" if failed_node else ""
+    return [Advice(f"See what the peer{where} lacks for this fault.", "raftchaos fault types"), rerun]
 
 
 def _searched(report: TaskReport) -> bool:
-    """Whether a step of the experiment was a search."""
+    """Return whether a step of the experiment searched for the breaking point of the service."""
     return report.experiment is not None and any(step.stage for step in report.experiment.steps)

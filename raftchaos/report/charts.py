@@ -1,6 +1,7 @@
-"""The time-line of a report as SVG: lanes of faults and probes above what clients saw, all on the same time.
+"""Draw the timeline of a report as SVG: lanes for faults and probes above charts of the client traffic.
 
-Each plot is as wide as the page allows. So places in it are in percent, and only curves are stretched.
+All plots share one time axis and are as wide as the page allows. Horizontal positions are therefore percentages, and
+only the curves are scaled, so that text is not distorted.
 """
 
 from __future__ import annotations
@@ -19,236 +20,322 @@ from raftchaos.model.api.tasks import RunView
 from raftchaos.report.markup import Markup, join, tag
 from raftchaos.report.words import few, length, runs
 
-_HIGH: Final = 100  # pixels of a chart
-_LANE: Final = 16  # pixels of a lane
-_STEPS: Final = (1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200)  # seconds between two marks
-_MARKS: Final = 6  # at most
-_CALM: Final = 20_000  # ms before the first fault that are always worth a look
-_LATE: Final = 3_000  # ms at the end of which not all nodes have told
-_BESIDE: Final = 14  # percent of the width: on a phone two texts that are nearer would overlap
+_HIGH: Final = 100
+_LANE: Final = 16
+_STEPS: Final = (1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200)
+_WIDEST_TICK_SPACING_SECONDS: Final = 14_400
+_MARKS: Final = 6
+_CALM: Final = 20_000
+"""The time before the first fault that is always shown."""
+_LATE: Final = 3_000
+"""The time at the end of a report that is omitted, because not all nodes have reported on it."""
+_BESIDE: Final = 14
+"""Labels that are closer than this share of the width would overlap on a phone."""
+_EDGE_PERCENT: Final = 4
+"""A label this close to an edge is aligned with that edge, so that it is not cut off."""
+_MIN_BAR_WIDTH_PERCENT: Final = 0.15
+"""The width that keeps even the shortest bar visible."""
 STATES: Final = {
     ProbeState.OK: "as expected",
     ProbeState.BAD: "not as expected",
     ProbeState.UNKNOWN: "without an answer",
 }
-"""What a probe found, for people."""
+"""The label for each state of a probe."""
 
 STYLE: Final = Markup(Path(__file__).with_name("page.css").read_text())
 _COLOURS: Final = dict(reversed(re.findall(r"--(\w+): (#\w+)", STYLE)))
-"""Those of the light page, which come first. Shapes have them as attributes, too: CI servers show reports without their
-styles, and all would be black."""
+"""The colors of the light theme, which comes first in the style sheet.
+
+Shapes also carry their colors as attributes, because CI servers strip the styles from reports, and everything would be
+black.
+"""
 
 Values = Sequence[float | None]
 
 
 def shown(report: TaskReport) -> TaskReport:
-    """The report with the time that a picture shows: what is known, with half as much calm before the first fault as
-    the experiment lasted."""
-    seen, task, step = report.traffic, report.task, report.step_ms
-    zero = task.started_ms or task.submitted_ms
-    calm = max(_CALM, (task.ended_ms - zero) // 2)
-    series = [seen.requests, *(probe.states for probe in report.probes)]
-    known = (place for place, found in enumerate(zip(*series, strict=True)) if any(one is not None for one in found))
-    first = max(next(known, 0), (zero - calm - report.start_ms) // step)
-    last = max(len(seen.requests) - math.ceil(_LATE / step), first + 1)
-    cut = slice(first, last)
+    """Return a copy of the report whose series are limited to the period that the timeline shows.
+
+    That is the period with data, with a baseline of about half the length of the experiment before the first fault.
+    """
+    traffic = report.traffic
+    task = report.task
+    step_ms = report.step_ms
+    origin_ms = task.started_ms or task.submitted_ms
+    baseline_ms = max(_CALM, (task.ended_ms - origin_ms) // 2)
+    points = zip(traffic.requests, *(probe.states for probe in report.probes), strict=True)
+    indexes_with_data = (index for index, point in enumerate(points) if any(value is not None for value in point))
+    first = max(next(indexes_with_data, 0), (origin_ms - baseline_ms - report.start_ms) // step_ms)
+    end = max(len(traffic.requests) - math.ceil(_LATE / step_ms), first + 1)
+    visible = slice(first, end)
     return replace(
         report,
-        start_ms=report.start_ms + first * step,
+        start_ms=report.start_ms + first * step_ms,
         traffic=replace(
-            seen,
-            requests=seen.requests[cut],
-            failed=seen.failed[cut],
-            p50=seen.p50[cut],
-            p95=seen.p95[cut],
-            p99=seen.p99[cut],
-            hung=tuple(place - first for place in seen.hung if first <= place < last),
+            traffic,
+            requests=traffic.requests[visible],
+            failed=traffic.failed[visible],
+            p50=traffic.p50[visible],
+            p95=traffic.p95[visible],
+            p99=traffic.p99[visible],
+            hung=tuple(index - first for index in traffic.hung if first <= index < end),
         ),
-        probes=tuple(replace(probe, states=probe.states[cut]) for probe in report.probes),
+        probes=tuple(replace(probe, states=probe.states[visible]) for probe in report.probes),
     )
 
 
 class Time(NamedTuple):
-    """The time of all plots."""
+    """The time axis that all plots share."""
 
     start_ms: int
     end_ms: int
     zero_ms: int
-    """When the first fault began, or the task if there was none."""
+    """The time at which the first fault began or, if there was none, at which the task was submitted."""
     zero: str
-    """What happened then."""
+    """The label for that time."""
 
     @classmethod
     def of(cls, report: TaskReport) -> Time:
-        """That of a report."""
+        """Return the axis for a report."""
         end_ms = report.start_ms + report.step_ms * len(report.traffic.requests)
-        begun = report.task.started_ms
-        return cls(report.start_ms, end_ms, begun or report.task.submitted_ms, "first fault" if begun else "submitted")
+        started_ms = report.task.started_ms
+        return cls(
+            report.start_ms,
+            end_ms,
+            started_ms or report.task.submitted_ms,
+            "first fault" if started_ms else "submitted",
+        )
 
     def place(self, wall_ms: float) -> float:
-        """A moment in percent of the width."""
+        """Return the horizontal position of a time, as a percentage of the width."""
         return min(100.0, max(0.0, 100 * (wall_ms - self.start_ms) / (self.end_ms - self.start_ms)))
 
     def marks(self) -> Iterator[int]:
-        """Round moments, counted from the first fault."""
+        """Yield the times of the tick marks, which lie at round distances from the origin."""
         seconds = (self.end_ms - self.start_ms) / 1000
-        step = 1000 * next((one for one in _STEPS if seconds / one <= _MARKS), 14_400)
-        first = math.ceil((self.start_ms - self.zero_ms) / step)
-        yield from range(self.zero_ms + first * step, self.end_ms, step)
+        spacings = (spacing for spacing in _STEPS if seconds / spacing <= _MARKS)
+        spacing_ms = 1000 * next(spacings, _WIDEST_TICK_SPACING_SECONDS)
+        first_tick = math.ceil((self.start_ms - self.zero_ms) / spacing_ms)
+        yield from range(self.zero_ms + first_tick * spacing_ms, self.end_ms, spacing_ms)
 
 
 class Curve(NamedTuple):
-    """A line of a chart."""
+    """A line in a chart."""
 
     name: str
     kind: str
-    """Its class in the style sheet."""
     values: Values
 
 
 def figure(report: TaskReport) -> Markup:
-    """The whole time-line."""
-    time = Time.of(report)
-    shade = _shade(report, time)
-    charts = _charts(report, time, shade) if any(report.traffic.requests) or report.traffic.hung else ()
-    lanes = *_faults(report, time), *_probes(report, time, shade)
-    return tag("div", *lanes, *charts, _axis(time), class_="timeline", id="timeline")
+    """Return the complete timeline of a report."""
+    axis = Time.of(report)
+    shading = _shade(report, axis)
+    charts = _charts(report, axis, shading) if any(report.traffic.requests) or report.traffic.hung else ()
+    lanes = *_faults(report, axis), *_probes(report, axis, shading)
+    return tag("div", *lanes, *charts, _axis(axis), class_="timeline", id="timeline")
 
 
-def _charts(report: TaskReport, time: Time, shade: Markup) -> Iterator[Markup]:
-    """What clients saw."""
-    seen, seconds, hung = report.traffic, report.step_ms / 1000, set(report.traffic.hung)
-    rate = [None if count is None else count / seconds for count in seen.requests]
-    yield _chart("Requests a second", [Curve("requests", "rate", rate)], time, shade, lambda top: f"{top:g}/s")
-    shares = [
-        100.0 if place in hung else None if asked is None or bad is None else 100 * bad / asked if asked else 0.0
-        for place, (asked, bad) in enumerate(zip(seen.requests, seen.failed, strict=True))
+def _charts(report: TaskReport, axis: Time, shading: Markup) -> Iterator[Markup]:
+    """Yield the charts of the request rate, the failures and the response times."""
+    traffic = report.traffic
+    step_seconds = report.step_ms / 1000
+    rates = [None if count is None else count / step_seconds for count in traffic.requests]
+    yield _chart("Requests a second", [Curve("requests", "rate", rates)], axis, shading, lambda rate: f"{rate:g}/s")
+
+    stalled = set(traffic.hung)
+    percentages = [
+        100.0 if index in stalled else _failure_percentage(total, failed)
+        for index, (total, failed) in enumerate(zip(traffic.requests, traffic.failed, strict=True))
     ]
-    bad = [Curve("failed", "failed", shares)]
-    yield _chart("Failed or waiting", bad, time, shade, lambda top: f"{top:g} %", 100)
-    slow = [Curve("p50", "p50", seen.p50), Curve("p95", "p95", seen.p95), Curve("p99", "p99", seen.p99)]
-    yield _chart("Response time", slow, time, shade, _milliseconds)
+    failures = [Curve("failed", "failed", percentages)]
+    yield _chart("Failed or waiting", failures, axis, shading, lambda percent: f"{percent:g} %", max_value=100)
+
+    latencies = [Curve("p50", "p50", traffic.p50), Curve("p95", "p95", traffic.p95), Curve("p99", "p99", traffic.p99)]
+    yield _chart("Response time", latencies, axis, shading, _milliseconds)
+
+
+def _failure_percentage(total: int | None, failed: int | None) -> float | None:
+    if total is None or failed is None:
+        return None
+    return 100 * failed / total if total else 0.0
 
 
 def _milliseconds(value: float) -> str:
     return f"{value:g} ms" if value < 1_000 else f"{value / 1000:g} s"
 
 
-def _row(name: Markup | str, plot: Markup, kind: str = "") -> Markup:
-    return tag("div", tag("div", name, class_="name"), plot, class_=f"row {kind}".strip())
+def _row(label: Markup | str, plot: Markup, css_class: str = "") -> Markup:
+    return tag("div", tag("div", label, class_="name"), plot, class_=f"row {css_class}".strip())
 
 
-def _faults(report: TaskReport, time: Time) -> Iterator[Markup]:
-    """A lane for each step that was on somewhere, with a bar for all nodes that had it in the same seconds."""
+def _faults(report: TaskReport, axis: Time) -> Iterator[Markup]:
+    """Yield a lane for each step that became active. Runs that began and ended in the same seconds share a bar."""
     for step in report.task.steps:
-        together: dict[tuple[int, int], list[RunView]] = {}
+        runs_by_period: dict[tuple[int, int], list[RunView]] = {}
         for run in step.runs:
             if run.active_ms:
-                together.setdefault((run.active_ms // 1000, run.ended_ms // 1000), []).append(run)
-        if not together:
+                runs_by_period.setdefault((run.active_ms // 1000, run.ended_ms // 1000), []).append(run)
+        if not runs_by_period:
             continue
-        told = ", ".join(fault.type for fault in step.faults)
-        parts = []
-        for found in together.values():
-            on, off = min(run.active_ms for run in found), max(run.ended_ms for run in found)
-            where = few([run.node for run in found])
-            parts.append(_bar(time, on, off, "fault", f"{told} on {where} for {length((off - on) / 1000)}"))
-        name = join(tag("b", step.name), " ", tag("span", told) if told != step.name else None)
-        yield _row(name, tag("svg", *parts, class_="lane", width="100%", height=_LANE), "faults")
+        fault_types = ", ".join(fault.type for fault in step.faults)
+        bars = []
+        for period_runs in runs_by_period.values():
+            start_ms = min(run.active_ms for run in period_runs)
+            end_ms = max(run.ended_ms for run in period_runs)
+            nodes = few([run.node for run in period_runs])
+            bars.append(
+                _bar(
+                    axis,
+                    start_ms,
+                    end_ms,
+                    "fault",
+                    f"{fault_types} on {nodes} for {length((end_ms - start_ms) / 1000)}",
+                )
+            )
+        label = join(tag("b", step.name), " ", tag("span", fault_types) if fault_types != step.name else None)
+        yield _row(label, tag("svg", *bars, class_="lane", width="100%", height=_LANE), "faults")
 
 
-def _probes(report: TaskReport, time: Time, shade: Markup) -> Iterator[Markup]:
+def _probes(report: TaskReport, axis: Time, shading: Markup) -> Iterator[Markup]:
+    """Yield a lane for each probe, with a bar for each period in which its state did not change."""
     for probe in report.probes:
-        parts, begin_ms = [shade], report.start_ms
-        for state, found in groupby(probe.states):
-            end_ms = begin_ms + len(list(found)) * report.step_ms
+        shapes = [shading]
+        begin_ms = report.start_ms
+        for state, group in groupby(probe.states):
+            end_ms = begin_ms + len(list(group)) * report.step_ms
             if state is not None:
-                told = f"{STATES[state]} for {length((end_ms - begin_ms) / 1000)}"
-                parts.append(_bar(time, begin_ms, end_ms, state, told))
+                tooltip = f"{STATES[state]} for {length((end_ms - begin_ms) / 1000)}"
+                shapes.append(_bar(axis, begin_ms, end_ms, state, tooltip))
             begin_ms = end_ms
-        yield _row(tag("b", probe.name), tag("svg", *parts, class_="lane", width="100%", height=_LANE), "probes")
+        yield _row(tag("b", probe.name), tag("svg", *shapes, class_="lane", width="100%", height=_LANE), "probes")
 
 
-def _bar(time: Time, begin_ms: int, end_ms: int, kind: str, told: str = "") -> Markup:
-    left, right = time.place(begin_ms), time.place(end_ms)
-    width = f"{max(right - left, 0.15):.3f}%"
-    title = tag("title", told) if told else None
-    colour = _COLOURS["failed" if kind == ProbeState.BAD else kind]
-    return tag("rect", title, x=f"{left:.3f}%", width=width, height="100%", class_=kind, fill=colour)
+def _bar(axis: Time, begin_ms: int, end_ms: int, css_class: str, tooltip: str = "") -> Markup:
+    left_percent = axis.place(begin_ms)
+    right_percent = axis.place(end_ms)
+    width = f"{max(right_percent - left_percent, _MIN_BAR_WIDTH_PERCENT):.3f}%"
+    title = tag("title", tooltip) if tooltip else None
+    color = _COLOURS["failed" if css_class == ProbeState.BAD else css_class]
+    return tag("rect", title, x=f"{left_percent:.3f}%", width=width, height="100%", class_=css_class, fill=color)
 
 
-def _shade(report: TaskReport, time: Time) -> Markup:
-    """The time in which a fault was active, behind everything."""
-    spans: list[list[int]] = []
+def _shade(report: TaskReport, axis: Time) -> Markup:
+    """Return the background that shades the periods in which a fault was active."""
+    intervals: list[list[int]] = []
     for run in sorted((run for _, run in runs(report) if run.active_ms), key=lambda run: run.active_ms):
-        if spans and run.active_ms <= spans[-1][1]:
-            spans[-1][1] = max(spans[-1][1], run.ended_ms)
+        if intervals and run.active_ms <= intervals[-1][1]:
+            intervals[-1][1] = max(intervals[-1][1], run.ended_ms)
         else:
-            spans.append([run.active_ms, run.ended_ms])
-    return join(*(_bar(time, begin, end, "shade") for begin, end in spans))
+            intervals.append([run.active_ms, run.ended_ms])
+    return join(*(_bar(axis, begin, end, "shade") for begin, end in intervals))
 
 
 def _chart(
     name: str,
     curves: Sequence[Curve],
-    time: Time,
-    shade: Markup,
-    told: Callable[[float], str],
-    most: float = math.inf,
+    axis: Time,
+    shading: Markup,
+    format_label: Callable[[float], str],
+    max_value: float = math.inf,
 ) -> Markup:
-    """Curves over the same height. `told` writes the value of its top, which is at least 2."""
-    highest = max((value for one in curves for value in one.values if value is not None), default=0.0)
-    top = min(most, max(2.0, _round_up(max(highest, 1.0))))
-    heights = {0.0: top, 0.5: top / 2}
-    line = _COLOURS["line"]
+    """Return a chart whose curves share one vertical scale, which extends from 0 to at least 2.
+
+    Args:
+        name: The title of the chart.
+        curves: The curves, which have equally many values.
+        axis: The time axis.
+        shading: The background of the plot.
+        format_label: Formats the value of a grid line.
+        max_value: The upper limit of the scale.
+    """
+    highest = max((value for curve in curves for value in curve.values if value is not None), default=0.0)
+    top = min(max_value, max(2.0, _round_up(max(highest, 1.0))))
+    grid_values = {0.0: top, 0.5: top / 2}
+    line_color = _COLOURS["line"]
     grid = [
-        tag("line", x1="0", x2="100%", y1=f"{100 * at:g}%", y2=f"{100 * at:g}%", class_="grid", stroke=line)
-        for at in heights
+        tag(
+            "line",
+            x1="0",
+            x2="100%",
+            y1=f"{100 * fraction:g}%",
+            y2=f"{100 * fraction:g}%",
+            class_="grid",
+            stroke=line_color,
+        )
+        for fraction in grid_values
     ]
-    values = [tag("text", told(value), x=4, y=_HIGH * at + 12, class_="value") for at, value in heights.items()]
-    places = len(curves[0].values)
-    thin = {"fill": "none", "vector_effect": "non-scaling-stroke"}
+    labels = [
+        tag("text", format_label(value), x=4, y=_HIGH * fraction + 12, class_="value")
+        for fraction, value in grid_values.items()
+    ]
+    point_count = len(curves[0].values)
+    line_style = {"fill": "none", "vector_effect": "non-scaling-stroke"}
     paths = [
-        tag("path", d=_path(one.values, top), class_=f"curve {one.kind}", stroke=_COLOURS[one.kind], **thin)
-        for one in curves
+        tag("path", d=_path(curve.values, top), class_=f"curve {curve.kind}", stroke=_COLOURS[curve.kind], **line_style)
+        for curve in curves
     ]
-    drawn = tag("svg", *paths, viewBox=f"0 0 {places} 100", preserveAspectRatio="none", width="100%", height="100%")
-    marks = [
-        tag("line", x1=f"{time.place(at):.3f}%", x2=f"{time.place(at):.3f}%", y2="100%", class_="mark", stroke=line)
-        for at in time.marks()
+    scaled_curves = tag(
+        "svg", *paths, viewBox=f"0 0 {point_count} 100", preserveAspectRatio="none", width="100%", height="100%"
+    )
+    ticks = [
+        tag(
+            "line",
+            x1=f"{axis.place(tick_ms):.3f}%",
+            x2=f"{axis.place(tick_ms):.3f}%",
+            y2="100%",
+            class_="mark",
+            stroke=line_color,
+        )
+        for tick_ms in axis.marks()
     ]
-    legend = [join(tag("span", one.name, class_=f"key {one.kind}"), " ") for one in curves] if len(curves) > 1 else []
-    plot = tag("svg", shade, *marks, *grid, drawn, *values, class_="chart", width="100%", height=_HIGH)
+    legend = (
+        [join(tag("span", curve.name, class_=f"key {curve.kind}"), " ") for curve in curves] if len(curves) > 1 else []
+    )
+    plot = tag("svg", shading, *ticks, *grid, scaled_curves, *labels, class_="chart", width="100%", height=_HIGH)
     return _row(join(tag("b", name), tag("div", *legend) if legend else None), plot, "charts")
 
 
 def _path(values: Values, top: float) -> str:
-    """Steps would be truer, lines are easier to read: each point is in the middle of its span."""
-    parts, pen = [], "M"
-    for place, value in enumerate(values):
+    """Return the SVG path data of a curve, with a gap for each missing value.
+
+    Each point lies in the middle of its interval. A step line would be more accurate, but is harder to read.
+    """
+    segments = []
+    command = "M"
+    for index, value in enumerate(values):
         if value is None:
-            pen = "M"
+            command = "M"
             continue
-        height = 100 - 100 * min(value, top) / top
-        alone = pen == "M" and (place + 1 == len(values) or values[place + 1] is None)
-        parts.append(f"{pen}{place + 0.5:g} {height:.2f}" + ("h.01" if alone else ""))
-        pen = "L"
-    return "".join(parts)
+        y = 100 - 100 * min(value, top) / top
+        is_isolated = command == "M" and (index + 1 == len(values) or values[index + 1] is None)
+        segments.append(f"{command}{index + 0.5:g} {y:.2f}" + ("h.01" if is_isolated else ""))
+        command = "L"
+    return "".join(segments)
 
 
 def _round_up(value: float) -> float:
-    """The next number that people read easily, also its half."""
-    size = 10.0 ** math.floor(math.log10(value))
-    return next(size * one for one in (1, 1.6, 2, 3, 4, 5, 6, 8, 10, 12) if size * one >= 1.05 * value)
+    """Return a round number slightly above `value`, whose half is also round."""
+    magnitude = 10.0 ** math.floor(math.log10(value))
+    return next(
+        magnitude * factor for factor in (1, 1.6, 2, 3, 4, 5, 6, 8, 10, 12) if magnitude * factor >= 1.05 * value
+    )
 
 
-def _axis(time: Time) -> Markup:
-    parts = []
-    for at in time.marks():
-        place, seconds = time.place(at), (at - time.zero_ms) // 1000
-        if seconds and abs(place - time.place(time.zero_ms)) < _BESIDE:
+def _axis(axis: Time) -> Markup:
+    """Return the row with the labels of the time axis."""
+    labels = []
+    for tick_ms in axis.marks():
+        percent = axis.place(tick_ms)
+        seconds = (tick_ms - axis.zero_ms) // 1000
+        if seconds and abs(percent - axis.place(axis.zero_ms)) < _BESIDE:
             continue
-        away = f"{'−' if seconds < 0 else '+'}{length(abs(seconds))}"
-        anchor = "start" if place < 4 else "end" if place > 96 else "middle"
-        parts.append(tag("text", away if seconds else time.zero, x=f"{place:.3f}%", y=14, text_anchor=anchor))
-    return _row("", tag("svg", *parts, class_="axis", width="100%", height=20), "times")
+        sign = "−" if seconds < 0 else "+"
+        text = f"{sign}{length(abs(seconds))}" if seconds else axis.zero
+        anchor = "middle"
+        if percent < _EDGE_PERCENT:
+            anchor = "start"
+        elif percent > 100 - _EDGE_PERCENT:
+            anchor = "end"
+        labels.append(tag("text", text, x=f"{percent:.3f}%", y=14, text_anchor=anchor))
+    return _row("", tag("svg", *labels, class_="axis", width="100%", height=20), "times")

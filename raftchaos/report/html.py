@@ -1,4 +1,7 @@
-"""The report as one page that needs nothing else: it asks no host for anything, and its policy allows nothing else."""
+"""Render a report as a self-contained HTML page.
+
+The page loads nothing from any host. Its Content Security Policy allows only its own inline style sheet and script.
+"""
 
 from __future__ import annotations
 
@@ -21,19 +24,21 @@ from raftchaos.report.advice import advice
 from raftchaos.report.markup import Markup, tag
 
 _SCRIPT: Final = Markup(Path(__file__).with_name("page.js").read_text())
-_NOT_REACHED: Final = "notReached"  # the status of a step that did not begin
-_OPEN: Final = 6  # runs that are shown at once: more would hide what follows them
+_NOT_REACHED: Final = "notReached"
+"""The status of a step that never began."""
+_OPEN: Final = 6
+"""A table with more runs than this is collapsed, so that it does not hide the sections below it."""
 _NOTES: Final = {
     **dict.fromkeys((NoteKind.RETRIES, NoteKind.WAITS, NoteKind.NOT_SEARCHED), ("!", Verdict.INCONCLUSIVE)),
     **dict.fromkeys((NoteKind.UNDECIDED, NoteKind.OPEN), ("?", Verdict.INCONCLUSIVE)),
     **dict.fromkeys((NoteKind.NEVER_TOGETHER, NoteKind.KNOWN, NoteKind.OUTLOOK), ("–", Verdict.OBSERVED)),
     NoteKind.HELD: ("✓", Verdict.PASSED),
 }
-"""The sign of each, and whose colour it has."""
+"""For each kind of note, its symbol and the verdict whose color it has."""
 _KEYS: Final = [
-    part
-    for kind, told in charts.STATES.items()
-    for part in (" Probes were " if kind == ProbeState.OK else ", ", tag("span", told, class_=f"key {kind}"))
+    fragment
+    for state, label in charts.STATES.items()
+    for fragment in (" Probes were " if state == ProbeState.OK else ", ", tag("span", label, class_=f"key {state}"))
 ]
 
 
@@ -43,11 +48,11 @@ def _hash(text: str) -> str:
 
 STYLE: Final = _hash(charts.STYLE)
 SCRIPT: Final = _hash(_SCRIPT)
-"""The only ones of the page, as a policy names them."""
+"""The Content Security Policy hash of the page's only script. `STYLE_HASH` is that of its only style sheet."""
 
 
 def render(report: TaskReport) -> str:
-    """As HTML."""
+    """Return the report as an HTML page."""
     task = report.task
     policy = f"default-src 'none'; style-src {STYLE}; script-src {SCRIPT}; base-uri 'none'; form-action 'none'"
     head = tag(
@@ -60,13 +65,7 @@ def render(report: TaskReport) -> str:
     body = tag(
         "body",
         tag("header", *_top(report)),
-        tag(
-            "main",
-            *filter(
-                None,
-                (part(report) for part in _PARTS),
-            ),
-        ),
+        tag("main", *(render_section(report) for render_section in _PARTS)),
         tag("footer", f"Made by raftchaos {VERSION}. Times are those of the cluster's log, in UTC."),
         tag("script", _SCRIPT),
     )
@@ -88,20 +87,20 @@ def _top(report: TaskReport) -> Iterable[Markup | None]:
     )
     faults = sorted({fault.type for step, run in words.runs(report) if run.active_ms for fault in step.faults})
     nodes = sorted({run.node for _, run in words.runs(report) if run.active_ms})
-    targets = sorted({words.target(one) for _, run in words.runs(report) if run.active_ms for one in run.targets})
-    lasted = (
+    targets = sorted({words.target(target) for _, run in words.runs(report) if run.active_ms for target in run.targets})
+    fault_duration = (
         words.length((report.off_ms - task.started_ms) / 1000) if report.off_ms and task.started_ms else "not at all"
     )
-    recovered = task.service.recovered_ms if task.service else None
+    recovered_ms = task.service.recovered_ms if task.service else None
     facts = {
         "When": words.moment(task.started_ms or task.submitted_ms),
-        "Faults were active": lasted,
+        "Faults were active": fault_duration,
         "What was broken": f"{words.few(targets)} ({', '.join(faults)})" if targets else ", ".join(faults),
         "Where": words.few(nodes),
         "Broke after": words.broke(report),
         "Detected after": words.detected(report),
         "Stopped after": words.stopped(report),
-        "Recovered after": words.length(recovered / 1000) if recovered else "",
+        "Recovered after": words.length(recovered_ms / 1000) if recovered_ms else "",
     }
     if task.exploration:
         facts["What was broken"] = words.few([*map(str, task.exploration.candidates)])
@@ -137,12 +136,12 @@ def _weak_spots(report: TaskReport) -> Markup | None:
 
 
 def _coded(text: str) -> list[str]:
-    """With what stands between backticks as code."""
-    return [tag("code", part) if place % 2 else part for place, part in enumerate(text.split("`"))]
+    """Split a text into fragments, and turn those between backticks into code elements."""
+    return [tag("code", fragment) if index % 2 else fragment for index, fragment in enumerate(text.split("`"))]
 
 
 def _clients(report: TaskReport) -> Markup | None:
-    """What clients saw in each part of the time, beside each other."""
+    """Return a table that compares the client traffic before, under and after the faults."""
     phases = words.phases(report)
     if not phases:
         return None
@@ -157,21 +156,23 @@ def _clients(report: TaskReport) -> Markup | None:
 
 
 def _assertions(report: TaskReport) -> Markup | None:
-    found = [(words.OUTCOMES[one.held], one.told) for one in words.assertions(report)]
-    if not found:
+    results = [(words.OUTCOMES[assertion.held], assertion.told) for assertion in words.assertions(report)]
+    if not results:
         return None
-    lines = (tag("li", tag("b", words.SIGNS[outcome], title=outcome), told, class_=outcome) for outcome, told in found)
-    return _section("What was asserted", tag("ul", *lines, class_="signs"))
+    entries = (
+        tag("li", tag("b", words.SIGNS[outcome], title=outcome), text, class_=outcome) for outcome, text in results
+    )
+    return _section("What was asserted", tag("ul", *entries, class_="signs"))
 
 
 def _operations(report: TaskReport) -> Markup | None:
-    heads, rows = words.operations(report)
-    table = _table([head.capitalize() for head in heads], rows)
+    headers, rows = words.operations(report)
+    table = _table([header.capitalize() for header in headers], rows)
     return _section("Commands and queries", table) if table else None
 
 
 def _anomalies(report: TaskReport) -> Markup | None:
-    table = _table([head.capitalize() for head in words.ANOMALY], words.anomalies(report))
+    table = _table([header.capitalize() for header in words.ANOMALY], words.anomalies(report))
     return _section("Anomalies", table) if table else None
 
 
@@ -179,21 +180,21 @@ def _timeline(report: TaskReport) -> Markup | None:
     if not report.traffic.requests:
         return None
     report = charts.shown(report)
-    seen = report.traffic
+    traffic = report.traffic
     data = {
         "start": report.start_ms,
         "step": report.step_ms,
         "zero": report.task.started_ms or report.task.submitted_ms,
         "series": {
-            "requests": seen.requests,
-            "failed": seen.failed,
-            "p50": seen.p50,
-            "p95": seen.p95,
-            "p99": seen.p99,
-            "hung": seen.hung,
+            "requests": traffic.requests,
+            "failed": traffic.failed,
+            "p50": traffic.p50,
+            "p95": traffic.p95,
+            "p99": traffic.p99,
+            "hung": traffic.hung,
         },
     }
-    told = "Point at the picture, or choose it and use the arrow keys, to read a moment."
+    instructions = "Point at the picture, or choose it and use the arrow keys, to read a moment."
     return _section(
         "What happened when",
         tag(
@@ -206,13 +207,16 @@ def _timeline(report: TaskReport) -> Markup | None:
             "div", charts.figure(report), tabindex="0", role="group", aria_label="Time-line", aria_describedby="moment"
         ),
         tag("script", Markup(json.dumps(data).replace("<", "\\u003c")), type="application/json", id="data"),
-        tag("p", told, id="moment", role="status", hidden=""),
+        tag("p", instructions, id="moment", role="status", hidden=""),
     )
 
 
 def _next(report: TaskReport) -> Markup:
-    items = [tag("li", one.text, *((" ", tag("code", one.command)) if one.command else ())) for one in advice(report)]
-    return _section("What to do next", tag("ul", *items))
+    entries = []
+    for suggestion in advice(report):
+        command = (" ", tag("code", suggestion.command)) if suggestion.command else ()
+        entries.append(tag("li", suggestion.text, *command))
+    return _section("What to do next", tag("ul", *entries))
 
 
 def _state(report: TaskReport) -> Markup | None:
@@ -222,16 +226,16 @@ def _state(report: TaskReport) -> Markup | None:
         [probe.name, probe.type, *map(words.many, (probe.asked, probe.bad, probe.unknown)), _first_told(probe)]
         for probe in report.probes
     ]
-    heads = ["Probe", "Type", "Asked", "Not as expected", "Could not be asked", "First wrong answer"]
-    return _section("The steady state", _table(heads, rows))
+    headers = ["Probe", "Type", "Asked", "Not as expected", "Could not be asked", "First wrong answer"]
+    return _section("The steady state", _table(headers, rows))
 
 
 def _first_told(probe: ReportedProbe) -> str:
-    return f"{words.moment(probe.told[0].at_ms)[11:]}: {probe.told[0].text}" if probe.told else ""
+    return f"{words.time_of_day(probe.told[0].at_ms)}: {probe.told[0].text}" if probe.told else ""
 
 
 def _nodes(report: TaskReport) -> Markup:
-    runs, more = words.telling(report)
+    runs, omitted_count = words.telling(report)
     rows = [
         [
             run.node,
@@ -245,28 +249,28 @@ def _nodes(report: TaskReport) -> Markup:
         ]
         for step, run in runs
     ]
-    hints = [f"The report lacks what {one.name} has seen: {one.reason}." for one in report.missing]
-    if more:
-        hints.insert(0, f"{words.many(more)} more runs are in the JSON form of this report.")
+    hints = [f"The report lacks what {node.name} has seen: {node.reason}." for node in report.missing]
+    if omitted_count:
+        hints.insert(0, f"{words.many(omitted_count)} more runs are in the JSON form of this report.")
     table = _table(["Node", "Step", "Done to", "Fault", "Ended as", "Active for", "Touched", "Why"], rows)
     if table and len(rows) > _OPEN:
         table = tag("details", tag("summary", f"{len(rows)} runs"), table, class_="runs")
-    nothing = None if rows or more else tag("p", "Nothing was done anywhere.")
-    return _section("What each node did", table, nothing, *(tag("p", hint, class_="hint") for hint in hints))
+    empty_notice = None if rows or omitted_count else tag("p", "Nothing was done anywhere.")
+    return _section("What each node did", table, empty_notice, *(tag("p", hint, class_="hint") for hint in hints))
 
 
 def _asked(report: TaskReport) -> Markup:
-    """All that was asked for; to be opened."""
+    """Return the section with the steps, the metadata and, in a collapsed element, the complete experiment."""
     facts = {
         "Task": report.task.id,
         "Submitted": words.moment(report.task.submitted_ms),
         "Ended": words.moment(report.task.ended_ms),
         "Recorded by": "; ".join(
-            f"{words.few([one.name for one in report.nodes if one.version == version])} (raftchaos {version})"
-            for version in sorted({one.version for one in report.nodes})
+            f"{words.few([node.name for node in report.nodes if node.version == version])} (raftchaos {version})"
+            for version in sorted({node.version for node in report.nodes})
         ),
     }
-    steps = [
+    rows = [
         [
             step.name,
             "; ".join(words.given(fault) for fault in step.faults),
@@ -276,48 +280,50 @@ def _asked(report: TaskReport) -> Markup:
         for step in report.task.steps
         if step.status != _NOT_REACHED
     ]
-    left_out = [step.name for step in report.task.steps if step.status == _NOT_REACHED]
-    done = tag(
+    unreached_steps = [step.name for step in report.task.steps if step.status == _NOT_REACHED]
+    step_table = tag(
         "div",
-        _table(["Step", "Faults", "For", "Ended as"], steps),
-        tag("p", f"Not reached: {words.few(left_out)}.", class_="hint") if left_out else None,
+        _table(["Step", "Faults", "For", "Ended as"], rows),
+        tag("p", f"Not reached: {words.few(unreached_steps)}.", class_="hint") if unreached_steps else None,
     )
-    listed = _facts(facts)
+    metadata = _facts(facts)
     if report.experiment is None:
-        return _section("What was asked for", done, listed)
-    text = yaml.safe_dump(msgspec.to_builtins(report.experiment), sort_keys=False, allow_unicode=True, width=100)
-    seed = tag("summary", f"The whole experiment, with every default and the seed {report.experiment.seed}")
-    return _section("What was asked for", done, listed, tag("details", seed, tag("pre", text)))
+        return _section("What was asked for", step_table, metadata)
+    document = yaml.safe_dump(msgspec.to_builtins(report.experiment), sort_keys=False, allow_unicode=True, width=100)
+    summary = tag("summary", f"The whole experiment, with every default and the seed {report.experiment.seed}")
+    return _section("What was asked for", step_table, metadata, tag("details", summary, tag("pre", document)))
 
 
 _PARTS: Final = (_weak_spots, _clients, _assertions, _timeline, _next, _operations, _anomalies, _state, _nodes, _asked)
 
 
 def _facts(facts: Mapping[str, str]) -> Markup:
-    """Names and values beside each other, without those that are empty."""
-    found = (tag("div", tag("dt", name), tag("dd", value)) for name, value in facts.items() if value)
-    return tag("dl", *found, class_="facts")
+    """Return a definition list of the facts that are not empty."""
+    entries = (tag("div", tag("dt", name), tag("dd", value)) for name, value in facts.items() if value)
+    return tag("dl", *entries, class_="facts")
 
 
-def _section(name: str, *inside: Markup | None) -> Markup:
-    return tag("section", tag("h2", name), *inside)
+def _section(title: str, *children: Markup | None) -> Markup:
+    return tag("section", tag("h2", title), *children)
 
 
-def _table(heads: Sequence[str], rows: Sequence[Sequence[str]], kind: str | None = None) -> Markup | None:
-    """A table without the columns that are empty; on a narrow screen each row becomes a list of cells and heads,
-    unless it is `small`."""
+def _table(headers: Sequence[str], rows: Sequence[Sequence[str]], css_class: str | None = None) -> Markup | None:
+    """Return a table without its empty columns, or None if there are no rows.
+
+    On a narrow screen, each row becomes a list of labeled cells, unless the class of the table is `small`.
+    """
     if not rows:
         return None
-    full = [(head, cells) for head, *cells in zip(heads, *rows, strict=True) if any(cells)]
-    lines = [
+    columns = [(header, cells) for header, *cells in zip(headers, *rows, strict=True) if any(cells)]
+    body_rows = [
         tag(
             "tr",
             *(
-                tag("td", cells[row] or "–", data_head=head, class_=None if cells[row] else "none")
-                for head, cells in full
+                tag("td", cells[row_index] or "–", data_head=header, class_=None if cells[row_index] else "none")
+                for header, cells in columns
             ),
         )
-        for row in range(len(rows))
+        for row_index in range(len(rows))
     ]
-    top = tag("tr", *(tag("th", head, scope="col") for head, _ in full))
-    return tag("table", tag("thead", top), tag("tbody", *lines), class_=kind)
+    header_row = tag("tr", *(tag("th", header, scope="col") for header, _ in columns))
+    return tag("table", tag("thead", header_row), tag("tbody", *body_rows), class_=css_class)

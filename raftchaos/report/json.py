@@ -1,4 +1,4 @@
-"""The record itself; its schema is `TaskReport` in openapi.json."""
+"""Render a report as JSON. Its schema is `TaskReport` in openapi.json."""
 
 from __future__ import annotations
 
@@ -8,5 +8,5 @@ from raftchaos.model.api.report import TaskReport
 
 
 def render(report: TaskReport) -> str:
-    """As JSON."""
+    """Return the report as indented JSON."""
     return msgspec.json.format(msgspec.json.encode(report), indent=2).decode() + "\n"

@@ -1,4 +1,4 @@
-"""The report as Markdown, for a pull request or a wiki."""
+"""Render a report as Markdown, for a pull request or a wiki."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _SPECIAL: Final = re.compile(r"([\\`*_{}\[\]<>#|~&])")
 
 
 def render(report: TaskReport) -> str:
-    """As Markdown with tables."""
+    """Return the report as Markdown with tables."""
     return "\n".join(_lines(report)) + "\n"
 
 
@@ -30,12 +30,12 @@ def _lines(report: TaskReport) -> Iterator[str]:
         yield from _search(report.search)
     if phases := words.phases(report):
         yield from ("", "## What clients saw", "")
-        heads = ["", "requests a second", "failed", "p50", "p95"]
-        yield from _table(heads, [[told, *words.of_phase(phase)] for told, phase in phases.items()])
-    if asserted := words.assertions(report):
+        headers = ["", "requests a second", "failed", "p50", "p95"]
+        yield from _table(headers, [[label, *words.of_phase(phase)] for label, phase in phases.items()])
+    if assertions := words.assertions(report):
         yield from ("", "## What was asserted", "")
-        for found in asserted:
-            yield f"- {words.SIGNS[words.OUTCOMES[found.held]]} {_text(found.told)}"
+        for assertion in assertions:
+            yield f"- {words.SIGNS[words.OUTCOMES[assertion.held]]} {_text(assertion.told)}"
     yield from ("", "## What was done", "")
     rows = [
         [
@@ -53,11 +53,11 @@ def _lines(report: TaskReport) -> Iterator[str]:
     yield from _table(["step", "fault", "node", "done to", "ended as", "active for", "touched", "why"], rows)
     if report.probes:
         yield from ("", "## The steady state", "")
-        probes = [
+        probe_rows = [
             [probe.name, probe.type, *map(words.many, (probe.asked, probe.bad, probe.unknown))]
             for probe in report.probes
         ]
-        yield from _table(["probe", "type", "asked", "not as expected", "could not be asked"], probes)
+        yield from _table(["probe", "type", "asked", "not as expected", "could not be asked"], probe_rows)
     if report.operations:
         yield from ("", "## Commands and queries", "")
         yield from _table(*words.operations(report))
@@ -65,11 +65,11 @@ def _lines(report: TaskReport) -> Iterator[str]:
         yield from ("", "## Anomalies", "")
         yield from _table(words.ANOMALY, words.anomalies(report))
     yield from ("", "## What to do next", "")
-    for one in advice(report):
-        yield f"- {_text(one.text)}" + (f" `{one.command}`" if one.command else "")
+    for suggestion in advice(report):
+        yield f"- {_text(suggestion.text)}" + (f" `{suggestion.command}`" if suggestion.command else "")
     yield from ("", f"Task `{task.id}`, {words.moment(task.started_ms or task.submitted_ms)}.")
-    for missing in report.missing:
-        yield from ("", f"The report lacks what {_text(missing.name)} has seen: {_text(missing.reason)}.")
+    for node in report.missing:
+        yield from ("", f"The report lacks what {_text(node.name)} has seen: {_text(node.reason)}.")
 
 
 def _search(search: SearchSummary) -> Iterator[str]:
@@ -86,18 +86,18 @@ def _search(search: SearchSummary) -> Iterator[str]:
         yield from ("", search.risk)
 
 
-def _table(heads: Sequence[str], rows: Sequence[Sequence[str]]) -> Iterator[str]:
-    for row in (heads, ["---"] * len(heads)):
+def _table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> Iterator[str]:
+    for row in (headers, ["---"] * len(headers)):
         yield f"| {' | '.join(row)} |"
     for row in rows:
         yield f"| {' | '.join(map(_text, row))} |"
 
 
 def _coded(text: str) -> str:
-    """A line in which only what stands between backticks is markup."""
-    return "".join(f"`{part}`" if place % 2 else _text(part) for place, part in enumerate(text.split("`")))
+    """Escape a text, but keep the code spans between backticks."""
+    return "".join(f"`{fragment}`" if index % 2 else _text(fragment) for index, fragment in enumerate(text.split("`")))
 
 
 def _text(text: str) -> str:
-    """One line in which nothing is markup."""
+    """Join a text into one line, and escape all characters that Markdown would interpret."""
     return _SPECIAL.sub(r"\\\1", " ".join(text.splitlines()))

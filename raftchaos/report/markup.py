@@ -1,4 +1,4 @@
-"""HTML and SVG in which every text is escaped: nobody can forget it."""
+"""A minimal builder for HTML and SVG that escapes all text by default, in the manner of MarkupSafe."""
 
 from __future__ import annotations
 
@@ -6,26 +6,32 @@ from html import escape
 
 
 class Markup(str):
-    """Text that is markup already."""
+    """A string that is already markup, and must not be escaped again."""
 
     __slots__ = ()
 
 
-def tag(name: str, *inside: str | None, **attributes: str | float | None) -> Markup:
-    """An element. What is inside is escaped unless it is markup; None is nothing. An attribute that is a word of Python
-    has `_` behind it, and `_` within it stands for `-`; None leaves it out."""
-    told = "".join(
+def tag(name: str, *children: str | None, **attributes: str | float | None) -> Markup:
+    """Return an element.
+
+    Args:
+        name: The name of the element.
+        children: Its content. Strings are escaped unless they are `Markup`, and None is omitted.
+        attributes: Its attributes, of which those that are None are omitted. A trailing underscore is dropped, as in
+            `class_`, and other underscores become hyphens.
+    """
+    attribute_text = "".join(
         f' {key.rstrip("_").replace("_", "-")}="{escape(_number(value))}"'
         for key, value in attributes.items()
         if value is not None
     )
-    if not inside:
-        return Markup(f"<{name}{told}></{name}>")
-    return Markup(f"<{name}{told}>{join(*inside)}</{name}>")
+    if not children:
+        return Markup(f"<{name}{attribute_text}></{name}>")
+    return Markup(f"<{name}{attribute_text}>{join(*children)}</{name}>")
 
 
 def join(*parts: str | None) -> Markup:
-    """Parts one after another, escaped unless they are markup."""
+    """Concatenate the parts, escaping those that are not `Markup` and omitting None."""
     return Markup("".join(part if isinstance(part, Markup) else escape(part) for part in parts if part is not None))
 
 

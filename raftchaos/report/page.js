@@ -1,10 +1,10 @@
 "use strict";
-// A line through all plots at the moment that a person points at, or chooses with the arrow keys, and its values.
+// Draw a cursor through all plots at the time selected with the pointer or the keys, and show the values at that time.
 const data = JSON.parse(document.getElementById("data")?.textContent ?? "null");
 if (data !== null) {
   const timeline = document.getElementById("timeline"), group = timeline.parentElement;
-  const told = document.getElementById("moment");
-  told.hidden = false; // without scripts there is nothing to point at
+  const readout = document.getElementById("moment");
+  readout.hidden = false; // The instructions apply only if scripts are enabled.
   const plots = [...timeline.querySelectorAll("svg.lane, svg.chart")];
   const count = data.series.requests.length;
   const lines = plots.map((plot) => {
@@ -14,25 +14,25 @@ if (data !== null) {
     line.setAttribute("visibility", "hidden");
     return plot.appendChild(line);
   });
-  let place = Math.max(0, Math.round((data.zero - data.start) / data.step));
+  let index = Math.max(0, Math.round((data.zero - data.start) / data.step));
 
   const latency = (value) => (value === null ? "–" : value < 10 ? value.toFixed(1) : Math.round(value)) + " ms";
-  const show = (wanted) => {
-    place = Math.min(count - 1, Math.max(0, wanted));
+  const show = (requestedIndex) => {
+    index = Math.min(count - 1, Math.max(0, requestedIndex));
     for (const line of lines) {
-      const at = ((place + 0.5) / count) * 100 + "%";
-      line.setAttribute("x1", at);
-      line.setAttribute("x2", at);
+      const position = ((index + 0.5) / count) * 100 + "%";
+      line.setAttribute("x1", position);
+      line.setAttribute("x2", position);
       line.setAttribute("visibility", "visible");
     }
     const { requests, failed, p50, p95, p99, hung } = data.series;
-    const clock = new Date(data.start + place * data.step).toISOString().slice(11, 19);
-    const seen = requests[place] === null
+    const clock = new Date(data.start + index * data.step).toISOString().slice(11, 19);
+    const description = requests[index] === null
       ? "nobody was there to see it"
-      : hung.includes(place) ? "nobody was answered, though somebody waited"
-      : `${requests[place]} requests, ${failed[place]} failed; response time p50 ${latency(p50[place])}, `
-        + `p95 ${latency(p95[place])}, p99 ${latency(p99[place])}`;
-    told.textContent = `${clock} UTC: ${seen}`;
+      : hung.includes(index) ? "nobody was answered, though somebody waited"
+      : `${requests[index]} requests, ${failed[index]} failed; response time p50 ${latency(p50[index])}, `
+        + `p95 ${latency(p95[index])}, p99 ${latency(p99[index])}`;
+    readout.textContent = `${clock} UTC: ${description}`;
   };
   group.addEventListener("pointermove", (event) => {
     const { left, width } = plots[0].getBoundingClientRect();
@@ -42,7 +42,7 @@ if (data !== null) {
   group.addEventListener("keydown", (event) => {
     const steps = { ArrowLeft: -1, ArrowRight: 1, PageUp: -10, PageDown: 10, Home: -count, End: count };
     if (event.key in steps) {
-      show(place + steps[event.key]);
+      show(index + steps[event.key]);
       event.preventDefault();
     }
   });

@@ -1,4 +1,4 @@
-"""An ordinary experiment that shows one weak spot again, and passes once it is fixed."""
+"""Generate a regression test for a weak spot: an ordinary experiment that fails until the weak spot is fixed."""
 
 from __future__ import annotations
 
@@ -30,59 +30,73 @@ from raftchaos.report.weak_spots import weak_spots
 Json = dict[str, Any]
 
 _SECONDS: Final = 30
-"""Of the step: several times the burst of failures that a probe tolerates."""
+"""The duration of the step, which is several times the burst of failures that a probe tolerates."""
 
 
 class Regression(NamedTuple):
-    """The experiment of a weak spot."""
+    """A generated experiment, with the remarks that accompany it."""
 
     remarks: list[str]
-    """What to know before it is run, a line each."""
+    """The lines that a user should read before running the experiment."""
     document: Json
     incomplete: bool
-    """Reports hide secrets, and it needs some of them."""
+    """Whether the document contains placeholders for secrets, which reports do not include."""
 
 
 def regression(report: TaskReport, number: int) -> Regression:
-    """The experiment of the weak spot with this number, from 1: its faults for all requests, with the steady state,
-    load, hooks, nodes and safety of the search.
+    """Return the experiment that reproduces a weak spot.
 
-    Raises UsageError if the task was no search, and NotFound if it has no such weak spot, or no node knows it any more.
+    It injects the faults of the weak spot into all requests, and keeps the steady state, loads, hooks, nodes and safety
+    settings of the search.
+
+    Args:
+        report: The report of the search.
+        number: The number of the weak spot, starting at 1.
+
+    Raises:
+        UsageError: The task was not a search.
+        NotFound: The task has no such weak spot, or no node has kept its experiment.
     """
     task = report.task
     if task.exploration is None:
         raise UsageError(f"the task {task.id} is not a search for weak spots", hint="leave out --experiment")
-    found = task.findings.weak_spots if task.findings else ()
-    if task.findings is None or not 1 <= number <= len(found):
-        has = f"it has found {len(found) or 'none'}"
-        raise NotFound(f"{task.id} has no weak spot {number}: {has}", hint=f"see `raftchaos task show {task.id}`")
+    spots = task.findings.weak_spots if task.findings else ()
+    if task.findings is None or not 1 <= number <= len(spots):
+        detail = f"it has found {len(spots) or 'none'}"
+        raise NotFound(f"{task.id} has no weak spot {number}: {detail}", hint=f"see `raftchaos task show {task.id}`")
     if report.experiment is None:
         raise NotFound(
             f"no node has kept the steady state and the load of {task.id}",
             hint="run the search again, without `enableReporting: false`",
         )
-    spot, told = found[number - 1], weak_spots(task.exploration, task.findings)[number - 1]
-    faults = [task.exploration.candidates[place] for place in spot.faults]
-    reach = {one.proxy: one for one in task.findings.reach}
-    written = [_fault(one.proxy, fault) for one in faults for fault in _as_injected(one, reach.get(one.proxy))]
-    step = {"name": told.name[: limits.NAME].strip(), "durationSeconds": _SECONDS, "faults": written}
-    question = f"Does the service survive {' and '.join(map(str, faults))}?"
-    spec = _spec(report.experiment, task.exploration, question, step)
-    name = re.sub("[^a-z0-9]+", "-", "-and-".join(map(str, faults)).lower())[: limits.NAME].strip("-")
-    document = {"apiVersion": API_VERSION, "kind": "ChaosOrchestration", "metadata": {"name": name}, "spec": spec}
-    incomplete = HIDDEN in str(spec)
-    remarks = [
-        f"Weak spot {number} of {task.id}: {told.name} {told.effect}.",
-        told.evidence,
-        *_cautions(task.exploration, spot),
-        *[f"Replace each {HIDDEN} before you run it: reports do not contain secrets."] * incomplete,
+    spot = spots[number - 1]
+    description = weak_spots(task.exploration, task.findings)[number - 1]
+    candidates = [task.exploration.candidates[index] for index in spot.faults]
+    reach_by_proxy = {reach.proxy: reach for reach in task.findings.reach}
+    fault_documents = [
+        _fault(candidate.proxy, fault)
+        for candidate in candidates
+        for fault in _as_injected(candidate, reach_by_proxy.get(candidate.proxy))
     ]
-    return Regression([" ".join(line.split()) for line in remarks], _whole_numbers(document), incomplete)
+    step = {"name": description.name[: limits.NAME].strip(), "durationSeconds": _SECONDS, "faults": fault_documents}
+    question = f"Does the service survive {' and '.join(map(str, candidates))}?"
+    spec = _spec(report.experiment, task.exploration, question, step)
+    name = re.sub("[^a-z0-9]+", "-", "-and-".join(map(str, candidates)).lower())[: limits.NAME].strip("-")
+    document = {"apiVersion": API_VERSION, "kind": "ChaosOrchestration", "metadata": {"name": name}, "spec": spec}
+    needs_secrets = HIDDEN in str(spec)
+    remarks = [
+        f"Weak spot {number} of {task.id}: {description.name} {description.effect}.",
+        description.evidence,
+        *_cautions(task.exploration, spot),
+    ]
+    if needs_secrets:
+        remarks.append(f"Replace each {HIDDEN} before you run it: reports do not contain secrets.")
+    return Regression([" ".join(line.split()) for line in remarks], _whole_numbers(document), needs_secrets)
 
 
 def _cautions(exploration: Exploration, spot: WeakSpot) -> Iterator[str]:
-    unlike = "Like" if exploration.one_by_one else "Unlike"
-    yield f"{unlike} the search, this injects the faults into all requests, until the steady state breaks."
+    comparison = "Like" if exploration.one_by_one else "Unlike"
+    yield f"{comparison} the search, this injects the faults into all requests, until the steady state breaks."
     if spot.endpoints:
         yield f"If few of them are {spot.endpoints[0]}, send more of those with `load`."
     if exploration.error_texts:
@@ -92,8 +106,8 @@ def _cautions(exploration: Exploration, spot: WeakSpot) -> Iterator[str]:
 def _spec(search: ResolvedOrchestration, exploration: Exploration, question: str, step: Json) -> Json:
     targets = to_plain(search.targets) | {"onNoTargets": search.on_no_targets.value}
     safety = to_plain(search.limits) | {"requireApproval": search.require_approval}
-    loads = [{"name": one.name, **to_plain(one.sends), "from": _nodes(one.sent_by)} for one in search.load]
-    hooks = [{"at": [at.value for at in one.at], **_asked(one.asks)} for one in search.hooks]
+    loads = [{"name": load.name, **to_plain(load.sends), "from": _nodes(load.sent_by)} for load in search.load]
+    hooks = [{"at": [event.value for event in hook.at], **_asked(hook.asks)} for hook in search.hooks]
     spec = {
         "description": question,
         "environment": search.environment or None,
@@ -109,26 +123,32 @@ def _spec(search: ResolvedOrchestration, exploration: Exploration, question: str
 
 
 def _steady_state(search: ResolvedOrchestration, exploration: Exploration) -> Iterator[ResolvedProbe]:
-    """A search does not watch the customers that are meant to fail. Here they are what matters: the probes of the entry
-    and of loads hold during the faults again, and the entry's promises all that the search took for a failure."""
-    promised: Json = {"errorShareBelow": exploration.error_share} if exploration.error_share else {}
-    promised |= {"latency": {"belowMs": exploration.late_ms}} if exploration.late_ms else {}
+    """Yield the probes of the search, adjusted so that they cover the requests with faults.
+
+    A search excludes the requests that are meant to fail, but here they are what matters. The probes of the entry and
+    of the loads therefore apply during the faults again. The entry's probe also gets objectives for everything that the
+    search counted as a failure.
+    """
+    objectives: Json = {"errorShareBelow": exploration.error_share} if exploration.error_share else {}
+    objectives |= {"latency": {"belowMs": exploration.late_ms}} if exploration.late_ms else {}
     for probe in search.steady_state:
-        at_entry = probe.parameters.get("proxy") == exploration.entry
-        if probe.type == traffic.PROBE.type and (at_entry or "load" in probe.parameters):
+        is_entry_probe = probe.parameters.get("proxy") == exploration.entry
+        if probe.type == traffic.PROBE.type and (is_entry_probe or "load" in probe.parameters):
             during = tuple(phase for phase in Phase if phase in (*probe.during, Phase.CHAOS))
-            yield replace(probe, during=during, expect={**promised, **probe.expect} if at_entry else probe.expect)
+            yield replace(
+                probe, during=during, expect={**objectives, **probe.expect} if is_entry_probe else probe.expect
+            )
         elif probe.during:
             yield probe
 
 
 def _asked(probe: ResolvedProbe) -> Json:
-    """A probe or the question of a hook, with the words of documents."""
-    kind = declared(probe.type)
+    """Return a probe, or the request of a hook, in the form that it has in a document."""
+    probe_type = declared(probe.type)
     return {
         **to_plain(probe),
-        "parameters": _said(kind.parameters, probe.parameters),
-        "expect": _said(kind.expect, probe.expect),
+        "parameters": _said(probe_type.parameters, probe.parameters),
+        "expect": _said(probe_type.expect, probe.expect),
         "during": [phase.value for phase in probe.during],
         "from": _nodes(probe.asked_by),
         "timeoutSeconds": probe.timeout_seconds,
@@ -140,7 +160,7 @@ def _nodes(rule: Askers | TargetRule) -> Any:
 
 
 def _as_injected(candidate: Candidate, reach: Reach | None) -> list[CandidateFault]:
-    """A fault for each protocol that its proxy has carried: outside of a search, none stands for another."""
+    """Return one fault for each protocol that the proxy carried. Only a search translates faults between protocols."""
     fault = decode_candidate(candidate)
     if reach is None or not reach.requests:
         return [fault]
@@ -152,21 +172,21 @@ def _as_injected(candidate: Candidate, reach: Reach | None) -> list[CandidateFau
 
 
 def _fault(proxy: str, fault: CandidateFault) -> Json:
-    """Its times and its status stay, also if they are the default."""
+    """Return a fault in the form that it has in a document. Durations and status codes are kept even if default."""
     parameters = fault.parameters.complete()
-    said = _said(type(fault.parameters), parameters)
-    strong = {name: value for name, value in parameters.items() if value and name.endswith(("Ms", "Code"))}
-    return {"type": fault.type, "parameters": {"proxy": proxy, **strong, **said}}
+    non_defaults = _said(type(fault.parameters), parameters)
+    strengths = {name: value for name, value in parameters.items() if value and name.endswith(("Ms", "Code"))}
+    return {"type": fault.type, "parameters": {"proxy": proxy, **strengths, **non_defaults}}
 
 
-def _said(part: type[Part], values: Mapping[str, Any]) -> Json:
-    """What a person would write: only the fields of this part, and none that has its default."""
-    usual = {field.word: field.default for field in fields_of(part)}
-    return {name: value for name, value in values.items() if name in usual and value not in (None, usual[name])}
+def _said(model: type[Part], values: Mapping[str, Any]) -> Json:
+    """Return the values that a person would write: the fields of the model that differ from their defaults."""
+    defaults = {field.word: field.default for field in fields_of(model)}
+    return {name: value for name, value in values.items() if name in defaults and value not in (None, defaults[name])}
 
 
 def _whole_numbers(data: Any) -> Any:
-    """With 30 in place of 30.0."""
+    """Return the data with whole floats as integers, such as 30 instead of 30.0."""
     if isinstance(data, Mapping):
         return {name: _whole_numbers(value) for name, value in data.items()}
     if isinstance(data, list | tuple):

@@ -1,4 +1,9 @@
-"""What a search for weak spots has found, in words: for the terminal, every form of a report, the console and MCP."""
+"""Describe the findings of a search for weak spots, for the terminal, all report formats, the console and MCP.
+
+A summary has the confirmed weak spots, warnings (side effects of faults, and proxies that could not be searched), and
+notes on all other sets of faults. A *cell* holds the results of one set. An *arm* holds the counts for a weak spot or
+for one of its subsets. A *strain* is a side effect of a fault, such as retries or requests that pile up.
+"""
 
 from __future__ import annotations
 
@@ -30,9 +35,12 @@ from raftchaos.model.weak_spots import (
 )
 from raftchaos.report.words import few, length, many
 
-_CELLS: Final = "cells"  # in `shed`
-_RETRIED: Final = 1.5  # times as many requests: less is noise
-_WORST: Final = 3  # strains of a kind that get a line of their own
+_CELLS: Final = "cells"
+"""The entry in a task's `shed` that says that its cells were dropped to save space."""
+_RETRIED: Final = 1.5
+"""The growth in the number of requests that indicates retries. A smaller factor is noise."""
+_WORST: Final = 3
+"""The number of strains of each kind that get their own note."""
 _UNSETTLED: Final = (State.OPEN, State.SUSPECTED)
 _MARKED: Final = (Passing.ARRIVES, Passing.SOMETIMES)
 _WHOLE: Final = {2: "both", 3: "all three"}
@@ -98,22 +106,26 @@ _DOUBTS: Final = {
 
 
 def summary_of(task: TaskView) -> SearchSummary | None:
-    """Of a search that has begun; None of any other task."""
+    """Return the summary of a search that has begun, or None for any other task."""
     if task.exploration is None or task.findings is None or not task.started_ms:
         return None
-    said = {cell.faults for cell in task.findings.cells}
-    unsaid = (cell.faults for cell in to_settle(task.exploration, task.findings) if cell.faults not in said)
-    search = replace(_summary(task.exploration, task.findings), without_cell=tuple(unsaid))
+    recorded = {cell.faults for cell in task.findings.cells}
+    unrecorded = (cell.faults for cell in to_settle(task.exploration, task.findings) if cell.faults not in recorded)
+    summary = replace(_summary(task.exploration, task.findings), without_cell=tuple(unrecorded))
     if task.status not in FINAL:
-        return replace(search, progress=progress(task.exploration, task.findings)[1])
-    return replace(search, others=()) if _CELLS in (task.shed or ()) else search  # or all would seem open
+        _, progress_text = progress(task.exploration, task.findings)
+        return replace(summary, progress=progress_text)
+    if _CELLS in (task.shed or ()):
+        # Without their cells, all sets would appear to be unsettled.
+        return replace(summary, others=())
+    return summary
 
 
 def _summary(exploration: Exploration, findings: Findings) -> SearchSummary:
     if exploration.look_only:
         return _looked(exploration, findings)
     cells = _cells(exploration, findings)
-    proved = findings.weak_spots or any(cell.state is State.HELD for cell in cells)
+    has_results = findings.weak_spots or any(cell.state is State.HELD for cell in cells)
     risk = (
         f"The chance that any weak spot is false is at most {_percent(RISK)}, "
         "and so is the chance that anything only seems to hold."
@@ -123,12 +135,12 @@ def _summary(exploration: Exploration, findings: Findings) -> SearchSummary:
         weak_spots=weak_spots(exploration, findings),
         warnings=(*_strains(exploration, findings), *_not_searched(exploration, findings)),
         others=tuple(_others(exploration, cells)),
-        risk=risk if proved and not exploration.one_by_one else "",
+        risk=risk if has_results and not exploration.one_by_one else "",
     )
 
 
 def weak_spots(exploration: Exploration, findings: Findings) -> tuple[ReportedWeakSpot, ...]:
-    """In the order in which they were found."""
+    """Return the descriptions of the weak spots, numbered in the order in which they were found."""
     return tuple(
         ReportedWeakSpot(
             number,
@@ -141,7 +153,7 @@ def weak_spots(exploration: Exploration, findings: Findings) -> tuple[ReportedWe
 
 
 def progress(exploration: Exploration, findings: Findings) -> tuple[float, str]:
-    """How much of a running search is behind it, 0 to 1, and the same in a line."""
+    """Return the progress of a running search, as a fraction from 0 to 1 and as a line of text."""
     if exploration.look_only:
         return 0.0, f"looking, without any fault: {_count(findings.requests, 'request')} so far"
     if not (findings.requests or exploration.one_by_one):
@@ -149,70 +161,81 @@ def progress(exploration: Exploration, findings: Findings) -> tuple[float, str]:
     cells = _cells(exploration, findings)
     settled = sum(cell.state not in _UNSETTLED for cell in cells)
     suspected = [name_of(exploration, cell.faults) for cell in cells if cell.state is State.SUSPECTED]
-    parts = [
+    clauses = [
         f"{many(settled)} of {many(len(cells))} faults and pairs settled",
         _count(len(findings.weak_spots), "weak spot"),
         f"suspected: {few(suspected)}" if suspected else "",
         "" if findings.turn is None else f"now for everybody: {exploration.candidates[findings.turn]}",
         f"{_about(findings.remaining_seconds)} left" if findings.remaining_seconds else "",
     ]
-    return settled / max(len(cells), 1), "; ".join(filter(None, parts))
+    return settled / max(len(cells), 1), "; ".join(filter(None, clauses))
 
 
 def in_lines(search: SearchSummary) -> list[str]:
-    """All of it as plain text."""
+    """Return a summary as lines of plain text."""
     notes = map(in_a_line, (*search.warnings, *search.others))
     return [search.total, *map(found, search.weak_spots), *notes, *filter(None, [search.risk, search.progress])]
 
 
 def found(spot: ReportedWeakSpot) -> str:
-    """A weak spot in one line."""
+    """Format a weak spot as one line."""
     return f"weak spot {spot.number}: {spot.name} {spot.effect} ({spot.evidence})"
 
 
 def in_a_line(note: SearchNote) -> str:
-    """A note with its subject and its advice."""
-    return f"{note.subject}: {note.text}{note.advice and f'; {note.advice}'}"
+    """Format a note as one line, with its subject and its advice."""
+    advice = f"; {note.advice}" if note.advice else ""
+    return f"{note.subject}: {note.text}{advice}"
 
 
 def name_of(exploration: Exploration, faults: Faults) -> str:
-    """A set of faults: `prices down + catalogue down`."""
-    return " + ".join(str(exploration.candidates[place]) for place in faults)
+    """Format a set of faults, such as `prices down + catalogue down`."""
+    return " + ".join(str(exploration.candidates[index]) for index in faults)
 
 
 def _looked(exploration: Exploration, findings: Findings) -> SearchSummary:
-    """What a search would meet."""
+    """Return the summary of a dry run, which describes what a real search would encounter."""
     if not findings.requests:
         advice = "let customers connect to it, or add `load`"
-        nobody = SearchNote(NoteKind.NOT_SEARCHED, exploration.entry, "no request came to the entry", advice)
-        return SearchSummary(f"looked for {length(findings.seconds)}, without any fault", (), (nobody,), (), "")
+        warning = SearchNote(NoteKind.NOT_SEARCHED, exploration.entry, "no request came to the entry", advice)
+        return SearchSummary(f"looked for {length(findings.seconds)}, without any fault", (), (warning,), (), "")
     total = f"looked at {_count(findings.requests, 'request')} in {length(findings.seconds)}, without any fault"
     notes = (SearchNote(NoteKind.OUTLOOK, subject, text) for subject, text in _outlook(exploration, findings) if text)
     return SearchSummary(total, (), tuple(_not_searched(exploration, findings)), tuple(notes), "")
 
 
 def _outlook(exploration: Exploration, findings: Findings) -> Iterator[tuple[str, str]]:
-    turns = [reach.proxy for reach in findings.reach if _in_turns(exploration, reach)]
-    marked = [reach.proxy for reach in findings.reach if reach.passing in _MARKED and reach.proxy not in turns]
-    yield f"the header `{exploration.header}` arrives at", ", ".join(marked) or "no proxy"
-    yield "faults for all requests, in turns, at", ", ".join(turns)
-    if not (marked or turns):
+    """Yield the subject and the text of each prediction of a dry run. The text may be empty."""
+    global_proxies = [reach.proxy for reach in findings.reach if _in_turns(exploration, reach)]
+    header_proxies = [
+        reach.proxy for reach in findings.reach if reach.passing in _MARKED and reach.proxy not in global_proxies
+    ]
+    yield f"the header `{exploration.header}` arrives at", ", ".join(header_proxies) or "no proxy"
+    yield "faults for all requests, in turns, at", ", ".join(global_proxies)
+    if not (header_proxies or global_proxies):
         yield "the search", "would find nothing, as no fault can reach a request"
         return
-    used: dict[frozenset[str], int] = {
-        frozenset(exploration.candidates[place].proxy for place in cell.faults): cell.touched for cell in findings.cells
+    requests_by_proxies: dict[frozenset[str], int] = {
+        frozenset(exploration.candidates[index].proxy for index in cell.faults): cell.touched for cell in findings.cells
     }
-    for place, proxy in enumerate(marked):
-        beside = (other for other in marked[place + 1 :] if used.get(frozenset((proxy, other))))
-        yield f"one request uses {proxy} together with", ", ".join(beside)
-    apart = [" + ".join(two) for two in combinations(marked, 2) if used.get(frozenset(two)) == 0]
-    yield "not used together while nothing fails", few(apart)
-    left = findings.remaining_seconds
-    yield "the search will take", "unknown, as there were too few requests" if left is None else _about(left)
+    for index, proxy in enumerate(header_proxies):
+        partners = (
+            other for other in header_proxies[index + 1 :] if requests_by_proxies.get(frozenset((proxy, other)))
+        )
+        yield f"one request uses {proxy} together with", ", ".join(partners)
+    separate_pairs = [
+        " + ".join(pair) for pair in combinations(header_proxies, 2) if requests_by_proxies.get(frozenset(pair)) == 0
+    ]
+    yield "not used together while nothing fails", few(separate_pairs)
+    remaining_seconds = findings.remaining_seconds
+    yield (
+        "the search will take",
+        "unknown, as there were too few requests" if remaining_seconds is None else _about(remaining_seconds),
+    )
 
 
 def _total(exploration: Exploration, findings: Findings) -> str:
-    spent = _CUT_SHORT.get(findings.ending, "")
+    suffix = _CUT_SHORT.get(findings.ending, "")
     spots = _count(len(findings.weak_spots), "new weak spot" if exploration.known else "weak spot")
     if not findings.requests:
         return f"{spots} in {length(findings.seconds)}; no request took part"
@@ -220,7 +243,7 @@ def _total(exploration: Exploration, findings: Findings) -> str:
     return (
         f"{spots} in {length(findings.seconds)}; "
         f"{many(findings.participants)} of {_count(findings.requests, 'request')} took part, "
-        f"and {many(findings.failed) if findings.failed else 'none'} {failed} with a fault{spent}"
+        f"and {many(findings.failed) if findings.failed else 'none'} {failed} with a fault{suffix}"
     )
 
 
@@ -234,97 +257,122 @@ def _effect(spot: WeakSpot) -> str:
 
 
 def _in_order(spot: WeakSpot) -> list[Arm]:
-    """The whole set, then as its name has the faults: those of a pair are each alone, of three each is left out."""
+    """Return the arm of the full set, followed by the others in the order of the faults in the set's name.
+
+    For a pair, each other arm has one fault alone. For three faults, each other arm omits one.
+    """
     return [*spot.arms[:1], *sorted(spot.arms[1:], key=lambda arm: arm.faults, reverse=len(spot.faults) > 2)]
 
 
 def _arm(exploration: Exploration, spot: WeakSpot, arm: Arm) -> str:
-    whole = arm.faults == spot.faults
-    if whole:
+    is_full_set = arm.faults == spot.faults
+    if is_full_set:
         label = _WHOLE.get(len(arm.faults), "with it")
     elif len(arm.faults) == 1:
         label = f"only {name_of(exploration, arm.faults)}"
     else:
-        lacking = tuple(place for place in spot.faults if place not in arm.faults)
-        label = f"without {name_of(exploration, lacking) if arm.faults else 'it'}"
+        omitted = tuple(index for index in spot.faults if index not in arm.faults)
+        label = f"without {name_of(exploration, omitted) if arm.faults else 'it'}"
     counts = f"{label}: {many(arm.failed)} of {many(arm.requests)}"
     if not _is_late(spot):
-        return f"{counts} failed" if whole else counts
+        return f"{counts} failed" if is_full_set else counts
     median = length(arm.median_ms / 1000) if arm.median_ms >= 1000 else f"{arm.median_ms:.0f} ms"
-    return f"{counts} late or failed, median {median}" if whole else f"{counts}, {median}"
+    return f"{counts} late or failed, median {median}" if is_full_set else f"{counts}, {median}"
 
 
 def _strains(exploration: Exploration, findings: Findings) -> Iterator[SearchNote]:
-    """The worst of each kind: nearly every slow dependency makes requests wait."""
-    retries = {one.fault: one.calls_with / one.calls_without for one in findings.strains if one.calls_without}
-    retries = {place: factor for place, factor in retries.items() if factor >= _RETRIED}
-    waits = {one.fault: one.open_factor for one in findings.strains if one.piles_up}
+    """Yield notes for the worst strains of each kind only, because nearly every slow dependency causes some."""
+    retries = {
+        strain.fault: strain.calls_with / strain.calls_without for strain in findings.strains if strain.calls_without
+    }
+    retries = {index: factor for index, factor in retries.items() if factor >= _RETRIED}
+    waits = {strain.fault: strain.open_factor for strain in findings.strains if strain.piles_up}
     for kind, factors in ((NoteKind.RETRIES, retries), (NoteKind.WAITS, waits)):
-        what, how, advice = _STRAINS[kind]
-        notable = sorted(factors, key=lambda place: -factors[place])
-        for place in notable[:_WORST]:
-            fault = exploration.candidates[place]
-            told = how.format(proxy=fault.proxy, times=_times(factors[place]))
-            yield SearchNote(kind, str(fault), f"{what}: {told}", advice if place == notable[0] else "")
-        if rest := notable[_WORST:]:
-            names = few([str(exploration.candidates[place]) for place in rest])
-            yield SearchNote(kind, names, f"{what}, too, up to {_times(factors[rest[0]])} times")
+        headline, template, advice = _STRAINS[kind]
+        by_severity = sorted(factors, key=lambda index: -factors[index])
+        for index in by_severity[:_WORST]:
+            fault = exploration.candidates[index]
+            detail = template.format(proxy=fault.proxy, times=_times(factors[index]))
+            yield SearchNote(kind, str(fault), f"{headline}: {detail}", advice if index == by_severity[0] else "")
+        if remaining := by_severity[_WORST:]:
+            names = few([str(exploration.candidates[index]) for index in remaining])
+            yield SearchNote(kind, names, f"{headline}, too, up to {_times(factors[remaining[0]])} times")
 
 
 def _in_turns(exploration: Exploration, reach: Reach) -> bool:
-    named = any(one.everybody and one.proxy == reach.proxy for one in exploration.candidates)
-    return named and reach.passing is not Passing.UNUSED
+    has_global_candidate = any(
+        candidate.everybody and candidate.proxy == reach.proxy for candidate in exploration.candidates
+    )
+    return has_global_candidate and reach.passing is not Passing.UNUSED
 
 
 def _not_searched(exploration: Exploration, findings: Findings) -> Iterator[SearchNote]:
-    for passing, (text, advice) in (_WHILE_LOOKING if exploration.look_only else _PASSING).items():
-        if proxies := [
-            one.proxy for one in findings.reach if one.passing is passing and not _in_turns(exploration, one)
-        ]:
-            text, advice = _NOWHERE if passing is Passing.DROPPED and findings.arrives_nowhere else (text, advice)
-            text, advice = (one.format(header=exploration.header, entry=exploration.entry) for one in (text, advice))
-            yield SearchNote(NoteKind.NOT_SEARCHED, ", ".join(proxies), text, advice)
-    if turns := ", ".join(exploration.never_at_once):
+    """Yield a warning for each reason why proxies could not be searched."""
+    warnings = _WHILE_LOOKING if exploration.look_only else _PASSING
+    for passing, templates in warnings.items():
+        proxies = [
+            reach.proxy for reach in findings.reach if reach.passing is passing and not _in_turns(exploration, reach)
+        ]
+        if not proxies:
+            continue
+        arrives_nowhere = passing is Passing.DROPPED and findings.arrives_nowhere
+        text_template, advice_template = _NOWHERE if arrives_nowhere else templates
+        text = text_template.format(header=exploration.header, entry=exploration.entry)
+        advice = advice_template.format(header=exploration.header, entry=exploration.entry)
+        yield SearchNote(NoteKind.NOT_SEARCHED, ", ".join(proxies), text, advice)
+    if names := ", ".join(exploration.never_at_once):
         text = "not tried together, as their faults take turns"
-        yield SearchNote(NoteKind.NOT_SEARCHED, turns, text, "if one stands in for another, try that with `steps`")
+        yield SearchNote(NoteKind.NOT_SEARCHED, names, text, "if one stands in for another, try that with `steps`")
 
 
 def _cells(exploration: Exploration, findings: Findings) -> list[Cell]:
-    """Those that the search has to settle. None for proxies that are not searched: their warning says why."""
-    blind = {one.proxy for one in findings.reach if one.passing not in _MARKED and not _in_turns(exploration, one)}
-    places = {place for place, one in enumerate(exploration.candidates) if one.proxy in blind}
-    return [cell for cell in to_settle(exploration, findings) if places.isdisjoint(cell.faults)]
+    """Return the cells that the search has to settle, except those of unsearched proxies, which get a warning."""
+    unsearched_proxies = {
+        reach.proxy for reach in findings.reach if reach.passing not in _MARKED and not _in_turns(exploration, reach)
+    }
+    unsearched_faults = {
+        index for index, candidate in enumerate(exploration.candidates) if candidate.proxy in unsearched_proxies
+    }
+    return [cell for cell in to_settle(exploration, findings) if unsearched_faults.isdisjoint(cell.faults)]
 
 
 def _others(exploration: Exploration, cells: Sequence[Cell]) -> Iterator[SearchNote]:
-    def named(chosen: Sequence[Cell]) -> str:
-        return few([name_of(exploration, cell.faults) for cell in chosen])
+    """Yield the notes for the sets that are not weak spots, grouped by their state."""
+
+    def format_sets(group: Sequence[Cell]) -> str:
+        return few([name_of(exploration, cell.faults) for cell in group])
 
     if held := [cell for cell in cells if cell.state is State.HELD]:
         text = f"{_sets(held)}: less than {_percent(HELD)} of the requests that meet one of them fail"
-        if turns := sorted({one.proxy for one in exploration.candidates if one.everybody}):
-            text += f"; every request counts as one that meets {few(turns)}"
+        if global_proxies := sorted({candidate.proxy for candidate in exploration.candidates if candidate.everybody}):
+            text += f"; every request counts as one that meets {few(global_proxies)}"
         text = f"{_sets(held)}: the steady state held while all requests had it" if exploration.one_by_one else text
         yield SearchNote(NoteKind.HELD, "held", text)
-    for doubt, (why, advice) in _DOUBTS.items():
-        if unsure := [cell for cell in cells if cell.state is State.UNDECIDED and cell.doubt is doubt]:
-            # single faults first: all pairs with one share its doubt, and would hide it
-            unsure.sort(key=lambda cell: (len(cell.faults), -cell.failed, cell.touched))
-            worst = [f"{name_of(exploration, one.faults)} ({_seen(one)})" for one in unsure]
-            yield SearchNote(NoteKind.UNDECIDED, "undecided", f"{_sets(unsure)}, as {why}: {few(worst)}", advice)
-    if left := [cell for cell in cells if cell.state in _UNSETTLED]:
-        left.sort(key=lambda cell: cell.state is not State.SUSPECTED)
-        yield SearchNote(NoteKind.OPEN, "not settled", f"{_sets(left)}: {named(left)}")
-    apart = [cell for cell in cells if cell.state is State.NEVER_TOGETHER]
-    alone = [cell for cell in apart if len(cell.faults) == 1]
-    # Requests do use a fallback together with other proxies, once a third one fails.
-    fallbacks = {cell.faults[0] for cell in alone}
-    behind = [cell for cell in apart if len(cell.faults) > 1 and not fallbacks.isdisjoint(cell.faults)]
-    if alone:
-        also = f"; also {_sets(behind)} with {'them' if alone[1:] else 'it'}" if behind else ""
-        yield SearchNote(NoteKind.NEVER_TOGETHER, "not reached without another fault", f"{named(alone)}{also}")
-    if pairs := [cell for cell in apart if fallbacks.isdisjoint(cell.faults)]:
-        yield SearchNote(NoteKind.NEVER_TOGETHER, "never used by one request", f"{_sets(pairs)}: {named(pairs)}")
+    for cause, (explanation, advice) in _DOUBTS.items():
+        if undecided := [cell for cell in cells if cell.state is State.UNDECIDED and cell.doubt is cause]:
+            # Single faults come first. Every pair with such a fault is undecided too, and would otherwise hide it.
+            undecided.sort(key=lambda cell: (len(cell.faults), -cell.failed, cell.touched))
+            examples = [f"{name_of(exploration, cell.faults)} ({_seen(cell)})" for cell in undecided]
+            yield SearchNote(
+                NoteKind.UNDECIDED, "undecided", f"{_sets(undecided)}, as {explanation}: {few(examples)}", advice
+            )
+    if unsettled := [cell for cell in cells if cell.state in _UNSETTLED]:
+        unsettled.sort(key=lambda cell: cell.state is not State.SUSPECTED)
+        yield SearchNote(NoteKind.OPEN, "not settled", f"{_sets(unsettled)}: {format_sets(unsettled)}")
+    unreached = [cell for cell in cells if cell.state is State.NEVER_TOGETHER]
+    unreached_singles = [cell for cell in unreached if len(cell.faults) == 1]
+    # A fault that no request reaches alone belongs to a fallback, which requests use once another proxy fails.
+    fallbacks = {cell.faults[0] for cell in unreached_singles}
+    fallback_pairs = [cell for cell in unreached if len(cell.faults) > 1 and not fallbacks.isdisjoint(cell.faults)]
+    if unreached_singles:
+        also = (
+            f"; also {_sets(fallback_pairs)} with {'them' if unreached_singles[1:] else 'it'}" if fallback_pairs else ""
+        )
+        yield SearchNote(
+            NoteKind.NEVER_TOGETHER, "not reached without another fault", f"{format_sets(unreached_singles)}{also}"
+        )
+    if pairs := [cell for cell in unreached if fallbacks.isdisjoint(cell.faults)]:
+        yield SearchNote(NoteKind.NEVER_TOGETHER, "never used by one request", f"{_sets(pairs)}: {format_sets(pairs)}")
     if exploration.known:
         accepted = few([name_of(exploration, faults) for faults in exploration.known])
         yield SearchNote(NoteKind.KNOWN, "known, and not tried", accepted)
@@ -335,14 +383,15 @@ def _seen(cell: Cell) -> str:
 
 
 def _sets(cells: Sequence[Cell]) -> str:
-    """`4 faults and 5 pairs`."""
+    """Return a phrase such as `4 single faults and 5 pairs`."""
     pairs = sum(len(cell.faults) > 1 for cell in cells)
     counts = ((len(cells) - pairs, "single fault"), (pairs, "pair"))
-    return " and ".join(_count(count, thing) for count, thing in counts if count) or "no fault"
+    return " and ".join(_count(count, noun) for count, noun in counts if count) or "no fault"
 
 
-def _count(count: int, thing: str) -> str:
-    return f"{many(count) if count else 'no'} {thing}{'s' * (count > 1)}"
+def _count(count: int, noun: str) -> str:
+    plural = "s" if count > 1 else ""
+    return f"{many(count) if count else 'no'} {noun}{plural}"
 
 
 def _percent(share: float) -> str:
@@ -354,6 +403,11 @@ def _times(factor: float) -> str:
 
 
 def _about(seconds: float) -> str:
-    """An estimate, no more exact than it is."""
-    unit = 10 if seconds < 100 else 60 if seconds < 1800 else 600
-    return f"about {length(max(unit, round(seconds / unit) * unit))}"
+    """Format an estimated duration, rounded so that it does not look more precise than it is."""
+    if seconds < 100:
+        unit_seconds = 10
+    elif seconds < 1800:
+        unit_seconds = 60
+    else:
+        unit_seconds = 600
+    return f"about {length(max(unit_seconds, round(seconds / unit_seconds) * unit_seconds))}"

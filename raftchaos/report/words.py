@@ -1,4 +1,4 @@
-"""What all forms of a report say in words."""
+"""The text that all report formats share: formatted numbers and durations, phrases, and the rows of tables."""
 
 from __future__ import annotations
 
@@ -20,110 +20,123 @@ SIGNS: Final = {
     Verdict.OBSERVED: "◉",
 }
 OUTCOMES: Final = {True: Verdict.PASSED, False: Verdict.FAILED, None: Verdict.INCONCLUSIVE}
-"""Of assertions."""
 _PHASES: Final[dict[TaskPeriod, str]] = {"before": "before", "faults": "under faults", "after": "afterwards"}
 ANOMALY: Final = ("since", "where", "what", "explained by the faults")
-_OF, _END = '{endpoint="', '"}'
-_SHORTEST: Final = 3  # seconds of a phase that say anything
-_RUNS: Final = 200  # in a table
+_OF = '{endpoint="'
+_END = '"}'
+_SHORTEST: Final = 3
+"""A baseline or recovery phase that is shorter than this has too little data to be shown."""
+_RUNS: Final = 200
 
 
 def headline(report: TaskReport) -> str:
-    """The verdict, with its reason as a sentence."""
+    """Return the explanation of the verdict as a sentence."""
     return sentence(report.sentence) if report.sentence else "Nobody knows why."
 
 
-def sentence(said: str) -> str:
-    """With a capital letter and a full stop."""
-    return f"{said[:1].upper()}{said[1:]}{'' if said.endswith('.') else '.'}"
+def sentence(clause: str) -> str:
+    """Return a clause with a capital letter at the start and a period at the end."""
+    return f"{clause[:1].upper()}{clause[1:]}{'' if clause.endswith('.') else '.'}"
 
 
 def moment(wall_ms: int) -> str:
-    """A time of the day in UTC, with its date."""
+    """Format a time as a date and a time of day in UTC."""
     return f"{datetime.fromtimestamp(wall_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
+def time_of_day(wall_ms: int) -> str:
+    """Format a time as a time of day in UTC."""
+    return f"{datetime.fromtimestamp(wall_ms / 1000, UTC):%H:%M:%S} UTC"
+
+
 def length(seconds: float) -> str:
-    """A span of time: `0.4 s`, `42 s`, `3 min 5 s`, `2 h 10 min`."""
+    """Format a duration, such as `0.4 s`, `42 s`, `3 min 5 s` or `2 h 10 min`."""
     if seconds < 10:
         return firm(f"{seconds:.1f}".removesuffix(".0") + " s")
-    whole = round(seconds)
-    if whole < 120:
-        return firm(f"{whole} s")
-    if whole < 7200:
-        return firm(f"{whole // 60} min {whole % 60} s".removesuffix(" 0 s"))
-    return firm(f"{whole // 3600} h {whole % 3600 // 60} min".removesuffix(" 0 min"))
+    rounded = round(seconds)
+    if rounded < 120:
+        return firm(f"{rounded} s")
+    if rounded < 7200:
+        return firm(f"{rounded // 60} min {rounded % 60} s".removesuffix(" 0 s"))
+    return firm(f"{rounded // 3600} h {rounded % 3600 // 60} min".removesuffix(" 0 min"))
 
 
-def share(part: int, whole: int) -> str:
-    """A part of a whole in percent, with two digits that count."""
-    percent = 100 * part / whole if whole else 0.0
+def share(count: int, total: int) -> str:
+    """Format `count` as a percentage of `total`, with two significant digits."""
+    percent = 100 * count / total if total else 0.0
     return firm(f"{percent:.0f} %" if percent >= 10 or not percent else f"{percent:.2g} %")
 
 
 def many(count: int) -> str:
-    """A number with a space between its thousands."""
+    """Format an integer with spaces between its thousands."""
     return firm(f"{count:,}".replace(",", " "))
 
 
-def milliseconds(value: float | None) -> str:
-    """A latency."""
-    if value is None:
+def milliseconds(latency_ms: float | None) -> str:
+    """Format a latency, or return a dash for None."""
+    if latency_ms is None:
         return "–"
-    if value >= 10_000:
-        return length(value / 1000)
-    return firm(f"{value:.0f} ms" if value >= 9.95 else f"{value:.1f} ms")
+    if latency_ms >= 10_000:
+        return length(latency_ms / 1000)
+    return firm(f"{latency_ms:.0f} ms" if latency_ms >= 9.95 else f"{latency_ms:.1f} ms")
 
 
 def firm(text: str) -> str:
-    """With spaces at which no line breaks."""
+    """Return the text with spaces at which a line cannot break."""
     return text.replace(" ", "\u00a0")
 
 
 def phases(report: TaskReport) -> dict[str, TrafficPhase]:
-    """What clients saw in each part of the time that was long enough, by its name for people; empty without clients."""
-    found = report.traffic.phases
-    if not any(phase.requests or phase.hung_seconds for phase in found.values()):
+    """Return the client traffic of each phase that is long enough, by label. The result is empty without traffic."""
+    traffic = report.traffic.phases
+    if not any(phase.requests or phase.hung_seconds for phase in traffic.values()):
         return {}
-    return {told: found[name] for name, told in _PHASES.items() if name == "faults" or found[name].seconds >= _SHORTEST}
+    return {
+        label: traffic[name]
+        for name, label in _PHASES.items()
+        if name == "faults" or traffic[name].seconds >= _SHORTEST
+    }
 
 
 def of_phase(phase: TrafficPhase) -> tuple[str, str, str, str]:
-    """Of a part of the time: requests a second, the share of failures with the time in which nobody was answered,
-    median and 95th percentile of latency."""
+    """Return the table cells of a phase: request rate, failures and stalls, median latency, and 95th percentile."""
     rate = phase.requests / phase.seconds if phase.seconds else 0.0
-    failed = share(phase.failed, phase.requests) if phase.requests else "–"
+    failure_text = share(phase.failed, phase.requests) if phase.requests else "–"
     if phase.hung_seconds:
-        failed = f"{failed}, no answer for {length(phase.hung_seconds)}"
-    told = f"{rate:.0f}" if rate >= 10 or not rate else f"{rate:.1f}"
-    return told, failed, milliseconds(phase.p50), milliseconds(phase.p95)
+        failure_text = f"{failure_text}, no answer for {length(phase.hung_seconds)}"
+    rate_text = f"{rate:.0f}" if rate >= 10 or not rate else f"{rate:.1f}"
+    return rate_text, failure_text, milliseconds(phase.p50), milliseconds(phase.p95)
 
 
 def operations(report: TaskReport) -> tuple[list[str], list[list[str]]]:
-    """Heads and rows of a table of commands and queries, with a column for each part of the time that had any. Those
-    come first of which most failed under faults, then the busiest."""
-    parts = {
-        told: {(one.proxy, one.name): one for one in report.operations[name]}
-        for name, told in _PHASES.items()
+    """Return the headers and rows of the table of commands and queries, with a column for each phase that had any.
+
+    The operations with the most failures under faults come first, followed by the busiest ones.
+    """
+    columns = {
+        label: {(operation.proxy, operation.name): operation for operation in report.operations[name]}
+        for name, label in _PHASES.items()
         if report.operations.get(name)
     }
-    worst = sorted(report.operations.get("faults", ()), key=lambda one: -one.failed)
-    keys = dict.fromkeys([*((one.proxy, one.name) for one in worst), *(key for part in parts.values() for key in part)])
-    return ["proxy", "name", *parts], [[*key, *(_operation(part.get(key)) for part in parts.values())] for key in keys]
+    by_failures = sorted(report.operations.get("faults", ()), key=lambda operation: -operation.failed)
+    keys = [(operation.proxy, operation.name) for operation in by_failures]
+    keys += [key for column in columns.values() for key in column]
+    rows = [[*key, *(_operation(column.get(key)) for column in columns.values())] for key in dict.fromkeys(keys)]
+    return ["proxy", "name", *columns], rows
 
 
-def _operation(one: OperationView | None) -> str:
-    if one is None:
+def _operation(operation: OperationView | None) -> str:
+    if operation is None:
         return "–"
-    failed = f", {share(one.failed, one.requests)} failed" if one.failed else ""
-    times = "" if one.p50 is None else f"; p50 {milliseconds(one.p50)}, p95 {milliseconds(one.p95)}"
-    return f"{many(one.requests)} sent{failed}{times}"
+    failed = f", {share(operation.failed, operation.requests)} failed" if operation.failed else ""
+    times = "" if operation.p50 is None else f"; p50 {milliseconds(operation.p50)}, p95 {milliseconds(operation.p95)}"
+    return f"{many(operation.requests)} sent{failed}{times}"
 
 
-def values(found: Mapping[str, Any]) -> str:
-    """Parameters in one line, without those that say nothing."""
-    told = (f"{name} {_plain(value)}" for name, value in found.items() if value not in (None, [], {}, "", False))
-    return ", ".join(told)
+def values(parameters: Mapping[str, Any]) -> str:
+    """Format parameters in one line, omitting those that are empty, zero or false."""
+    pairs = (f"{name} {_plain(value)}" for name, value in parameters.items() if value not in (None, [], {}, "", False))
+    return ", ".join(pairs)
 
 
 def _plain(value: Any) -> str:
@@ -135,50 +148,55 @@ def _plain(value: Any) -> str:
 
 
 def few(names: Sequence[str]) -> str:
-    """Some names, and how many more there are."""
+    """Join up to four names. Of a longer list, name three and count the others."""
     return ", ".join(names) if len(names) <= 4 else f"{', '.join(names[:3])} and {len(names) - 3} more"
 
 
 def telling(report: TaskReport) -> tuple[list[tuple[StepView, RunView]], int]:
-    """The runs for a table, by node, and how many were left out: of very many only those that tell something."""
-    found = sorted(runs(report), key=lambda pair: (pair[1].node, pair[1].iteration, pair[0].index, pair[1].attempt))
-    if len(found) <= _RUNS:
-        return found, 0
-    chosen = [pair for pair in found if pair[1].status not in (RunStatus.SUCCEEDED, RunStatus.DONE)][:_RUNS]
-    return chosen, len(found) - len(chosen)
+    """Return the runs to show in a table, sorted by node, and the number of omitted runs.
+
+    If there are too many runs, only those that did not succeed are shown.
+    """
+    pairs = sorted(runs(report), key=lambda pair: (pair[1].node, pair[1].iteration, pair[0].index, pair[1].attempt))
+    if len(pairs) <= _RUNS:
+        return pairs, 0
+    unsuccessful = [pair for pair in pairs if pair[1].status not in (RunStatus.SUCCEEDED, RunStatus.DONE)][:_RUNS]
+    return unsuccessful, len(pairs) - len(unsuccessful)
 
 
 def runs(report: TaskReport) -> Iterator[tuple[StepView, RunView]]:
-    """Every run with its step."""
+    """Yield each run together with its step."""
     for step in report.task.steps:
         for run in step.runs:
             yield step, run
 
 
 def named(step: StepView, run: RunView) -> str:
-    """The step of a run, and its iteration after the first one: in a rollout that is the stage."""
+    """Return the name of a run's step, with its iteration if that is not the first. In a rollout, that is the stage."""
     return step.name if run.iteration == 1 else f"{step.name} (iteration {run.iteration})"
 
 
 def target(name: str) -> str:
-    """What a fault was done to: of a proxy its name alone."""
+    """Return the name of a target without the prefix that marks a proxy."""
     return name.removeprefix(ON_PROXY)
 
 
 def seconds_on(run: RunView) -> float:
-    """How long the fault of a run was active."""
+    """Return for how long the faults of a run were active."""
     return max(0, run.ended_ms - run.active_ms) / 1000 if run.active_ms and run.ended_ms else 0.0
 
 
 def stopped(report: TaskReport) -> str:
-    """How long the fault was active that the service did not survive; empty if it survived all."""
-    broken = [(seconds_on(run), step.name) for step, run in runs(report) if run.reason == InterruptReason.STEADY_STATE]
-    seconds, step = max(broken, default=(0.0, ""))
-    return f"{length(seconds)} of {step}" if broken else ""
+    """Return a phrase such as `8 s of STEP` for the run that a breach stopped, or an empty string."""
+    stopped_runs = [
+        (seconds_on(run), step.name) for step, run in runs(report) if run.reason == InterruptReason.STEADY_STATE
+    ]
+    seconds, step = max(stopped_runs, default=(0.0, ""))
+    return f"{length(seconds)} of {step}" if stopped_runs else ""
 
 
 def touched(run: RunView) -> str:
-    """How often each fault of a run did something, and for how long what it ended was away."""
+    """Format how often each fault of a run had an effect, and for how long a target that it killed was down."""
     return ", ".join(
         many(effect.get(TOUCHED, 0)) + (f" (away for {length(effect[AWAY] / 1000)})" if AWAY in effect else "")
         for effect in run.effects
@@ -186,36 +204,45 @@ def touched(run: RunView) -> str:
 
 
 def broke(report: TaskReport) -> str:
-    """How long which step had been active when the service broke; empty if it did not."""
-    found = report.task.broke_in
-    return f"{length(found.after_ms / 1000)} of {report.task.steps[found.step].name}" if found else ""
+    """Return a phrase such as `8 s of STEP` for the time until the service broke, or an empty string."""
+    breach = report.task.broke_in
+    return f"{length(breach.after_ms / 1000)} of {report.task.steps[breach.step].name}" if breach else ""
 
 
 def detected(report: TaskReport) -> str:
-    """When a probe first noticed a fault, and which; empty if none did, or the service broke, which says more."""
+    """Return the time until a probe first noticed a fault, with the name of that probe.
+
+    The result is empty if no probe did, or if the service broke, which `broke_after` already reports.
+    """
     if report.task.broke_in:
         return ""
-    found = ((probe.detected_ms, probe.name) for probe in report.probes if probe.detected_ms is not None)
-    first = min(found, default=None)
-    return f"{length(first[0] / 1000)} ({first[1]})" if first else ""
+    detections = ((probe.detected_ms, probe.name) for probe in report.probes if probe.detected_ms is not None)
+    earliest = min(detections, default=None)
+    return f"{length(earliest[0] / 1000)} ({earliest[1]})" if earliest else ""
 
 
 def assertions(report: TaskReport) -> Sequence[AssertionOutcome]:
-    """What became of the assertions."""
+    """Return the results of the task's assertions."""
     return report.task.service.assertions if report.task.service else ()
 
 
 def given(fault: FaultView) -> str:
-    """A fault with its parameters. Defaults are left out, except numbers such as 100 ms: they say how strong it is."""
-    from raftchaos.model.faults import FAULTS  # late: few need it
+    """Format a fault with its parameters. Defaults are omitted, except numbers that give its strength."""
+    from raftchaos.model.faults import FAULTS  # Imported late, since few callers need it.
 
-    known = fields_of(FAULTS[fault.type].parameters) if fault.type in FAULTS else ()
-    usual = {field.word: field.default for field in known}
-    strong = {name for name, value in usual.items() if isinstance(value, int | float) and value not in (0, 1)}
-    told = values(
-        {name: value for name, value in fault.parameters.items() if name in strong or value != usual.get(name)}
+    fields = fields_of(FAULTS[fault.type].parameters) if fault.type in FAULTS else ()
+    defaults = {field.word: field.default for field in fields}
+    strength_names = {
+        name for name, value in defaults.items() if isinstance(value, int | float) and value not in (0, 1)
+    }
+    parameter_text = values(
+        {
+            name: value
+            for name, value in fault.parameters.items()
+            if name in strength_names or value != defaults.get(name)
+        }
     )
-    return f"{fault.type} ({told})" if told else fault.type
+    return f"{fault.type} ({parameter_text})" if parameter_text else fault.type
 
 
 def blamed(report: TaskReport, probe: ReportedProbe) -> bool:
@@ -226,13 +253,13 @@ def blamed(report: TaskReport, probe: ReportedProbe) -> bool:
 
 
 def anomalies(report: TaskReport) -> list[list[str]]:
-    """A row for each, as `ANOMALY` says."""
+    """Return a table row for each anomaly, with the columns of `ANOMALY_HEADERS`."""
     return [
         [
-            moment(int(1000 * one.opened_at))[11:],
-            few(one.nodes),
-            f"{one.type.replace('_', ' ')} ({one.metric.replace(_OF, ' of ').rstrip(_END)})",
-            "yes" if one.expected else "no",
+            time_of_day(int(1000 * anomaly.opened_at)),
+            few(anomaly.nodes),
+            f"{anomaly.type.replace('_', ' ')} ({anomaly.metric.replace(_OF, ' of ').rstrip(_END)})",
+            "yes" if anomaly.expected else "no",
         ]
-        for one in report.anomalies or ()
+        for anomaly in report.anomalies or ()
     ]

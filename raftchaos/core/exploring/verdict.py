@@ -1,7 +1,8 @@
-"""The verdict of a search for weak spots.
+"""Derive the verdict of an exploration, which is a search for weak spots.
 
-A weak spot that was proved stays one, however the task ends: *failed*. So it is if those suffered who had drawn no
-fault. *Passed* needs an answer for every fault and pair. Anything else is *inconclusive*, with what is missing.
+The verdict is *failed* if a weak spot was confirmed, however the task ended, or if the steady state broke for requests
+that had been assigned no fault. It is *passed* only if every fault and every pair of faults has a result. Otherwise it
+is *inconclusive*, and the explanation lists the *gaps*: what the search did not cover, and why.
 """
 
 from __future__ import annotations
@@ -69,30 +70,38 @@ from raftchaos.model.weak_spots import (
     to_settle,
 )
 
-_NAMED: Final = 3  # proxies
-_AFTER_A_TURN: Final = 30_000  # ms in which it may still be why the others are found to suffer
-_UNSEARCHED: Final = 0.2  # of all requests; with so many, what held says too little of the service
-_SILENT: Final = ("", reasons.BROKE, reasons.NOT_WANTED)  # these do not say why a set is undecided
+_NAMED: Final = 3
+"""The number of proxies, endpoints or faults that a reason lists by name."""
+_AFTER_A_TURN: Final = 30_000
+"""The time after its end in which a global fault may still explain a breach of the steady state."""
+_UNSEARCHED: Final = 0.2
+"""The share of requests to unsearched endpoints at which the results say too little about the service."""
+_SILENT: Final = ("", reasons.BROKE, reasons.NOT_WANTED)
+"""The reasons of runs that do not explain why a set is undecided."""
 _HEADER_PROBLEMS: Final = (Passing.DROPPED, Passing.REWRITTEN, Passing.SOMETIMES, Passing.NOT_HTTP, Passing.UNUSED)
-"""In the order in which they are reported."""
+"""The ways in which the trial header can fail to reach a proxy, in the order in which they are reported."""
 _CUT_SHORT: Final = (Ending.NONE, Ending.BUDGET, Ending.FULL)
 _DOUBTS: Final = (Doubt.NO_EFFECT, Doubt.ERROR_TEXT, Doubt.FAILS_SOMETIMES, Doubt.RARE)
-"""In the order in which a user should address them."""
+"""The causes of an undecided set, in the order in which a user should address them."""
 
 
-def conclude_search(progress: Progress, judged: Judged) -> Conclusion:
-    """Return the end of a search whose runs have all ended, and whose other customers the leader has judged."""
+def conclude_search(progress: Progress, evaluation: Judged) -> Conclusion:
+    """Return the conclusion of a search whose runs have all ended, and whose steady state has been evaluated."""
     task = progress.task
     exploration = task.orchestration.explore
     assert exploration is not None
-    usual = conclude(progress, judged)
-    if usual.status is TaskStatus.REVERT_FAILED or not task.targets:
-        return usual
+    ordinary_conclusion = conclude(progress, evaluation)
+    if ordinary_conclusion.status is TaskStatus.REVERT_FAILED or not task.targets:
+        return ordinary_conclusion
     status = task.final or TaskStatus.COMPLETED
     weak_spots = _new_weak_spots(exploration, task.searched.findings)
     aborted = aborted_for_steady_state(task)
-    if aborted or judged.broken:
-        breach = usual.explanation if aborted else Explanation.of(ReasonCategory.STEADY_STATE, judged.broken)
+    if aborted or evaluation.broken:
+        breach = (
+            ordinary_conclusion.explanation
+            if aborted
+            else Explanation.of(ReasonCategory.STEADY_STATE, evaluation.broken)
+        )
         return Conclusion(status, Verdict.FAILED, _explain_breach(progress, exploration, breach).extended(weak_spots))
     if weak_spots:
         cost = _cost(task.searched.findings)
@@ -100,8 +109,8 @@ def conclude_search(progress: Progress, judged: Judged) -> Conclusion:
             status, Verdict.FAILED, Explanation.of(None, weak_spots, cost, _caveat(progress, exploration))
         )
     if task.final is not None:
-        return usual
-    return Conclusion(status, *_without_weak_spots(progress, exploration, judged))
+        return ordinary_conclusion
+    return Conclusion(status, *_without_weak_spots(progress, exploration, evaluation))
 
 
 def _explain_breach(progress: Progress, exploration: Exploration, breach: Explanation) -> Explanation:
@@ -111,12 +120,12 @@ def _explain_breach(progress: Progress, exploration: Exploration, breach: Explan
         if inner_category is None:
             return breach
         return Explanation.of(ReasonCategory.STEADY_STATE, SearchEndedEarly(inner_category, _nested(breach)))
-    searched = progress.task.searched
+    search_state = progress.task.searched
     global_fault = ""
-    if searched.last_turn is not None and not 0 < searched.turn_ended_ms < progress.off_ms - _AFTER_A_TURN:
-        global_fault = str(exploration.candidates[searched.last_turn])
-    suffered = BystandersSuffered(inner_category, _nested(breach), global_fault, bool(searched.turn_ended_ms))
-    return Explanation.of(ReasonCategory.STEADY_STATE, suffered)
+    if search_state.last_turn is not None and not 0 < search_state.turn_ended_ms < progress.off_ms - _AFTER_A_TURN:
+        global_fault = str(exploration.candidates[search_state.last_turn])
+    reason = BystandersSuffered(inner_category, _nested(breach), global_fault, bool(search_state.turn_ended_ms))
+    return Explanation.of(ReasonCategory.STEADY_STATE, reason)
 
 
 def _caveat(progress: Progress, exploration: Exploration) -> SearchEndedEarly | MoreWeakSpotsPossible | None:
@@ -136,25 +145,27 @@ def _nested(explanation: Explanation) -> tuple[ExperimentReason, ...]:
     return tuple(reason for reason in explanation.reasons if isinstance(reason, ExperimentReason))
 
 
-def _without_weak_spots(progress: Progress, exploration: Exploration, judged: Judged) -> tuple[Verdict, Explanation]:
-    searched = progress.task.searched
-    findings = searched.findings
-    if violated := first_assertion(judged, held=False):
+def _without_weak_spots(
+    progress: Progress, exploration: Exploration, evaluation: Judged
+) -> tuple[Verdict, Explanation]:
+    search_state = progress.task.searched
+    findings = search_state.findings
+    if violated := first_assertion(evaluation, held=False):
         return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violated)
-    if searched.over == reasons.DEFECT:
+    if search_state.over == reasons.DEFECT:
         return Verdict.INCONCLUSIVE, Explanation.of(None, SearchCrashed())
     if exploration.one_by_one:
-        return _of_all_sets(progress, exploration, judged)
-    if not findings.requests and exploration.entry in searched.absent:
+        return _of_all_sets(progress, exploration, evaluation)
+    if not findings.requests and exploration.entry in search_state.absent:
         return Verdict.INCONCLUSIVE, Explanation.of(None, _lost_entry(progress) or EntryAbsent(exploration.entry))
     if not findings.requests:
         return Verdict.INCONCLUSIVE, Explanation.of(None, EntryIdle(exploration.entry))
     if exploration.look_only:
         survey = TrafficSurveyed(findings.requests, findings.seconds)
-        return Verdict.OBSERVED, Explanation.of(None, survey, *_not_reached(exploration, searched))
+        return Verdict.OBSERVED, Explanation.of(None, survey, *_not_reached(exploration, search_state))
 
     cells = to_settle(exploration, findings)
-    gaps = (*_not_reached(exploration, searched), *_unsettled(progress, exploration, cells))
+    gaps = (*_not_reached(exploration, search_state), *_unsettled(progress, exploration, cells))
     unsearched = tuple(findings.unsearched[:_NAMED])
     no_weak_spot = NoWeakSpotFound(findings.seconds, bool(exploration.known), gaps)
     if gaps:
@@ -162,75 +173,78 @@ def _without_weak_spots(progress: Progress, exploration: Exploration, judged: Ju
     if findings.unsearched_share >= _UNSEARCHED:
         rare_endpoints = RareEndpointsDominate(findings.unsearched_share, unsearched)
         return Verdict.INCONCLUSIVE, Explanation.of(None, replace(no_weak_spot, gaps=(rare_endpoints,)))
-    # A mere lack of answers does not count here: the more requests take part, the fewer others there are.
-    if judged.unknown and any(probe.whole.bad or probe.unknown for probe in judged.probes):
-        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, judged.unknown, no_weak_spot)
-    if undecided := first_assertion(judged, held=None):
+    # Missing samples alone do not count here: the more requests take part, the fewer are left for the probes.
+    if evaluation.unknown and any(probe.whole.bad or probe.unknown for probe in evaluation.probes):
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, evaluation.unknown, no_weak_spot)
+    if undecided := first_assertion(evaluation, held=None):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided, no_weak_spot)
 
-    unmet = [cell.faults for cell in cells if cell.state is not State.HELD]
+    unreached_sets = [cell.faults for cell in cells if cell.state is not State.HELD]
     return Verdict.PASSED, Explanation.of(
         None,
-        _all_held(no_weak_spot, len(cells), _unit(exploration, cells), unmet),
+        _all_held(no_weak_spot, len(cells), _unit(exploration, cells), unreached_sets),
         _cost(findings),
         EndpointsLeftOut(unsearched) if unsearched else None,
         NotTriedTogether(NameSample.of(exploration.never_at_once, _NAMED)) if exploration.never_at_once else None,
     )
 
 
-def _of_all_sets(progress: Progress, exploration: Exploration, judged: Judged) -> tuple[Verdict, Explanation]:
+def _of_all_sets(progress: Progress, exploration: Exploration, evaluation: Judged) -> tuple[Verdict, Explanation]:
     """Return the verdict of a search that ran its sets as steps, and in which no set broke the service."""
     findings = progress.task.searched.findings
     sets = list(one_by_one.states(progress))
-    gap = _gap_in_sets(progress, exploration, judged, sets)
+    gap = _gap_in_sets(progress, exploration, evaluation, sets)
     no_weak_spot = NoWeakSpotFound(findings.seconds, bool(exploration.known), (gap,) if gap else ())
     if gap:
         return Verdict.INCONCLUSIVE, Explanation.of(None, no_weak_spot)
-    if judged.unknown:
-        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, judged.unknown, no_weak_spot)
-    if undecided := first_assertion(judged, held=None):
+    if evaluation.unknown:
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, evaluation.unknown, no_weak_spot)
+    if undecided := first_assertion(evaluation, held=None):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided, no_weak_spot)
-    unmet = [faults for _, faults, state in sets if state is not State.HELD]
-    return Verdict.PASSED, Explanation.of(None, _all_held(no_weak_spot, len(sets), "sets", unmet), _cost(findings))
+    unreached_sets = [faults for _, faults, state in sets if state is not State.HELD]
+    return Verdict.PASSED, Explanation.of(
+        None, _all_held(no_weak_spot, len(sets), "sets", unreached_sets), _cost(findings)
+    )
 
 
 def _gap_in_sets(
-    progress: Progress, exploration: Exploration, judged: Judged, sets: list[tuple[int, Faults, State]]
+    progress: Progress, exploration: Exploration, evaluation: Judged, sets: list[tuple[int, Faults, State]]
 ) -> SearchGap | None:
     """Return what is missing from a search that ran its sets as steps. Each set comes with its step and its state."""
     undecided = [(step, faults) for step, faults, state in sets if state in (State.OPEN, State.UNDECIDED)]
     if undecided:
         step, faults = undecided[0]
-        obstacle = _why_undecided(progress, step, judged)
+        obstacle = _why_undecided(progress, step, evaluation)
         return SetsUndecided(len(undecided), len(sets), "sets", _fault_names(exploration, faults), obstacle)
     exercised = {fault for _, faults, state in sets if state is State.HELD for fault in faults}
-    idle = [faults[0] for _, faults, _ in sets if len(faults) == 1 and faults[0] not in exercised]
-    if idle:
-        return CandidatesTouchedNothing(NameSample.of(_fault_names(exploration, tuple(idle)), _NAMED))
+    idle_faults = [faults[0] for _, faults, _ in sets if len(faults) == 1 and faults[0] not in exercised]
+    if idle_faults:
+        return CandidatesTouchedNothing(NameSample.of(_fault_names(exploration, tuple(idle_faults)), _NAMED))
     return None
 
 
-def _all_held(no_weak_spot: NoWeakSpotFound, total: int, unit: SetUnit, unmet: list[Faults]) -> AllSetsHeld:
-    """Summarize a search in which all sets held, except the `unmet` ones that no request met."""
-    single_faults = sum(len(faults) == 1 for faults in unmet)
+def _all_held(no_weak_spot: NoWeakSpotFound, total: int, unit: SetUnit, unreached_sets: list[Faults]) -> AllSetsHeld:
+    """Summarize a search in which all sets held, except the `unreached_sets`, which no request encountered."""
+    single_faults = sum(len(faults) == 1 for faults in unreached_sets)
     return AllSetsHeld(
         no_weak_spot.seconds,
         no_weak_spot.has_known_weak_spots,
-        held=total - len(unmet),
+        held=total - len(unreached_sets),
         total=total,
         unit=unit,
         unreached_faults=single_faults,
-        unused_combinations=len(unmet) - single_faults,
+        unused_combinations=len(unreached_sets) - single_faults,
     )
 
 
-def _why_undecided(progress: Progress, step: int, judged: Judged) -> SearchObstacle | SteadyStateReason:
+def _why_undecided(progress: Progress, step: int, evaluation: Judged) -> SearchObstacle | SteadyStateReason:
+    """Return why the set that ran as this step has no result."""
     if progress.task.searched.over == reasons.SPENT:
         return FailureBudgetSpent()
     if progress.task.searched.over:
         return SearchOutOfTime(samples_customers=False)
-    if judged.unknown:
-        return judged.unknown
+    if evaluation.unknown:
+        return evaluation.unknown
     for run in progress.runs:
         if run.id.step == step and run.reason not in _SILENT:
             return SetRunEnded(run.reason)
@@ -249,8 +263,9 @@ def _cost(findings: Findings) -> SearchCost:
     return SearchCost(findings.participants, findings.failed)
 
 
-def _not_reached(exploration: Exploration, searched: Searched) -> Iterator[SearchGap]:
-    problem_by_proxy = _passing(exploration, searched)
+def _not_reached(exploration: Exploration, search_state: Searched) -> Iterator[SearchGap]:
+    """Yield a gap for each way in which the trial header failed to reach some proxies."""
+    problem_by_proxy = _passing(exploration, search_state)
     for problem in _HEADER_PROBLEMS:
         if proxies := [proxy for proxy, passing in problem_by_proxy.items() if passing is problem]:
             yield ProxiesNotReached(
@@ -258,63 +273,70 @@ def _not_reached(exploration: Exploration, searched: Searched) -> Iterator[Searc
                 problem,
                 exploration.header,
                 exploration.entry,
-                searched.findings.arrives_nowhere,
+                search_state.findings.arrives_nowhere,
             )
 
 
-def _passing(exploration: Exploration, searched: Searched) -> dict[str, Passing]:
-    """The proxies at which not every request can get the faults that it has drawn, and why, as far as that is known."""
-    seen = {reach.proxy: reach.passing for reach in searched.findings.reach}
-    found = {}
-    for place, one in enumerate(exploration.candidates if seen else ()):
-        passing = seen.get(one.proxy, Passing.UNUSED)
-        works = passing is not Passing.UNUSED if one.everybody else passing is Passing.ARRIVES
-        unseen = passing is Passing.UNUSED and one.proxy in searched.absent
-        if not (works or unseen or (place,) in exploration.known):
-            found[one.proxy] = passing
-    return found
+def _passing(exploration: Exploration, search_state: Searched) -> dict[str, Passing]:
+    """Return the known problem of each proxy at which requests cannot reliably get their assigned faults."""
+    passing_by_proxy = {reach.proxy: reach.passing for reach in search_state.findings.reach}
+    if not passing_by_proxy:
+        return {}
+    problems = {}
+    for index, candidate in enumerate(exploration.candidates):
+        passing = passing_by_proxy.get(candidate.proxy, Passing.UNUSED)
+        # A global fault needs only traffic, not the header.
+        is_reachable = passing is not Passing.UNUSED if candidate.everybody else passing is Passing.ARRIVES
+        is_unobserved = passing is Passing.UNUSED and candidate.proxy in search_state.absent
+        if not (is_reachable or is_unobserved or (index,) in exploration.known):
+            problems[candidate.proxy] = passing
+    return problems
 
 
 def _unsettled(progress: Progress, exploration: Exploration, cells: list[Cell]) -> Iterator[SearchGap]:
-    """What has no answer, and what to do; without that for which `_not_reached` gives the reason."""
-    searched = progress.task.searched
-    findings, unreached = searched.findings, _passing(exploration, searched)
-    left = [
-        cell
-        for cell in cells
-        if cell.state not in (State.HELD, State.BROKEN)
-        and (cell.state is not State.NEVER_TOGETHER or _proxies(exploration, cell.faults) & {*searched.absent})
-        and _proxies(exploration, cell.faults).isdisjoint(unreached)
-    ]
-    if left:
-        first, why = _why(progress, exploration, left)
-        example = _fault_names(exploration, first.faults)
-        yield SetsUndecided(len(left), len(cells), _unit(exploration, cells), example, why)
+    """Yield the gap for the sets without a result, except those that `_unreached_proxy_gaps` already explains."""
+    search_state = progress.task.searched
+    findings = search_state.findings
+    unreached = _passing(exploration, search_state)
+
+    def is_undecided(cell: Cell) -> bool:
+        proxies = _proxies(exploration, cell.faults)
+        if cell.state in (State.HELD, State.BROKEN) or not proxies.isdisjoint(unreached):
+            return False
+        # Proxies only appear never to be used together if one of them was absent from the search.
+        return cell.state is not State.NEVER_TOGETHER or not proxies.isdisjoint(search_state.absent)
+
+    undecided = [cell for cell in cells if is_undecided(cell)]
+    if undecided:
+        example_cell, obstacle = _why(progress, exploration, undecided)
+        example = _fault_names(exploration, example_cell.faults)
+        yield SetsUndecided(len(undecided), len(cells), _unit(exploration, cells), example, obstacle)
     elif findings.ending in _CUT_SHORT and (findings.ending or exploration.at_once > 2):
         yield SearchUnfinished(_lost_entry(progress) or _ended_by_time(findings))
     elif not unreached and cells and all(cell.state is State.NEVER_TOGETHER for cell in cells):
         yield NoFaultReachedRequests()
 
 
-def _why(progress: Progress, exploration: Exploration, left: list[Cell]) -> tuple[Cell, SearchObstacle]:
-    """One of the sets without an answer, and its reason: the one to do something about first."""
-    searched = progress.task.searched
-    if lost := _lost_entry(progress):
-        return left[0], lost
-    for cell in left:
-        if gone := sorted(_proxies(exploration, cell.faults) & {*searched.absent}):
-            return cell, ProxyLeftSearch(gone[0])
-    doubt = next((doubt for doubt in _DOUBTS if any(cell.doubt is doubt for cell in left)), Doubt.RARE)
-    first = next((cell for cell in left if cell.doubt is doubt), left[0])
-    cut_short = doubt in (Doubt.RARE, Doubt.FAILS_SOMETIMES) and searched.findings.ending in _CUT_SHORT
-    return first, _ended_by_time(searched.findings) if cut_short else SetInDoubt(doubt)
+def _why(progress: Progress, exploration: Exploration, undecided: list[Cell]) -> tuple[Cell, SearchObstacle]:
+    """Return the obstacle that the user should address first, with one of the undecided sets as an example."""
+    search_state = progress.task.searched
+    if entry_lost := _lost_entry(progress):
+        return undecided[0], entry_lost
+    for cell in undecided:
+        if absent_proxies := sorted(_proxies(exploration, cell.faults) & {*search_state.absent}):
+            return cell, ProxyLeftSearch(absent_proxies[0])
+    cause = next((cause for cause in _DOUBTS if any(cell.doubt is cause for cell in undecided)), Doubt.RARE)
+    example = next((cell for cell in undecided if cell.doubt is cause), undecided[0])
+    cut_short = cause in (Doubt.RARE, Doubt.FAILS_SOMETIMES) and search_state.findings.ending in _CUT_SHORT
+    return example, _ended_by_time(search_state.findings) if cut_short else SetInDoubt(cause)
 
 
 def _proxies(exploration: Exploration, faults: Faults) -> set[str]:
-    return {exploration.candidates[place].proxy for place in faults}
+    return {exploration.candidates[index].proxy for index in faults}
 
 
 def _ended_by_time(findings: Findings) -> SearchObstacle:
+    """Return the limit that ended a search: the space for findings, the failure budget, or the deadline."""
     if findings.ending is Ending.FULL:
         return FindingsFull()
     if findings.ending is Ending.BUDGET:
@@ -324,15 +346,17 @@ def _ended_by_time(findings: Findings) -> SearchObstacle:
 
 def _lost_entry(progress: Progress) -> EntryLost | None:
     """Return the last loss of a node, if the search ended because no node with the entry proxy was left."""
-    lost = [run for run in progress.runs if run.status is not RunStatus.SUCCEEDED and run.reason != reasons.NO_ENTRY]
-    if progress.task.searched.over != reasons.NO_ENTRY or not lost:
+    lost_runs = [
+        run for run in progress.runs if run.status is not RunStatus.SUCCEEDED and run.reason != reasons.NO_ENTRY
+    ]
+    if progress.task.searched.over != reasons.NO_ENTRY or not lost_runs:
         return None
-    last = max(lost, key=lambda run: run.ended_ms)
-    return EntryLost(last.node, last.reason or str(last.status))
+    last_run = max(lost_runs, key=lambda run: run.ended_ms)
+    return EntryLost(last_run.node, last_run.reason or str(last_run.status))
 
 
 def _contains(faults: Faults, known: set[Faults]) -> bool:
-    return any(part in known for size in range(1, len(faults) + 1) for part in combinations(faults, size))
+    return any(subset in known for size in range(1, len(faults) + 1) for subset in combinations(faults, size))
 
 
 def _fault_names(exploration: Exploration, faults: Faults) -> tuple[str, ...]:

@@ -1,4 +1,8 @@
-"""The book of a load that writes numbered records, and how it is compared with what a store has. Pure."""
+"""The data of a write audit, which checks that a service does not lose, duplicate or reorder confirmed writes.
+
+A load writes numbered records, and notes in a `WriteLog` when each was sent and confirmed. After the faults, the log is
+compared with the numbers that the store contains. This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -15,74 +19,79 @@ from raftchaos.model.load import LoadParameters
 from raftchaos.model.probe_failures import ProbeFailure
 from raftchaos.records.record import Count, Finite, Record
 
-_RANGES: Final = 2  # of numbers that are named
+_RANGES: Final = 2
 
 
 class Kept(Record, frozen=True):
-    """A ledger that a node is to keep."""
+    """The instruction for a node to audit the writes of a load."""
 
     sends: LoadParameters
     senders: Count
-    """How many nodes share its load."""
+    """The number of nodes that share the load."""
     due: bool
-    """The faults are over."""
+    """Whether the faults have ended, so that the comparison can begin."""
     patience: Finite
-    """For how many seconds it tries to read the store."""
+    """The time for which the node tries to read the store."""
 
 
 class Writes(Record, frozen=True, array_like=True):
-    """Some of the writes of a book."""
+    """A compact description of some of the writes in a write log."""
 
     count: Count = 0
     numbers: Annotated[tuple[tuple[Count, Count], ...], Meta(max_length=_RANGES)] = ()
-    """The first ranges of their numbers, each with both ends."""
+    """The first ranges of their sequence numbers, each including both ends."""
     first_ms: Count = 0
-    """When the first of them was sent, after the book was opened."""
+    """The time from the opening of the write log until the first of these writes was sent."""
     last_ms: Count = 0
 
 
 class Findings(Record, frozen=True, array_like=True):
-    """What a store has of the writes of a book."""
+    """The differences between a write log and the store."""
 
     lost: Writes
-    """Confirmed, and not there."""
+    """The writes that were confirmed but are missing."""
     doubled: Writes
-    """There more than once."""
+    """The writes that are stored more than once."""
     out_of_order: Writes
-    """Behind a write that was sent only after they had been confirmed."""
+    """The writes that are stored behind a write that was sent only after they had been confirmed."""
     unconfirmed: Writes
-    """Failed, and there."""
+    """The writes that failed but are stored nevertheless."""
 
 
 class Tally(Record, frozen=True, array_like=True):
-    """The state of a ledger, sent at the first confirmed write, when its failure changes, and when it is closed."""
+    """A node's report on a write log, sent at the first confirmed write, when `failure` changes, and at the end."""
 
     book: Annotated[str, Meta(max_length=limits.NAME)]
-    """Its name, with which those of its records begin. A process that begins anew has another one."""
+    """The name of the write log, and the prefix of its records' names. A restarted process uses a new name."""
     age_ms: Count
-    """How long ago it was opened."""
+    """The time since the write log was opened."""
     senders: Count
-    """How many nodes have shared the load, at most."""
+    """The largest number of nodes that have shared the load."""
     confirmed: Count = 0
     failed: Count = 0
     closed: bool = False
-    """Nothing more will be told of it."""
+    """Whether this is the final report."""
     findings: Findings | None = None
     failure: ProbeFailure | None = None
-    """Why no write is confirmed yet; once it is closed, why the findings are missing or not all."""
+    """The reason why no write is confirmed yet or, in the final report, why the findings are missing or incomplete."""
 
 
 class Book:
-    """When each write was sent, and confirmed. Times are seconds since it was opened; numbers count from 1."""
+    """The times at which each write of a load was sent and confirmed.
+
+    Times are seconds since the log was opened, and writes are numbered from 1. An unconfirmed write has an infinite
+    confirmation time.
+    """
 
     def __init__(self) -> None:
-        self._sent, self._confirmed = array("d"), array("d")
+        self._sent = array("d")
+        self._confirmed = array("d")
         self._open: set[int] = set()
         self.last = 0
-        """The number of the last write. Only the first `limits.LEDGER_WRITES` are noted."""
+        """The number of the latest write. Only the first `limits.LEDGER_WRITES` writes are recorded."""
 
     def begin(self, now: float) -> int:
-        """A write is sent; returns its number."""
+        """Record that a write is being sent, and return its number."""
         self.last += 1
         if self.last <= limits.LEDGER_WRITES:
             self._sent.append(now)
@@ -91,37 +100,47 @@ class Book:
         return self.last
 
     def end(self, number: int, now: float, *, confirmed: bool) -> None:
-        """It was confirmed, or has failed."""
+        """Record that a write was confirmed or has failed."""
         self._open.discard(number)
         if confirmed and number <= len(self._confirmed):
             self._confirmed[number - 1] = now
 
-    def ended(self, last: int) -> bool:
-        """Whether all writes up to this one have ended."""
-        return all(number > last for number in self._open)
+    def ended(self, last_number: int) -> bool:
+        """Return whether all writes up to `last_number` have ended."""
+        return all(number > last_number for number in self._open)
 
-    def confirmed(self, last: int) -> int:
-        """How many of the writes up to this one were confirmed."""
-        some = self._confirmed[:last]
-        return len(some) - some.count(math.inf)
+    def confirmed(self, last_number: int) -> int:
+        """Return how many of the writes up to `last_number` were confirmed."""
+        times = self._confirmed[:last_number]
+        return len(times) - times.count(math.inf)
 
-    def compared(self, found: Iterable[int], last: int, *, ordered: bool) -> Findings:
-        """The writes up to `last`, which have ended, beside the numbers that a store has, each as often as it is there.
-        `ordered`: they come in the order in which the store has written them. Writes that were under way at the same
-        time may have any order, and a failed one may be written at any time."""
-        last = min(last, len(self._sent))
-        copies = Counter(number for number in found if 0 < number <= last)
-        late, newest = [], -math.inf
-        for number in copies if ordered else ():  # each at its first place
-            if self._confirmed[number - 1] < newest:
-                late.append(number)
-            newest = max(newest, self._sent[number - 1])
-        confirmed = (number for number, at in enumerate(self._confirmed[:last], 1) if at < math.inf)
+    def compared(self, stored_numbers: Iterable[int], last_number: int, *, ordered: bool) -> Findings:
+        """Compare the log with the contents of the store.
+
+        The order is checked against real time, as in linearizability: concurrent writes may be stored in any order,
+        and a failed write may take effect at any time.
+
+        Args:
+            stored_numbers: The number of each record in the store, repeated for each copy.
+            last_number: The last write to compare. All writes up to it must have ended.
+            ordered: Whether `stored_numbers` are in the order in which the store wrote them.
+        """
+        last_number = min(last_number, len(self._sent))
+        copies = Counter(number for number in stored_numbers if 0 < number <= last_number)
+        out_of_order = []
+        if ordered:
+            latest_sent_at = -math.inf
+            # The counter yields each number at the position of its first copy.
+            for number in copies:
+                if self._confirmed[number - 1] < latest_sent_at:
+                    out_of_order.append(number)
+                latest_sent_at = max(latest_sent_at, self._sent[number - 1])
+        confirmed = (number for number, time in enumerate(self._confirmed[:last_number], 1) if time < math.inf)
         return Findings(
-            self._writes([number for number in confirmed if number not in copies]),
-            self._writes(sorted(number for number, count in copies.items() if count > 1)),
-            self._writes(sorted(late)),
-            self._writes(sorted(number for number in copies if self._confirmed[number - 1] == math.inf)),
+            lost=self._writes([number for number in confirmed if number not in copies]),
+            doubled=self._writes(sorted(number for number, count in copies.items() if count > 1)),
+            out_of_order=self._writes(sorted(out_of_order)),
+            unconfirmed=self._writes(sorted(number for number in copies if self._confirmed[number - 1] == math.inf)),
         )
 
     def _writes(self, numbers: Sequence[int]) -> Writes:
@@ -135,5 +154,6 @@ class Book:
                 ranges.append((number, number))
             else:
                 break
-        first_ms, last_ms = (int(1000 * self._sent[number - 1]) for number in (numbers[0], numbers[-1]))
+        first_ms = int(1000 * self._sent[numbers[0] - 1])
+        last_ms = int(1000 * self._sent[numbers[-1] - 1])
         return Writes(len(numbers), tuple(ranges), first_ms, last_ms)

@@ -1,7 +1,7 @@
 """The reasons for the verdict of a task, as data.
 
 A *reason* is an immutable record with a stable `code` and the facts that support it, such as
-`OutageTooLong(errors, duration_ms)`. The code that judges an experiment returns reasons and never formats text. An
+`OutageTooLong(errors, duration_ms)`. The code that evaluates an experiment returns reasons and never formats text. An
 *explanation* is the list of reasons with which a task ended, under a `ReasonCategory` on which callers can branch.
 
 | module | content |

@@ -50,7 +50,7 @@ class ProbeStillFailing(BaseReason, frozen=True):
 
 
 class RecoveryTimeUnknown(BaseReason, frozen=True):
-    """The probe could not tell when the service recovered."""
+    """The probe could not determine when the service recovered."""
 
     probe: str
 
@@ -201,7 +201,7 @@ class AnomaliesNotReported(BaseReason, frozen=True):
     node: str
 
 
-# ---- The ledger of a load
+# ---- The write audit of a load
 
 
 class DefectiveWrites(BaseReason, frozen=True):
@@ -223,21 +223,21 @@ class WritesVerified(BaseReason, frozen=True):
     failed: int
     failed_but_stored: int
     complete: bool
-    """False if some ledgers were not compared, so that the defects are lower bounds."""
+    """False if some write logs were not compared, so that the defects are lower bounds."""
     lost: DefectiveWrites | None = None
     doubled: DefectiveWrites | None = None
     out_of_order: DefectiveWrites | None = None
 
 
 class LedgerNotCompared(BaseReason, frozen=True):
-    """A node never compared its ledger with the store."""
+    """A node never compared its write log with the store."""
 
     load: str
     node: str
 
 
 class LedgerComparisonFailed(BaseReason, frozen=True):
-    """A node tried to compare its ledger with the store, and failed."""
+    """A node tried to compare its write log with the store, and failed."""
 
     load: str
     node: str
@@ -245,7 +245,7 @@ class LedgerComparisonFailed(BaseReason, frozen=True):
 
 
 class LedgerLost(BaseReason, frozen=True):
-    """A node that sent writes was lost together with its ledger."""
+    """A node that sent writes was lost together with its write log."""
 
     load: str
 

@@ -46,7 +46,7 @@ ErrorCount = WrongAnswers | FailedRequests | SlowRequests | LowThroughput
 """The evidence on which a finding about a probe rests."""
 
 
-# ---- Violations and unclear results
+# ---- Breaches and inconclusive results
 
 
 class TooManyErrors(BaseReason, frozen=True):
@@ -81,7 +81,7 @@ class NoAnswerInTime(BaseReason, frozen=True):
 
 
 class NoGoodAnswer(BaseReason, frozen=True):
-    """All answers were bad, but there were too few of them to prove a violation."""
+    """All answers were bad, but there were too few of them to prove a breach."""
 
     errors: ErrorCount
 
@@ -124,7 +124,7 @@ class RequestsHanging(BaseReason, frozen=True):
 
 
 class LatestRequestsFailed(BaseReason, frozen=True):
-    """Requests failed in the most recent seconds, which have not been judged yet."""
+    """Requests failed in the most recent seconds, which have not been evaluated yet."""
 
     probe: str
 
@@ -178,7 +178,7 @@ class TooFewBaselineRequests(BaseReason, frozen=True):
 
 
 class NoWriteConfirmed(BaseReason, frozen=True):
-    """The service has not confirmed any write of a load that keeps a ledger."""
+    """The service has not confirmed any write of a load that has a write audit."""
 
     load: str
     node: str = ""

@@ -51,7 +51,7 @@ Exposure = ProxyFaultExposure | NodeFaultExposure | SearchExposure | MultiStepEx
 """Any description of the faults that were active."""
 
 
-# ---- Interference: events other than the intended faults that may have harmed the service
+# ---- Confounders: events other than the intended faults that may have harmed the service
 
 
 class NodeAbsent(BaseReason, frozen=True):
@@ -94,7 +94,7 @@ Interference = NodeAbsent | NodeUnhealthy | KubeletProbesHit | OtherTasksActive
 
 
 class DuringFaults(BaseReason, frozen=True):
-    """A violation or an unclear result that arose while faults were active."""
+    """A breach or an inconclusive result that arose while faults were active."""
 
     exposures: tuple[Exposure, ...]
     observation: Observation | KubeletProbesHit
@@ -102,7 +102,7 @@ class DuringFaults(BaseReason, frozen=True):
 
 
 class StepNeverActive(BaseReason, frozen=True):
-    """No fault of a step became active, so there is nothing to judge."""
+    """No fault of a step became active, so there is nothing to evaluate."""
 
     step: str
     run_reason: str
@@ -172,7 +172,7 @@ class FirstSeenHealthyLate(BaseReason, frozen=True):
 
 
 class AfterOneShotFault(BaseReason, frozen=True):
-    """A violation or an unclear result that followed a one-shot fault, such as a killed process."""
+    """A breach or an inconclusive result that followed a one-shot fault, such as a killed process."""
 
     step: str
     observation: Observation
@@ -245,7 +245,7 @@ ClientSummary = ClientsUnanswered | ClientsAllFailed | ClientRequestCount
 
 
 class Confounded(BaseReason, frozen=True):
-    """A finding that interference may have caused."""
+    """A finding that a confounder may have caused."""
 
     finding: DuringFaults | RecoveryFinding | ClientSummary
     interference: Interference
@@ -263,4 +263,4 @@ SteadyStateReason = (
     | Confounded
     | Abridged
 )
-"""Any reason that judging the steady state can produce."""
+"""Any reason that the evaluation of the steady state can produce."""
