@@ -37,8 +37,9 @@ for _command in (anomalies, insights, health, impact, forecast, trend, decompose
 
 @command.command("detect")
 @click.argument("file", metavar="FILE.csv", type=click.Path(path_type=Path))
-@click.option("--out", metavar="FILE", type=click.Path(path_type=Path), help="Write the scores into this file instead "
-              "of stdout.")  # fmt: skip
+@click.option(
+    "--out", metavar="FILE", type=click.Path(path_type=Path), help="Write the scores into this file instead of stdout."
+)
 def detect(file: Path, out: Path | None) -> None:
     """Score every row of FILE.csv (`timestamp,value`) from 0 to 1; 0.5 and above is an anomaly.
 
@@ -69,7 +70,9 @@ def score(rows: Iterator[Reading], target: TextIO) -> None:
     """Write the score of each row, and say on stderr how many are alarms."""
     from raftchaos.analytics.anomalies.detector import ALARM, Detector
 
-    detector, alarms, count = Detector(), 0, 0
+    detector = Detector()
+    alarms = 0
+    count = 0
     for row in rows:
         if not count:  # only now is it known that there are scores at all
             target.write(f"{HEADER},anomaly_score\n")

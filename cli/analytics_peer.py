@@ -89,7 +89,8 @@ def health(peers: str, output: str) -> None:
     rows = table("component", "measured", "points", "weight", "impact")
     if score := found.health:
         for factor in score.factors:
-            points, weight = f"{factor.points:.0f}", f"{100 * factor.weight:.0f} %"
+            points = f"{factor.points:.0f}"
+            weight = f"{100 * factor.weight:.0f} %"
             rows.add_row(factor.component, f"{factor.value:.4g}", points, weight, f"{factor.impact:+.2f}")
         unknown = ", ".join(_UNKNOWN.get(name, name) for name in score.unknown)
         rows.title = f"{plain(score.target)}: {health_words(score)}" + (f"; no data: {unknown}" if unknown else "")
@@ -129,7 +130,9 @@ def lasting_words(one: Impact) -> str:
     """What stayed, with its interval: most often that holds 0, and the number alone would look like an effect."""
     if one.lasting is None:
         return ""
-    told, low, high = f"{one.lasting.value:+.3g} {one.unit}", one.lasting.low, one.lasting.high
+    told = f"{one.lasting.value:+.3g} {one.unit}"
+    low = one.lasting.low
+    high = one.lasting.high
     if low is None or high is None:
         return f"{told} (too little data for an interval)"
     return f"{told} (95 % {low:.3g} to {high:.3g})"

@@ -20,8 +20,14 @@ METRIC = click.argument("metric", metavar="METRIC")
 
 @click.command("forecast")
 @METRIC
-@click.option("--horizon", type=click.IntRange(1, 10_080), metavar="N", default=30, show_default=True,
-              help="How many minutes to forecast.")  # fmt: skip
+@click.option(
+    "--horizon",
+    type=click.IntRange(1, 10_080),
+    metavar="N",
+    default=30,
+    show_default=True,
+    help="How many minutes to forecast.",
+)
 @client_options
 def forecast(metric: str, horizon: int, peers: str, output: str) -> None:
     """Forecast the next minutes of a metric, with intervals that hold 80 and 95 % of its readings.
@@ -35,7 +41,8 @@ def forecast(metric: str, horizon: int, peers: str, output: str) -> None:
     rows = table("time", "expected", "80 %", "95 %", "naive", right=("expected", "naive"))
     every = -(-len(found.expected) // _ROWS)
     for one in found.expected[every - 1 :: every]:
-        middle, wide = f"{one.low80:.5g} to {one.high80:.5g}", f"{one.low95:.5g} to {one.high95:.5g}"
+        middle = f"{one.low80:.5g} to {one.high80:.5g}"
+        wide = f"{one.low95:.5g} to {one.high95:.5g}"
         rows.add_row(moment(one.at), f"{one.value:.5g}", middle, wide, f"{one.naive:.5g}")
     failed = [f"{name} could not be fitted: {why}" for name, why in found.failures.items()]
     told = [plain(line) for line in (*found.notes, *failed, f"Model: {found.models}")]
@@ -45,8 +52,11 @@ def forecast(metric: str, horizon: int, peers: str, output: str) -> None:
 @click.command("trend")
 @METRIC
 @click.option("--until", metavar="TIME", help="Only readings before this time (default: now).")
-@click.option("--since", metavar="TIME", help="Only readings from this time on: ISO 8601, or seconds since the epoch "
-              "(default: an hour before --until).")  # fmt: skip
+@click.option(
+    "--since",
+    metavar="TIME",
+    help="Only readings from this time on: ISO 8601, or seconds since the epoch (default: an hour before --until).",
+)
 @client_options
 def trend(metric: str, since: str | None, until: str | None, peers: str, output: str) -> None:
     """Show whether a metric rises, falls, stays or swings, how fast, how certain that is, and where it changed.
@@ -55,7 +65,8 @@ def trend(metric: str, since: str | None, until: str | None, peers: str, output:
     Example:
       raftchaos analytics trend error_ratio --since 2026-01-31T10:00:00Z
     """
-    begin, end = moment_of(since, "--since"), moment_of(until, "--until")
+    begin = moment_of(since, "--since")
+    end = moment_of(until, "--until")
     end = time.time() if end is None else end
     begin = end - _HOUR if begin is None else begin
     if begin >= end:
@@ -65,9 +76,14 @@ def trend(metric: str, since: str | None, until: str | None, peers: str, output:
     rows = table("direction", "confidence", "an hour", "95 %", "p", "readings", "independent", right=("confidence",))
     interval = f"{found.rate_low:.4g} to {found.rate_high:.4g}"
     rows.add_row(
-        found.direction, f"{100 * found.confidence:.1f} %", f"{found.rate_per_hour:.4g}", interval,
-        f"{found.p_value:.2g}", str(found.readings), f"{found.independent:.0f}",
-    )  # fmt: skip
+        found.direction,
+        f"{100 * found.confidence:.1f} %",
+        f"{found.rate_per_hour:.4g}",
+        interval,
+        f"{found.p_value:.2g}",
+        str(found.readings),
+        f"{found.independent:.0f}",
+    )
     changes = [
         f"changed at {moment(one.at)}: {one.before:.5g} before, {one.after:.5g} after" for one in found.change_points
     ]

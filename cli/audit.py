@@ -23,10 +23,16 @@ def command() -> None:
 
 
 @command.command("show")
-@click.option("--limit", type=click.IntRange(1, limits.PAGE), default=limits.PAGE_DEFAULT, show_default=True,
-              help="Maximum number of tasks.")  # fmt: skip
-@click.option("--after", metavar="INDEX", type=click.IntRange(0), help="Lines after this Raft index, instead of the "
-              "newest.")  # fmt: skip
+@click.option(
+    "--limit",
+    type=click.IntRange(1, limits.PAGE),
+    default=limits.PAGE_DEFAULT,
+    show_default=True,
+    help="Maximum number of tasks.",
+)
+@click.option(
+    "--after", metavar="INDEX", type=click.IntRange(0), help="Lines after this Raft index, instead of the newest."
+)
 @client_options
 def show_trail(limit: int, after: int | None, peers: str, output: str) -> None:
     """Show what callers did, from where, and with what outcome, oldest first.
@@ -42,7 +48,8 @@ def show_trail(limit: int, after: int | None, peers: str, output: str) -> None:
             if line.gap is not None:
                 rows.add_row(str(line.gap.first), "", "", "", f"nothing is known up to {line.gap.last}", "")
             continue
-        by, outcome = line.by, line.outcome
+        by = line.by
+        outcome = line.outcome
         told = f"{line.kind} {value_words(line.fields)}"
         when = moment(line.wall_ms / 1000)
         came = outcome.code if outcome.code == "ok" else f"{outcome.code}: {outcome.error}"

@@ -23,8 +23,7 @@ if TYPE_CHECKING:
 
 
 @click.command("console")
-@click.option("--listen", metavar="HOST:PORT", default="127.0.0.1:0", help="Local address; default: a free "
-              "port.")  # fmt: skip
+@click.option("--listen", metavar="HOST:PORT", default="127.0.0.1:0", help="Local address; default: a free port.")
 @click.option("--no-browser", is_flag=True, help="Only print the link.")
 @peer_option
 def command(listen: str, no_browser: bool, peers: str) -> None:

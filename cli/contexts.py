@@ -87,7 +87,8 @@ def credentials_for(said: str, *, other: bool = True) -> tuple[list[str], Creden
     from raftchaos.identity.local import socket_of, was_killed
     from raftchaos.identity.private import check_private
 
-    peers, default = addresses(said), other and said == DEFAULT_API
+    peers = addresses(said)
+    default = other and said == DEFAULT_API
     text = os.environ.get(TOKEN_VARIABLE, "")
     logins = read_contexts()
     found = next((one for one in logins.values() if set(peers) & set(one.peers)), None)

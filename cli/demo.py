@@ -25,11 +25,24 @@ if TYPE_CHECKING:
 
 
 @click.command("demo")
-@click.option("--shop", "port", type=click.IntRange(1, 65_535), metavar="PORT", help="Only open the shop at this "
-              "port, with a peer and its proxies, until Ctrl-C: to search for its weak spot.")  # fmt: skip
+@click.option(
+    "--shop",
+    "port",
+    type=click.IntRange(1, 65_535),
+    metavar="PORT",
+    help="Only open the shop at this port, with a peer and its proxies, until Ctrl-C: to search for its weak spot.",
+)
 @click.option("--fixed", is_flag=True, help="With --shop: the release without the weak spot.")
-@click.option("--peer", "listen", metavar="HOST:PORT", envvar=PEER_VARIABLE, default=DEFAULT_API, show_default=True,
-              show_envvar=True, help="With --shop: the API address of its peer, on loopback.")  # fmt: skip
+@click.option(
+    "--peer",
+    "listen",
+    metavar="HOST:PORT",
+    envvar=PEER_VARIABLE,
+    default=DEFAULT_API,
+    show_default=True,
+    show_envvar=True,
+    help="With --shop: the API address of its peer, on loopback.",
+)
 @output_option
 def command(port: int | None, fixed: bool, listen: str, output: str) -> int:
     """Run three peers and a small shop that fails an experiment; repaired, it passes, though the leader is killed.
@@ -63,7 +76,8 @@ def _keep_shop(port: int, listen: str, fixed: bool) -> None:
     _check_free(listen)
 
     async def keep() -> None:
-        loop, task = asyncio.get_running_loop(), asyncio.current_task()
+        loop = asyncio.get_running_loop()
+        task = asyncio.current_task()
         assert task is not None
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             loop.add_signal_handler(number, lambda: task.cancelling() or task.cancel())  # a second one spares the end
@@ -105,7 +119,8 @@ def played() -> Outcome:
         demonstration = Demonstration(lambda text: say(f"{time.monotonic() - began:5.1f} s  {text}"), display.update)
 
         async def play() -> Outcome:
-            loop, task = asyncio.get_running_loop(), asyncio.current_task()
+            loop = asyncio.get_running_loop()
+            task = asyncio.current_task()
             assert task is not None
             for number in (signal.SIGTERM, signal.SIGHUP):
                 loop.add_signal_handler(number, task.cancel)
@@ -122,7 +137,8 @@ def played() -> Outcome:
 
 def outcome_parts(outcome: Outcome) -> list[RenderableType]:
     """Everything that the demonstration found, for people."""
-    failover, service = outcome.failover, outcome.task.service
+    failover = outcome.failover
+    service = outcome.task.service
     words = [
         f"The leader, {plain(failover.killed)}, was killed: {failover.without_leader_seconds * 1000:.0f} ms later "
         f"{plain(failover.leader)} led, and {plain(failover.killed)} was back after {failover.restarted_seconds:.1f} s."

@@ -28,8 +28,12 @@ _ASKING: Final = ("commands that ask it",)
 
 
 @click.command("doctor")
-@click.option("--config", metavar="FILE", type=click.Path(path_type=Path), help="Config file of the peer that is to "
-              "run here; default: a peer without options.")  # fmt: skip
+@click.option(
+    "--config",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="Config file of the peer that is to run here; default: a peer without options.",
+)
 @client_options
 def command(config: Path | None, peers: str, output: str) -> int:
     """Show what a peer needs on this machine, what does not work without it, and how to fix it. Changes nothing.
@@ -50,7 +54,8 @@ def command(config: Path | None, peers: str, output: str) -> int:
         disk, used = check_disk(settings.data_dir), os.path.isdir(settings.data_dir)
     except MachineUnusable as error:  # a user without a home, as in many containers
         settings = peer_settings({"data-dir": "."}, said)
-        disk, used = Check("data directory", "failed", error.message, ("peers",), str(error.hint)), False
+        disk = Check("data directory", "failed", error.message, ("peers",), str(error.hint))
+        used = False
     named = peers != DEFAULT_API
     start = "raftchaos peer" if named or config is None else f"raftchaos peer --config {shlex.quote(str(config))}"
     way = INSECURE if settings.insecure or peers.startswith(INSECURE) else ""

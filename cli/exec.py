@@ -59,7 +59,8 @@ def command(words: tuple[str, ...], files: tuple[Path, ...], peers: str) -> None
         )
     hosts: dict[str, str] = {}
     for proxy in found:
-        host, place = parse_service(proxy.upstream)[0].lower(), parse_address(proxy.listen)[0]
+        host = parse_service(proxy.upstream)[0].lower()
+        place = parse_address(proxy.listen)[0]
         if hosts.setdefault(host, place) != place:
             raise UsageError(
                 f"found proxies for {host} at {hosts[host]} and at {place}, expected all at one address",
@@ -70,6 +71,7 @@ def command(words: tuple[str, ...], files: tuple[Path, ...], peers: str) -> None
 
 def _stands_alone(proxy: ProxyView) -> bool:
     """Whether all that a program says to the host of a service may go to this proxy, which does not end TLS."""
-    (ours, port), (theirs, same, https) = parse_address(proxy.listen), parse_service(proxy.upstream)
+    (ours, port) = parse_address(proxy.listen)
+    (theirs, same, https) = parse_service(proxy.upstream)
     alone = is_loopback(ours) and ours not in _SHARED
     return alone and port == same and not (https or is_address(theirs) or is_loopback(theirs))

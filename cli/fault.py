@@ -64,8 +64,9 @@ def types(name: str | None, output: str) -> None:
 
 
 @command.command("list")
-@click.option("--node", "nodes", multiple=True, metavar="NODE", shell_complete=NODES, help="Only this node; "
-              "repeatable.")  # fmt: skip
+@click.option(
+    "--node", "nodes", multiple=True, metavar="NODE", shell_complete=NODES, help="Only this node; repeatable."
+)
 @client_options
 def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     """List the active faults, as each node reads them back from its kernel, processes and proxies.
@@ -98,21 +99,46 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
 
 @command.command("inject")
 @click.argument("type_", metavar="TYPE", shell_complete=fault_types)
-@click.option("--node", "nodes", multiple=True, metavar="NODE", shell_complete=NODES, help="Node to "
-              "inject it on; default: the only one. Repeatable.")  # fmt: skip
-@click.option("--set", "settings", multiple=True, metavar="NAME=VALUE", help="A parameter of the fault, with the "
-              "value as JSON or text; NAME may be a path such as pulse.activeSeconds. Repeatable.")  # fmt: skip
-@click.option("--disarm", "disarmed", multiple=True, metavar="NET", help="A safety net to switch off, as in `safety: "
-              "{disarm: [selfHarm]}`; repeatable.")  # fmt: skip
+@click.option(
+    "--node",
+    "nodes",
+    multiple=True,
+    metavar="NODE",
+    shell_complete=NODES,
+    help="Node to inject it on; default: the only one. Repeatable.",
+)
+@click.option(
+    "--set",
+    "settings",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="A parameter of the fault, with the "
+    "value as JSON or text; NAME may be a path such as pulse.activeSeconds. Repeatable.",
+)
+@click.option(
+    "--disarm",
+    "disarmed",
+    multiple=True,
+    metavar="NET",
+    help="A safety net to switch off, as in `safety: {disarm: [selfHarm]}`; repeatable.",
+)
 @click.option("--environment", metavar="NAME", help="The environment of the nodes, if their peers have one.")
 @click.option("--duration", type=span, metavar="TIME", help="How long it lasts, such as 90s or 5m; default 60s.")
 @click.option("--wait", is_flag=True, help="Follow the task until it ends; the exit code is its outcome.")
 @click.option("--dry-run", is_flag=True, help="Only show what it would touch.")
 @client_options
 def inject(
-    type_: str, nodes: tuple[str, ...], settings: tuple[str, ...], disarmed: tuple[str, ...], environment: str | None,
-    duration: float | None, wait: bool, dry_run: bool, peers: str, output: str,
-) -> int:  # fmt: skip
+    type_: str,
+    nodes: tuple[str, ...],
+    settings: tuple[str, ...],
+    disarmed: tuple[str, ...],
+    environment: str | None,
+    duration: float | None,
+    wait: bool,
+    dry_run: bool,
+    peers: str,
+    output: str,
+) -> int:
     """Inject a fault, as a task with one step.
 
     \b
@@ -151,8 +177,12 @@ def inject(
 @command.command("revert")
 @click.argument("id_", metavar="[ID]", required=False, shell_complete=TASKS)
 @click.option("--all", "everything", is_flag=True, help="Revert every fault of this data directory's peer.")
-@click.option("--data-dir", metavar="DIR", type=click.Path(path_type=Path), help="Data directory of the peer; "
-              "optional if this machine has only one.")  # fmt: skip
+@click.option(
+    "--data-dir",
+    metavar="DIR",
+    type=click.Path(path_type=Path),
+    help="Data directory of the peer; optional if this machine has only one.",
+)
 @client_options
 def revert(id_: str | None, everything: bool, data_dir: Path | None, peers: str, output: str) -> None:
     """Revert the faults of the task or run ID: the task is cancelled on all its nodes.

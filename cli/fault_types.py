@@ -16,7 +16,8 @@ def list_types(output: str) -> None:
     faults = table("users see", "fault", "kind", "here", "what it does")
     before = ""
     for fault in grouped(FAULTS.values()):
-        group, before = fault.shows if fault.shows != before else "", fault.shows
+        group = fault.shows if fault.shows != before else ""
+        before = fault.shows
         faults.add_row(group, fault.type, fault.kind, "no" if lacking[fault.type] else "yes", plain(fault.summary))
     scenarios = table("scenario", "faults", "summary")
     for name, parts in BUILT_IN.items():

@@ -30,8 +30,13 @@ _FIRST = "write first experiments with `raftchaos init`"
 
 FILES = click.argument("files", metavar="FILE…", nargs=-1, required=True, type=click.Path(path_type=Path))
 
-SETTINGS = click.option("--set", "settings", multiple=True, metavar="NAME=VALUE", help="Override a variable of "
-                        "the experiment: as text if its default is text, otherwise as JSON; repeatable.")  # fmt: skip
+SETTINGS = click.option(
+    "--set",
+    "settings",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="Override a variable of the experiment: as text if its default is text, otherwise as JSON; repeatable.",
+)
 
 
 def read_documents(

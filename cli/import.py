@@ -18,8 +18,14 @@ _LOST: Final = 4
 
 @click.command("import")
 @FILES
-@click.option("-o", "--output", type=click.Choice(["yaml", "json"]), default="yaml", show_default=True,
-              help="yaml: only the documents; json: also what was not translated.")  # fmt: skip
+@click.option(
+    "-o",
+    "--output",
+    type=click.Choice(["yaml", "json"]),
+    default="yaml",
+    show_default=True,
+    help="yaml: only the documents; json: also what was not translated.",
+)
 def command(files: tuple[Path, ...], output: str) -> None:
     """Print the experiments of other tools as documents of raftchaos.
 

@@ -43,17 +43,27 @@ _SEARCH: Final = """\
 
 @click.command("init")
 @click.argument("folder", metavar="[DIR]", default="chaos", type=click.Path(file_okay=False, path_type=Path))
-@click.option("--service", metavar="URL|HOST:PORT", help="Address of your service. Choose a page that uses all its "
-              "dependencies.")  # fmt: skip
-@click.option("--depends-on", metavar="[NAME=]HOST:PORT", multiple=True, help="What the service depends on, "
-              "also https://HOST; repeatable.")  # fmt: skip
-@click.option("--below-ms", metavar="N", type=Milliseconds(1, 59_000), help="Maximum response time, in "
-              "milliseconds.")  # fmt: skip
+@click.option(
+    "--service", metavar="URL|HOST:PORT", help="Address of your service. Choose a page that uses all its dependencies."
+)
+@click.option(
+    "--depends-on",
+    metavar="[NAME=]HOST:PORT",
+    multiple=True,
+    help="What the service depends on, also https://HOST; repeatable.",
+)
+@click.option("--below-ms", metavar="N", type=Milliseconds(1, 59_000), help="Maximum response time, in milliseconds.")
 @click.option("--status", metavar="STATUS", help="Expected HTTP status, such as 200; default: 2xx.")
-@click.option("--force", is_flag=True, help="Replace the files of an earlier `init`. Other settings and the "
-              "addresses of proxies are kept.")  # fmt: skip
-@click.option("--weak-spots", is_flag=True, help="Also write a search for weak spots, and a proxy in front of "
-              "your service for it.")  # fmt: skip
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Replace the files of an earlier `init`. Other settings and the addresses of proxies are kept.",
+)
+@click.option(
+    "--weak-spots",
+    is_flag=True,
+    help="Also write a search for weak spots, and a proxy in front of your service for it.",
+)
 @output_option
 def command(
     folder: Path,

@@ -24,12 +24,25 @@ if TYPE_CHECKING:
 @click.option(
     "--name", metavar="NAME", default="default", show_default=True, help="Name of this cluster on this machine."
 )
-@click.option("--token-file", metavar="FILE", type=click.Path(path_type=Path), help="File with the token; default: "
-              "RAFTCHAOS_TOKEN, or a prompt.")  # fmt: skip
-@click.option("--ca", metavar="FILE", type=click.Path(path_type=Path), help="File with the cluster's CA; default: "
-              "identified by the token.")  # fmt: skip
-@click.option("--certificate", metavar="FILE", type=click.Path(path_type=Path), help="File with a certificate and its "
-              "key from `raftchaos token create --certificate`, instead of a token; with --ca.")  # fmt: skip
+@click.option(
+    "--token-file",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="File with the token; default: RAFTCHAOS_TOKEN, or a prompt.",
+)
+@click.option(
+    "--ca",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="File with the cluster's CA; default: identified by the token.",
+)
+@click.option(
+    "--certificate",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="File with a certificate and its "
+    "key from `raftchaos token create --certificate`, instead of a token; with --ca.",
+)
 @output_option
 def command(
     peers: str, name: str, token_file: Path | None, ca: Path | None, certificate: Path | None, output: str

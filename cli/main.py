@@ -250,7 +250,8 @@ def _forget_output() -> None:
 
 def _command_in(args: Sequence[str]) -> tuple[str, click.Command]:
     """The command that these words name, as a person types it, and itself."""
-    named, context = ["raftchaos"], click.Context(cli)
+    named = ["raftchaos"]
+    context = click.Context(cli)
     command: click.Command = cli
     for word in args:
         found = command.get_command(context, word) if isinstance(command, click.Group) else None

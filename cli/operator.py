@@ -28,15 +28,36 @@ def crds_command() -> None:
 
 
 @command.command("run")
-@click.option("--namespace", "namespaces", multiple=True, metavar="NAME", help="Look at this namespace only; may be "
-              "given several times. Default: all.")  # fmt: skip
-@click.option("--listen", default="", metavar="HOST:PORT", help="Serve /healthz, /readyz, /metrics and the webhook "
-              "that checks experiments when they are applied, over TLS; default: off.")  # fmt: skip
-@click.option("--certificate", type=click.Path(path_type=Path, file_okay=False), metavar="DIR", help="Folder with "
-              "tls.crt and tls.key for --listen, of cert-manager for instance; default: the operator creates them, and "
-              "registers it at the API server.")  # fmt: skip
-@click.option("--protect", "protected", multiple=True, metavar="NAMESPACE", help="Start nothing from this namespace, "
-              "and leave its pods alone, as those of Kubernetes itself; may be given several times.")  # fmt: skip
+@click.option(
+    "--namespace",
+    "namespaces",
+    multiple=True,
+    metavar="NAME",
+    help="Look at this namespace only; may be given several times. Default: all.",
+)
+@click.option(
+    "--listen",
+    default="",
+    metavar="HOST:PORT",
+    help="Serve /healthz, /readyz, /metrics and the webhook "
+    "that checks experiments when they are applied, over TLS; default: off.",
+)
+@click.option(
+    "--certificate",
+    type=click.Path(path_type=Path, file_okay=False),
+    metavar="DIR",
+    help="Folder with "
+    "tls.crt and tls.key for --listen, of cert-manager for instance; default: the operator creates them, and "
+    "registers it at the API server.",
+)
+@click.option(
+    "--protect",
+    "protected",
+    multiple=True,
+    metavar="NAMESPACE",
+    help="Start nothing from this namespace, "
+    "and leave its pods alone, as those of Kubernetes itself; may be given several times.",
+)
 @click.option("--max-nodes", type=click.IntRange(1), help="No experiment may have faults on more nodes at once.")
 @click.option("--max-pods", type=click.IntRange(1), help="No experiment may have faults in more pods at once.")
 @click.option("--kubernetes", "url", default="", metavar="URL", help="The API server; default: that of this pod.")

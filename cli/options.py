@@ -50,7 +50,8 @@ class Noun(click.Group):
 
 def span(text: str) -> float:
     """The seconds of a span of time as people write it: 90, 90s, 1m30s, 1.5m, 12h or 30d. The `type` of an option."""
-    parts, rest = _PART.findall(str(text)), _PART.sub("", str(text))
+    parts = _PART.findall(str(text))
+    rest = _PART.sub("", str(text))
     if rest or not parts or any(unit not in _UNITS for _, unit in parts):
         raise click.BadParameter(f"found {text!r}, expected seconds, or a number with a unit such as 30s, 5m or 12h")
     return float(sum(float(count) * _UNITS[unit] for count, unit in parts))

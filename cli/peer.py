@@ -20,40 +20,81 @@ from raftchaos.config import (
 @click.option("--name", metavar="NAME", help="Name of the peer in the cluster; default: the name of this host.")
 @click.option("--listen", metavar="HOST:PORT", help=f"Address of the API; default {DEFAULT_API}.")
 @click.option("--raft-listen", metavar="HOST:PORT", help=f"Address for other peers; default {DEFAULT_RAFT_LISTEN}.")
-@click.option("--toxiproxy-listen", metavar="HOST:PORT", help="Address for toxiproxy's API; default: off. Loopback "
-              "only, because its clients cannot authenticate.")  # fmt: skip
+@click.option(
+    "--toxiproxy-listen",
+    metavar="HOST:PORT",
+    help="Address for toxiproxy's API; default: off. Loopback only, because its clients cannot authenticate.",
+)
 @click.option("--advertise", metavar="HOST", help="Host at which others reach it; default: the host of --listen.")
-@click.option("--data-dir", metavar="DIR", type=click.Path(), help="Data directory; default: a folder with the peer's "
-              "name under ~/.local/state/raftchaos.")  # fmt: skip
-@click.option("--plugins", metavar="DIR", type=click.Path(), help="Folder of executables that experiments may use as "
-              "faults (see `raftchaos fault types custom`) and probes; default: none.")  # fmt: skip
-@click.option("--secrets", metavar="DIR", type=click.Path(), help="Folder with secrets that probes may send as "
-              "headers: DIR/HOST/NAME is used for requests to HOST only; default: none.")  # fmt: skip
-@click.option("--probe-link-local", is_flag=True, default=None, help="Let probes and loads reach link-local "
-              "addresses, including cloud metadata services.")  # fmt: skip
+@click.option(
+    "--data-dir",
+    metavar="DIR",
+    type=click.Path(),
+    help="Data directory; default: a folder with the peer's name under ~/.local/state/raftchaos.",
+)
+@click.option(
+    "--plugins",
+    metavar="DIR",
+    type=click.Path(),
+    help="Folder of executables that experiments may use as "
+    "faults (see `raftchaos fault types custom`) and probes; default: none.",
+)
+@click.option(
+    "--secrets",
+    metavar="DIR",
+    type=click.Path(),
+    help="Folder with secrets that probes may send as "
+    "headers: DIR/HOST/NAME is used for requests to HOST only; default: none.",
+)
+@click.option(
+    "--probe-link-local",
+    is_flag=True,
+    default=None,
+    help="Let probes and loads reach link-local addresses, including cloud metadata services.",
+)
 @click.option("--label", metavar="KEY=VALUE", multiple=True, help="A label that experiments can select; repeatable.")
-@click.option("--environment", metavar="NAME", help="Accept only experiments whose spec says `environment: NAME`, "
-              "such as prod; default: any.")  # fmt: skip
+@click.option(
+    "--environment",
+    metavar="NAME",
+    help="Accept only experiments whose spec says `environment: NAME`, such as prod; default: any.",
+)
 @click.option("--join", metavar="HOST:PORT", help="API address of any live peer of the cluster to join.")
-@click.option("--observer", is_flag=True, default=None, help="Join as an observer, without a vote; the default when "
-              "there are seven voters.")  # fmt: skip
-@click.option("--token-file", metavar="FILE", type=click.Path(), help="File with the join token; default: "
-              "RAFTCHAOS_JOIN_TOKEN.")  # fmt: skip
-@click.option("--tls-cert", metavar="FILE", type=click.Path(), help="Certificate from your own CA, with --tls-key "
-              "and --tls-ca; the cluster then creates none.")  # fmt: skip
+@click.option(
+    "--observer",
+    is_flag=True,
+    default=None,
+    help="Join as an observer, without a vote; the default when there are seven voters.",
+)
+@click.option(
+    "--token-file", metavar="FILE", type=click.Path(), help="File with the join token; default: RAFTCHAOS_JOIN_TOKEN."
+)
+@click.option(
+    "--tls-cert",
+    metavar="FILE",
+    type=click.Path(),
+    help="Certificate from your own CA, with --tls-key and --tls-ca; the cluster then creates none.",
+)
 @click.option(
     "--tls-key", metavar="FILE", type=click.Path(), help="Its key; only the peer's user may be able to read it."
 )
 @click.option("--tls-ca", metavar="FILE", type=click.Path(), help="The CA; it must be used for this cluster only.")
-@click.option("--metrics-allow", metavar="NETWORK", multiple=True, help="Network that may read /metrics without a "
-              "token, such as 10.0.0.0/8; repeatable.")  # fmt: skip
+@click.option(
+    "--metrics-allow",
+    metavar="NETWORK",
+    multiple=True,
+    help="Network that may read /metrics without a token, such as 10.0.0.0/8; repeatable.",
+)
 @click.option(
     "--insecure", is_flag=True, default=None, help="No TLS, no tokens: anyone who can connect controls the peer."
 )
 @click.option("--log-level", type=click.Choice(LOG_LEVELS), help="Log level on stderr; default info.")
 @click.option("--log-format", type=click.Choice(LOG_FORMATS), help="Log format: for people (default), or JSON lines.")
-@click.option("--config", metavar="FILE", type=click.Path(path_type=Path), help="YAML with the names of these flags "
-              "and `proxies: [{name, listen, upstream}]`, `notifiers`; flags win.")  # fmt: skip
+@click.option(
+    "--config",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="YAML with the names of these flags and `proxies: [{name, listen, upstream}]`, `notifiers`; flags win.",
+)
 @click.option("--for-run", is_flag=True, hidden=True, help="`raftchaos run` starts it, and submits at once.")
 def command(config: Path | None, for_run: bool, **flags: object) -> int:
     """Run a peer until Ctrl-C or SIGTERM.

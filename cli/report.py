@@ -28,10 +28,21 @@ if TYPE_CHECKING:
     type=click.Choice(list(FORMATS)),
     help="Default: from the name of the file; markdown without one.",
 )
-@click.option("--output", "files", type=click.Path(path_type=Path), multiple=True, metavar="FILE", help="The file; "
-              "default: stdout. Repeatable.")  # fmt: skip
-@click.option("--experiment", "number", type=click.IntRange(min=1), metavar="N", help="In place of the report: an "
-              "experiment that shows weak spot N of a search again, on stdout.")  # fmt: skip
+@click.option(
+    "--output",
+    "files",
+    type=click.Path(path_type=Path),
+    multiple=True,
+    metavar="FILE",
+    help="The file; default: stdout. Repeatable.",
+)
+@click.option(
+    "--experiment",
+    "number",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="In place of the report: an experiment that shows weak spot N of a search again, on stdout.",
+)
 @peer_option
 def command(task: str, form: str | None, files: tuple[Path, ...], number: int | None, peers: str) -> None:
     """Write the report of the finished task TASK: its verdict, what was done, and what all nodes saw.

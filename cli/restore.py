@@ -14,11 +14,21 @@ from raftchaos.files import absolute
 
 @click.command("restore")
 @click.argument("file", metavar="FILE", type=click.Path(path_type=Path))
-@click.option("--data-dir", metavar="DIR", required=True, type=click.Path(path_type=Path), help="A folder that no peer "
-              "has used; `raftchaos peer --data-dir DIR` starts the cluster from it.")  # fmt: skip
+@click.option(
+    "--data-dir",
+    metavar="DIR",
+    required=True,
+    type=click.Path(path_type=Path),
+    help="A folder that no peer has used; `raftchaos peer --data-dir DIR` starts the cluster from it.",
+)
 @click.option("--name", metavar="NAME", help="Name of the peer; default: the name of this host.")
-@click.option("--raft-listen", metavar="HOST:PORT", default=DEFAULT_RAFT_LISTEN, show_default=True,
-              help="The --raft-listen that the peer will be started with.")  # fmt: skip
+@click.option(
+    "--raft-listen",
+    metavar="HOST:PORT",
+    default=DEFAULT_RAFT_LISTEN,
+    show_default=True,
+    help="The --raft-listen that the peer will be started with.",
+)
 @click.option("--advertise", metavar="HOST", help="Host under which others reach it; default: as it listens.")
 @output_option
 def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, advertise: str | None, output: str) -> None:

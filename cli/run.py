@@ -41,8 +41,12 @@ SEVERITY = (0, 4, 1, 6)  # of exit codes: with several tasks the worst counts
     "several times.",
 )
 @click.option("--together", is_flag=True, help="Start several experiments at once instead of one after another.")
-@click.option("--dry-run", is_flag=True, help="Only show which nodes and runs would be touched. A search for weak "
-              "spots also looks for up to a minute, with its load and without any fault.")  # fmt: skip
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Only show which nodes and runs would be touched. A search for weak "
+    "spots also looks for up to a minute, with its load and without any fault.",
+)
 @client_options
 def command(
     files: tuple[Path, ...],

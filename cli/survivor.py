@@ -17,8 +17,12 @@ if TYPE_CHECKING:
 
 
 @click.command("force-new-cluster")
-@click.option("--data-dir", metavar="DIR", type=click.Path(path_type=Path), help="Data directory of the survivor; "
-              "optional if this machine has only one.")  # fmt: skip
+@click.option(
+    "--data-dir",
+    metavar="DIR",
+    type=click.Path(path_type=Path),
+    help="Data directory of the survivor; optional if this machine has only one.",
+)
 @click.option("--name", metavar="NAME", help="Name of the survivor, for the default of --data-dir.")
 @click.option("--yes-i-understand", "sure", is_flag=True, help="Do not ask.")
 @output_option
@@ -64,7 +68,8 @@ def command(data_dir: Path | None, name: str | None, sure: bool, output: str) ->
 
 def _ask_twice(candidate: Candidate) -> None:
     """Says what may be lost. Raises Refused unless a person agrees twice."""
-    has, name = candidate.has, candidate.name
+    has = candidate.has
+    name = candidate.name
     others = ", ".join(sorted(set(has.members) - {name})) or "nobody else"
     click.echo(f"{name} is a member of the cluster {has.cluster_id} with {others}.", err=True)
     click.echo(

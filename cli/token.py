@@ -31,14 +31,28 @@ def command() -> None:
 
 @command.command("create")
 @click.argument("name", required=False)
-@click.option("--role", type=click.Choice(["viewer", "operator", "admin"]), default="viewer", show_default=True,
-              help="What its holder may do: read, also run experiments, or everything.")  # fmt: skip
+@click.option(
+    "--role",
+    type=click.Choice(["viewer", "operator", "admin"]),
+    default="viewer",
+    show_default=True,
+    help="What its holder may do: read, also run experiments, or everything.",
+)
 @click.option("--join", is_flag=True, help="Create a token for joining peers, instead of one for a caller.")
 @click.option("--single", is_flag=True, help="With --join: valid for one peer only.")
-@click.option("--for", "life", type=span, metavar="TIME", help="How long it is valid, such as 30m, 12h or 90d; "
-              "default 90d, for a join token 1h.")  # fmt: skip
-@click.option("--certificate", metavar="FILE", type=click.Path(path_type=Path), help="Create a certificate instead, "
-              "and write it with its key to this file (mode 600).")  # fmt: skip
+@click.option(
+    "--for",
+    "life",
+    type=span,
+    metavar="TIME",
+    help="How long it is valid, such as 30m, 12h or 90d; default 90d, for a join token 1h.",
+)
+@click.option(
+    "--certificate",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="Create a certificate instead, and write it with its key to this file (mode 600).",
+)
 @client_options
 def create(
     name: str | None,
@@ -75,8 +89,12 @@ def create(
 
     made, address = ask(peers, question)
     if name is not None:
-        lines = [plain(made.token), "", f"This token for the {role} {plain(name)} is shown only once: "
-                 "store it where only its owner can read it, or use it with `raftchaos login HOST:PORT`."]  # fmt: skip
+        lines = [
+            plain(made.token),
+            "",
+            f"This token for the {role} {plain(name)} is shown only once: "
+            "store it where only its owner can read it, or use it with `raftchaos login HOST:PORT`.",
+        ]
     else:
         lines = [plain(join_command(made.token, address))]
     show(output, made, *lines)
@@ -107,12 +125,10 @@ def list_tokens(peers: str, output: str) -> None:
     found = ask(peers, lambda client: client.tokens())
     rows = table("id", "name", "role", "ends", "made by", "used by")
     for token in found.tokens:
-        rows.add_row(token.id, plain(token.name), token.role, _ends(token),
-                     plain(token.created_by), "")  # fmt: skip
+        rows.add_row(token.id, plain(token.name), token.role, _ends(token), plain(token.created_by), "")
     for join in found.join_tokens:
         kind = "join once" if join.single else "join"
-        rows.add_row(join.id, "", kind, _ends(join), plain(join.created_by),
-                     plain(join.used_by))  # fmt: skip
+        rows.add_row(join.id, "", kind, _ends(join), plain(join.created_by), plain(join.used_by))
     show(output, found, rows)
 
 

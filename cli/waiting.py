@@ -77,7 +77,8 @@ async def until_signal(work: Awaitable[T]) -> T:
     A second Ctrl-C limits that to `_LAST` seconds. It does not leave at once: many press it twice, and the cluster
     would not hear that a task is to end.
     """
-    myself, loop = asyncio.current_task(), asyncio.get_running_loop()
+    myself = asyncio.current_task()
+    loop = asyncio.get_running_loop()
     received: list[int] = []
 
     def cancel(*, again: bool) -> None:
@@ -182,7 +183,8 @@ async def end(client: Client, tasks: Sequence[str], *, then: str = "") -> bool:
     sentence that says that all went well."""
     if not tasks:
         return True
-    left, silent = list(tasks), set[str]()
+    left = list(tasks)
+    silent = set[str]()
     try:
         say(f"cancelling {', '.join(tasks)} and reverting all faults (Ctrl-C again leaves within {_LAST:g} s)")
         for task in tasks:
