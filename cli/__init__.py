@@ -1,21 +1,40 @@
-"""The command line: one file a noun. Nothing here decides; it asks peers, and shows what they say.
+"""The `raftchaos` command line, built with click.
 
-The files stand in `cli/` at the top, where people look for them; the link `raftchaos/cli` makes them `raftchaos.cli`,
-so that they are imported, checked and installed with the package.
+Most commands are thin clients: they call the API of a peer and print its response, as a table for people or as JSON or
+YAML for programs. Results go to stdout; progress, notes and errors go to stderr. Modules defer slow imports to the
+functions that need them, because importing is most of the run time of a short command.
+
+- `main` is the root group. It loads commands on demand and turns errors into exit codes.
+- `commands` has one module for each top-level command, and `views` formats their output.
+- `options`, `timeparse` and `completion` parse and complete arguments.
+- `connection` calls a peer, with the credentials that `contexts` has stored.
+- `files` reads experiments and writes reports; `csv_readings` reads time series.
+- `runner` submits tasks, waits for them, and cancels them when the command is interrupted.
+- `local_peer` starts a peer in the background for a user who has no cluster.
+- `error_text` formats errors, and `hints` explains why an experiment tested nothing.
+
+The files are in `cli/` at the top of the repository, where people look for them. The symbolic link `raftchaos/cli`
+makes them `raftchaos.cli`, so that they are imported, checked and installed with the package.
 """
 
 import gc
 
-INTERRUPTED = 130  # as a shell tells it: 128 + SIGINT
+INTERRUPTED = 130
+"""The exit code after Ctrl-C. Shells report it as 128 + SIGINT."""
+PEER_VARIABLE = "RAFTCHAOS_PEER"
+"""The environment variable that provides the default of `--peer`."""
 
 
 def collect_rarely() -> None:
-    """Call it before the imports: they make many objects and no garbage, and searching them slows a short command."""
+    """Make the garbage collector run less often. Call this before the imports.
+
+    Imports create many objects and no garbage, and scanning those objects slows down a short command.
+    """
     gc.set_threshold(100_000)
 
 
 def start() -> int:
-    """What the installed command calls. Ctrl-C shows no traceback, not even while the rest is being imported."""
+    """Run the installed command. Ctrl-C prints no traceback, even while modules are still being imported."""
     collect_rarely()
     try:
         from raftchaos.cli.main import program

@@ -1,4 +1,4 @@
-"""`raftchaos analytics`: what the recordings of the peers show, and anomalies in a file of readings."""
+"""`raftchaos analytics`: anomalies, health, forecasts and trends of recorded metrics or of a CSV file."""
 
 from __future__ import annotations
 
@@ -55,29 +55,29 @@ def detect(file: Path, out: Path | None) -> None:
             with stdout() as target:
                 score(readings(source, str(file)), target)
             return
-        part = out.with_name(f".{out.name}.{os.getpid()}")
+        temporary_file = out.with_name(f".{out.name}.{os.getpid()}")
         try:
-            with open(part, "w", encoding="utf-8") as target:
+            with open(temporary_file, "w", encoding="utf-8") as target:
                 score(readings(source, str(file)), target)
-            os.replace(part, out)
+            os.replace(temporary_file, out)
         except OSError as error:
             raise UsageError(f"cannot write {out}: {error.strerror}", hint="name another file with --out") from error
         finally:
-            part.unlink(missing_ok=True)
+            temporary_file.unlink(missing_ok=True)
 
 
 def score(rows: Iterator[Reading], target: TextIO) -> None:
-    """Write the score of each row, and say on stderr how many are alarms."""
+    """Write each row with its anomaly score to `target`, and print the number of alarms on stderr."""
     from raftchaos.analytics.anomalies.detector import ALARM, Detector
 
     detector = Detector()
-    alarms = 0
-    count = 0
+    alarm_count = 0
+    row_count = 0
     for row in rows:
-        if not count:  # only now is it known that there are scores at all
+        if not row_count:  # The header is delayed so that an input without valid rows produces no output.
             target.write(f"{HEADER},anomaly_score\n")
-        count += 1
-        found = detector.update(row.time, row.value)
-        alarms += found >= ALARM
-        target.write(f"{row.text},{found:.6f}\n")
-    print(f"{count:,} rows, {alarms:,} with a score of {ALARM} or more", file=sys.stderr)
+        row_count += 1
+        anomaly_score = detector.update(row.time, row.value)
+        alarm_count += anomaly_score >= ALARM
+        target.write(f"{row.text},{anomaly_score:.6f}\n")
+    print(f"{row_count:,} rows, {alarm_count:,} with a score of {ALARM} or more", file=sys.stderr)

@@ -1,4 +1,4 @@
-"""`raftchaos analytics decompose`: the trend, seasons and remainder of a recorded metric or of a CSV file."""
+"""`decompose` splits a recorded metric or a CSV file into trend, seasons and remainder."""
 
 from __future__ import annotations
 
@@ -21,8 +21,9 @@ from raftchaos.errors import UsageError
 if TYPE_CHECKING:
     from raftchaos.model.api.analytics import Decomposition
 
-_TABLE_ROWS = 24  # fits on a screen
-_PERIOD_UNITS = (("d", 86_400), ("h", 3_600), ("m", 60))  # as --period takes them
+_TABLE_ROWS = 24  # This many rows fit on a screen.
+# These are the suffixes that `--period` accepts, with their seconds.
+_PERIOD_UNITS = (("d", 86_400), ("h", 3_600), ("m", 60))
 
 
 @click.command("decompose")
@@ -64,18 +65,18 @@ def decompose(
     end = moment_of(until, "--until")
     if step is not None and (step < 1 or step % 1):
         raise UsageError("--step must be a whole number of seconds, at least 1")
-    answer: object
+    data: object
     if source == "-" or source.lower().endswith(".csv"):
         result = _decompose_file(Path(source), start, end, step, periods)
-        answer = {"decomposition": result}
+        data = {"decomposition": result}
     else:
-        whole_step = None if step is None else int(step)
-        recorded = ask(peers, lambda client: client.decompose(source, start, end, whole_step, periods))
-        result = recorded.decomposition
-        answer = recorded
+        step_seconds = None if step is None else int(step)
+        response = ask(peers, lambda client: client.decompose(source, start, end, step_seconds, periods))
+        result = response.decomposition
+        data = response
     if out is not None:
         _write_csv(result, out)
-    _show(output, answer, result)
+    _show(output, data, result)
 
 
 def _decompose_file(
@@ -92,17 +93,17 @@ def _decompose_file(
         raise UsageError(
             f"{file} has more than {imputation.MAX_STEPS:,} rows", hint="choose a part with --since and --until"
         )
-    series = imputation.resample([at for at, _ in rows], [value for _, value in rows], step)
+    series = imputation.resample([timestamp for timestamp, _ in rows], [value for _, value in rows], step)
     decomposed = decomposition.decompose(series, decomposition.periods_in_steps(periods, series.step))
     return results.to_decomposition(file.name, decomposed)
 
 
-def _show(output: str, answer: object, result: Decomposition) -> None:
+def _show(output: str, data: object, result: Decomposition) -> None:
     columns = _column_names(result)
     rows = table("time", *columns, right=columns)
     steps = list(_steps(result))
-    for at, values in steps[-_TABLE_ROWS:]:
-        rows.add_row(moment(at), *("" if value is None else f"{value:.5g}" for value in values))
+    for timestamp, values in steps[-_TABLE_ROWS:]:
+        rows.add_row(moment(timestamp), *("" if value is None else f"{value:.5g}" for value in values))
     summary = [
         f"The trend went from {result.trend[0]:.5g} to {result.trend[-1]:.5g} since {moment(result.start)}.",
         *(
@@ -114,13 +115,13 @@ def _show(output: str, answer: object, result: Decomposition) -> None:
     ]
     if len(steps) > _TABLE_ROWS:
         summary.append(f"These are the last {_TABLE_ROWS} of {len(steps):,} steps. Use --out or -o json for all.")
-    show(output, answer, rows, *map(plain, summary))
+    show(output, data, rows, *map(plain, summary))
 
 
 def _write_csv(result: Decomposition, file: Path) -> None:
     lines = [",".join(("timestamp", *_column_names(result)))]
-    for at, values in _steps(result):
-        lines.append(",".join((f"{at:.15g}", *("" if value is None else repr(value) for value in values))))
+    for timestamp, values in _steps(result):
+        lines.append(",".join((f"{timestamp:.15g}", *("" if value is None else repr(value) for value in values))))
     try:
         file.write_text("\n".join(lines) + "\n", encoding="utf-8")
     except OSError as error:

@@ -1,4 +1,4 @@
-"""What the recording of a peer shows: anomalies, insights, health, impact of a task."""
+"""`anomalies`, `insights`, `health` and `impact` show what a peer has computed from its recordings."""
 
 from __future__ import annotations
 
@@ -20,8 +20,10 @@ HOURS = click.option(
     "--hours", type=click.FloatRange(0.02, 720), default=1.0, show_default=True, help="How far to look back."
 )
 _UNKNOWN = {"latency": "latency (needs requests older than 5 minutes)"}
+"""Labels for components of the health score that have no data, where the name alone would not explain why."""
 _LOOKED_AT = 130.0
-"""Seconds after which one whole minute has been looked at."""
+"""The recording time after which at least one full minute has been analyzed."""
+_MAX_INSIGHT_ROWS = 50
 
 
 @click.command("anomalies")
@@ -34,22 +36,32 @@ def anomalies(hours: float, peers: str, output: str) -> None:
     Example:
       raftchaos analytics anomalies --hours 24 --peer 127.0.0.1:7482
     """
-    found = ask(peers, lambda client: client.anomalies(time.time() - hours * 3600))
+    response = ask(peers, lambda client: client.anomalies(time.time() - hours * 3600))
     rows = table("id", "type", "metric", "node", "severity", "expected", "since", "until", "explained by")
-    for one in found.anomalies:
-        expected = "yes" if one.expected else "[red]no[/]"
-        until = moment(one.closed_at) if one.closed_at else "open"
-        causes = plain(", ".join(dict.fromkeys(run.partition("/")[0] for run in one.explained_by)))
-        node = plain(one.node)
-        severity = f"{one.severity:.2f}"
-        rows.add_row(one.id, one.type, _where(one), node, severity, expected, moment(one.opened_at), until, causes)
-    _show_or_say(output, found, rows, _nothing_unusual(found, hours))
+    for anomaly in response.anomalies:
+        expected = "yes" if anomaly.expected else "[red]no[/]"
+        until = moment(anomaly.closed_at) if anomaly.closed_at else "open"
+        causes = plain(", ".join(dict.fromkeys(run.partition("/")[0] for run in anomaly.explained_by)))
+        node = plain(anomaly.node)
+        severity = f"{anomaly.severity:.2f}"
+        rows.add_row(
+            anomaly.id,
+            anomaly.type,
+            _where(anomaly),
+            node,
+            severity,
+            expected,
+            moment(anomaly.opened_at),
+            until,
+            causes,
+        )
+    _show_or_say(output, response, rows, _nothing_unusual(response, hours))
 
 
-def _nothing_unusual(found: Anomalies, hours: float) -> str:
-    """In words, for the time of which that is known."""
-    if found.recorded_since is not None:
-        seconds = max(0.0, found.now_ms / 1000 - found.recorded_since)
+def _nothing_unusual(response: Anomalies, hours: float) -> str:
+    """Return the message for an empty list of anomalies, limited to the period that was really recorded."""
+    if response.recorded_since is not None:
+        seconds = max(0.0, response.now_ms / 1000 - response.recorded_since)
         if seconds < _LOOKED_AT:
             return f"no anomalies yet, but only {seconds:.0f} s are recorded: each minute is analysed when it is over"
         if seconds < hours * 3600:
@@ -66,14 +78,20 @@ def insights(peers: str, output: str) -> None:
     Example:
       raftchaos analytics insights
     """
-    found = ask(peers, lambda client: client.insights())
+    response = ask(peers, lambda client: client.insights())
     rows = table("node", "metric", "for", "predicted", "95 %", "actual", "error", "recommendation")
-    for one in found.insights[:50]:
-        came = "" if one.actual is None else f"{one.actual:.4g}"
-        error = "" if one.error_ratio is None else f"{one.error_ratio:.2f}"
-        cells = moment(one.due_at), f"{one.predicted:.4g}", f"{one.low:.4g} to {one.high:.4g}", came, error
-        rows.add_row(plain(found.node), plain(one.metric), *cells, plain(one.recommendation))
-    _show_or_say(output, found, rows, "no predictions yet: they need half an hour of recording")
+    for insight in response.insights[:_MAX_INSIGHT_ROWS]:
+        rows.add_row(
+            plain(response.node),
+            plain(insight.metric),
+            moment(insight.due_at),
+            f"{insight.predicted:.4g}",
+            f"{insight.low:.4g} to {insight.high:.4g}",
+            "" if insight.actual is None else f"{insight.actual:.4g}",
+            "" if insight.error_ratio is None else f"{insight.error_ratio:.2f}",
+            plain(insight.recommendation),
+        )
+    _show_or_say(output, response, rows, "no predictions yet: they need half an hour of recording")
 
 
 @click.command("health")
@@ -85,27 +103,30 @@ def health(peers: str, output: str) -> None:
     Example:
       raftchaos analytics health
     """
-    found = ask(peers, lambda client: client.health())
+    response = ask(peers, lambda client: client.health())
     rows = table("component", "measured", "points", "weight", "impact")
-    if score := found.health:
-        for factor in score.factors:
+    if health_score := response.health:
+        for factor in health_score.factors:
             points = f"{factor.points:.0f}"
             weight = f"{100 * factor.weight:.0f} %"
             rows.add_row(factor.component, f"{factor.value:.4g}", points, weight, f"{factor.impact:+.2f}")
-        unknown = ", ".join(_UNKNOWN.get(name, name) for name in score.unknown)
-        rows.title = f"{plain(score.target)}: {health_words(score)}" + (f"; no data: {unknown}" if unknown else "")
-    _show_or_say(output, found, rows, "no health score yet: nothing is recorded")
+        unknown = ", ".join(_UNKNOWN.get(name, name) for name in health_score.unknown)
+        rows.title = f"{plain(health_score.target)}: {health_words(health_score)}" + (
+            f"; no data: {unknown}" if unknown else ""
+        )
+    _show_or_say(output, response, rows, "no health score yet: nothing is recorded")
 
 
-def health_words(score: HealthScore) -> str:
-    """In words, with since when nobody was answered."""
-    if score.score is None:
+def health_words(health_score: HealthScore) -> str:
+    """Format a health score. If no request is being answered, add how long that has lasted."""
+    if health_score.score is None:
         return "unknown, because no request came through its proxies"
-    measured = {factor.component: factor.value for factor in score.factors}
+    measured = {factor.component: factor.value for factor in health_score.factors}
     if measured.get("availability") == 0:
-        return f"{score.score:.2f} of 100, no answers for {measured['waiting']:.0f} s"
-    # a service that has just recovered still has a low score; one that only fails is judged since it began to
-    return f"{score.score:.2f} of 100{' in the last minute' if measured.get('errors') != 1 else ''}"
+        return f"{health_score.score:.2f} of 100, no answers for {measured['waiting']:.0f} s"
+    # A service that has just recovered still has a low score, so the text names the period. If every request fails, the
+    # score covers the time since the failures began instead.
+    return f"{health_score.score:.2f} of 100{' in the last minute' if measured.get('errors') != 1 else ''}"
 
 
 @click.command("impact")
@@ -118,30 +139,33 @@ def impact(task: str, peers: str, output: str) -> None:
     Example:
       raftchaos analytics impact checkout-latency-1a2b3c4d
     """
-    found = ask(peers, lambda client: by_id(client, task, client.impact))
+    response = ask(peers, lambda client: by_id(client, task, client.impact))
     rows = table("metric", "during the task", "afterwards")
-    for one in found.impact:
-        rows.add_row(plain(one.metric), plain(one.sentence), plain(lasting_words(one)))
-    otherwise = "no requests were recorded during the task, or none before it without a fault"
-    _show_or_say(output, found, rows, otherwise)
+    for metric_impact in response.impact:
+        rows.add_row(plain(metric_impact.metric), plain(metric_impact.sentence), plain(lasting_words(metric_impact)))
+    empty_message = "no requests were recorded during the task, or none before it without a fault"
+    _show_or_say(output, response, rows, empty_message)
 
 
-def lasting_words(one: Impact) -> str:
-    """What stayed, with its interval: most often that holds 0, and the number alone would look like an effect."""
-    if one.lasting is None:
+def lasting_words(metric_impact: Impact) -> str:
+    """Format the effect that remained after a task, with its confidence interval.
+
+    The interval usually contains 0, so the number alone would suggest an effect that is not there.
+    """
+    if metric_impact.lasting is None:
         return ""
-    told = f"{one.lasting.value:+.3g} {one.unit}"
-    low = one.lasting.low
-    high = one.lasting.high
+    estimate = f"{metric_impact.lasting.value:+.3g} {metric_impact.unit}"
+    low = metric_impact.lasting.low
+    high = metric_impact.lasting.high
     if low is None or high is None:
-        return f"{told} (too little data for an interval)"
-    return f"{told} (95 % {low:.3g} to {high:.3g})"
+        return f"{estimate} (too little data for an interval)"
+    return f"{estimate} (95 % {low:.3g} to {high:.3g})"
 
 
-def _show_or_say(output: str, found: Recorded, rows: TableContent, otherwise: str) -> None:
-    """The table, or in words why it has no row."""
-    show(output, found, rows if rows.row_count else f"{plain(found.node)}: {otherwise}")
+def _show_or_say(output: str, response: Recorded, rows: TableContent, empty_message: str) -> None:
+    """Show the table, or `empty_message` if it has no rows."""
+    show(output, response, rows if rows.row_count else f"{plain(response.node)}: {empty_message}")
 
 
-def _where(one: Anomaly) -> str:
-    return plain(" → ".join(one.affected) if len(one.affected) > 2 else one.metric)
+def _where(anomaly: Anomaly) -> str:
+    return plain(" → ".join(anomaly.affected) if len(anomaly.affected) > 2 else anomaly.metric)

@@ -1,4 +1,4 @@
-"""`raftchaos analytics forecast` and `trend`: of a metric that peers recorded."""
+"""`forecast` and `trend` analyze a single recorded metric."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from raftchaos.cli.output import moment, plain, show, table
 from raftchaos.errors import UsageError
 
 _HOUR = 3600.0
-_ROWS = 24  # of a table of expected readings
+_ROWS = 24
 
 METRIC = click.argument("metric", metavar="METRIC")
 
@@ -36,17 +36,17 @@ def forecast(metric: str, horizon: int, peers: str, output: str) -> None:
     Example:
       raftchaos analytics forecast latency_p95 --horizon 60
     """
-    answer = ask(peers, lambda client: client.forecast(metric, horizon))
-    found = answer.forecast
+    response = ask(peers, lambda client: client.forecast(metric, horizon))
+    prediction = response.forecast
     rows = table("time", "expected", "80 %", "95 %", "naive", right=("expected", "naive"))
-    every = -(-len(found.expected) // _ROWS)
-    for one in found.expected[every - 1 :: every]:
-        middle = f"{one.low80:.5g} to {one.high80:.5g}"
-        wide = f"{one.low95:.5g} to {one.high95:.5g}"
-        rows.add_row(moment(one.at), f"{one.value:.5g}", middle, wide, f"{one.naive:.5g}")
-    failed = [f"{name} could not be fitted: {why}" for name, why in found.failures.items()]
-    told = [plain(line) for line in (*found.notes, *failed, f"Model: {found.models}")]
-    show(output, answer, rows, *told)
+    stride = -(-len(prediction.expected) // _ROWS)  # The division rounds up.
+    for point in prediction.expected[stride - 1 :: stride]:
+        interval_80 = f"{point.low80:.5g} to {point.high80:.5g}"
+        interval_95 = f"{point.low95:.5g} to {point.high95:.5g}"
+        rows.add_row(moment(point.at), f"{point.value:.5g}", interval_80, interval_95, f"{point.naive:.5g}")
+    failures = [f"{name} could not be fitted: {reason}" for name, reason in prediction.failures.items()]
+    notes = [plain(line) for line in (*prediction.notes, *failures, f"Model: {prediction.models}")]
+    show(output, response, rows, *notes)
 
 
 @click.command("trend")
@@ -65,26 +65,27 @@ def trend(metric: str, since: str | None, until: str | None, peers: str, output:
     Example:
       raftchaos analytics trend error_ratio --since 2026-01-31T10:00:00Z
     """
-    begin = moment_of(since, "--since")
+    start = moment_of(since, "--since")
     end = moment_of(until, "--until")
     end = time.time() if end is None else end
-    begin = end - _HOUR if begin is None else begin
-    if begin >= end:
-        raise UsageError(f"found a time from {begin:.0f} to {end:.0f}, expected a start before its end")
-    answer = ask(peers, lambda client: client.trend(metric, begin, end))
-    found = answer.trend
+    start = end - _HOUR if start is None else start
+    if start >= end:
+        raise UsageError(f"found a time from {start:.0f} to {end:.0f}, expected a start before its end")
+    response = ask(peers, lambda client: client.trend(metric, start, end))
+    estimate = response.trend
     rows = table("direction", "confidence", "an hour", "95 %", "p", "readings", "independent", right=("confidence",))
-    interval = f"{found.rate_low:.4g} to {found.rate_high:.4g}"
+    interval = f"{estimate.rate_low:.4g} to {estimate.rate_high:.4g}"
     rows.add_row(
-        found.direction,
-        f"{100 * found.confidence:.1f} %",
-        f"{found.rate_per_hour:.4g}",
+        estimate.direction,
+        f"{100 * estimate.confidence:.1f} %",
+        f"{estimate.rate_per_hour:.4g}",
         interval,
-        f"{found.p_value:.2g}",
-        str(found.readings),
-        f"{found.independent:.0f}",
+        f"{estimate.p_value:.2g}",
+        str(estimate.readings),
+        f"{estimate.independent:.0f}",
     )
     changes = [
-        f"changed at {moment(one.at)}: {one.before:.5g} before, {one.after:.5g} after" for one in found.change_points
+        f"changed at {moment(change.at)}: {change.before:.5g} before, {change.after:.5g} after"
+        for change in estimate.change_points
     ]
-    show(output, answer, rows, *map(plain, (*changes, found.sentence)))
+    show(output, response, rows, *map(plain, (*changes, estimate.sentence)))

@@ -1,4 +1,4 @@
-"""`raftchaos audit`: who did what, from where."""
+"""`raftchaos audit`: the audit trail, which records each caller's commands and their outcomes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from raftchaos.cli.connection import ask
 from raftchaos.cli.options import Noun, client_options
 from raftchaos.cli.output import moment, plain, show, table, value_words
 
-_FIELDS_SHOWN = 100  # characters
+_FIELDS_SHOWN = 100
 
 
 @click.group("audit", cls=Noun)
@@ -41,19 +41,26 @@ def show_trail(limit: int, after: int | None, peers: str, output: str) -> None:
     Example:
       raftchaos audit show --after 1200
     """
-    found = ask(peers, lambda client: client.audit(limit=limit, after=after))
-    rows = table("index", "when", "who", "from", "command", "outcome", right=["index"], firm=["when"])
-    for line in found.lines:
+    trail = ask(peers, lambda client: client.audit(limit=limit, after=after))
+    rows = table("index", "when", "who", "from", "command", "outcome", right=["index"], no_wrap=["when"])
+    for line in trail.lines:
         if line.by is None or line.outcome is None:
             if line.gap is not None:
                 rows.add_row(str(line.gap.first), "", "", "", f"nothing is known up to {line.gap.last}", "")
             continue
-        by = line.by
+        caller = line.by
         outcome = line.outcome
-        told = f"{line.kind} {value_words(line.fields)}"
-        when = moment(line.wall_ms / 1000)
-        came = outcome.code if outcome.code == "ok" else f"{outcome.code}: {outcome.error}"
-        who = f"{by.name} ({by.role})"
-        where = " ".join(part for part in (by.address, by.way) if part)
-        rows.add_row(str(line.index), when, plain(who), plain(where), plain(told[:_FIELDS_SHOWN]), plain(came))
-    show(output, found, rows)
+        command_text = f"{line.kind} {value_words(line.fields)}"
+        timestamp = moment(line.wall_ms / 1000)
+        outcome_text = outcome.code if outcome.code == "ok" else f"{outcome.code}: {outcome.error}"
+        caller_text = f"{caller.name} ({caller.role})"
+        origin = " ".join(part for part in (caller.address, caller.way) if part)
+        rows.add_row(
+            str(line.index),
+            timestamp,
+            plain(caller_text),
+            plain(origin),
+            plain(command_text[:_FIELDS_SHOWN]),
+            plain(outcome_text),
+        )
+    show(output, trail, rows)

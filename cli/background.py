@@ -1,8 +1,8 @@
-"""The peer that `raftchaos run` starts in the background where none runs and none was named, for users with one
-machine and no cluster.
+"""The local peer that `raftchaos run` starts in the background for a user who has no cluster.
 
-It stays when the command ends, since the service is connected to its proxies. Nobody has looked at its settings, which
-may have come with somebody else's files: it serves this machine alone, and never becomes part of a cluster.
+It is started only if no peer runs and the user named none. It outlives the command, because the service is connected to
+its proxies. Its settings may have come with someone else's files and the user may not have reviewed them, so it is
+started only if it serves this machine alone and is not part of a cluster.
 """
 
 from __future__ import annotations
@@ -31,29 +31,35 @@ if TYPE_CHECKING:
     from raftchaos.config import PeerSettings
 
 _TAKEN: Final = frozenset({"name", "label", "listen", "raft-listen", "proxies"})
-"""Settings that give nobody more rights, as long as their addresses are loopback."""
+"""The peer settings that grant no additional access, provided that their addresses are on loopback."""
 _OF_PROXY: Final = frozenset({"name", "listen", "upstream", "certificate", "key", "ca", "tls", "cluster"})
-"""The same for the settings of a proxy."""
-_SAID: Final = 2_000  # characters of the log in an error
+"""The proxy settings that grant no additional access, under the same condition."""
+_SAID: Final = 2_000  # An error message quotes this much of the end of the peer's log.
 _POLL: Final = 0.02
 
 
-def peers_or_own(peers: str, files: Sequence[Path], *, why_not: str = "") -> str:
-    """The peers to ask: those that were named, else the peer for these files, which is started if it does not run.
+def peers_or_own(peers: str, files: Sequence[Path], *, no_start_reason: str = "") -> str:
+    """Return the peers that the user named, or else the local peer for `files`, starting it if necessary.
 
-    `why_not` says why none may be started for them. Raises RaftchaosError.
+    Args:
+        peers: The value of `--peer`.
+        files: The experiment files, near which the peer's configuration is searched.
+        no_start_reason: The reason why no peer may be started for these files, or empty if one may.
+
+    Raises:
+        RaftchaosError: The running peer does not match the configuration, or no peer can be started.
     """
-    named = click.get_current_context().get_parameter_source("peers") is not click.core.ParameterSource.DEFAULT
-    if named or _knows_a_cluster():
+    peers_given = click.get_current_context().get_parameter_source("peers") is not click.core.ParameterSource.DEFAULT
+    if peers_given or _knows_a_cluster():
         return peers
     from raftchaos.config import peer_settings, read_config
     from raftchaos.files import is_locked
     from raftchaos.identity.local import pid_of, socket_of, was_killed
 
     config = _config_for(files)
-    said = read_config(config) if config is not None else {}
-    settings = peer_settings({}, said)
-    by_hand = f"`raftchaos peer{f' --config {shlex.quote(str(config))}' if config is not None else ''}`"
+    config_values = read_config(config) if config is not None else {}
+    settings = peer_settings({}, config_values)
+    start_command = f"`raftchaos peer{f' --config {shlex.quote(str(config))}' if config is not None else ''}`"
     with _alone():
         if _answers(settings.listen):
             if config is not None and socket_of(settings.listen) and not is_locked(settings.data_dir / "lock"):
@@ -67,25 +73,30 @@ def peers_or_own(peers: str, files: Sequence[Path], *, why_not: str = "") -> str
                 _check_proxies(settings, config)
             return settings.listen
         if was_killed(settings.listen):
-            raise Unreachable(f"your peer at {settings.listen} was killed", hint=f"start it again: {by_hand}")
-        if why_not:
-            raise Unreachable(f"no peer runs, and {why_not}", hint=f"start one: {by_hand}")
-        if why := why_by_hand(settings, said):
-            raise Refused(f"no peer runs, and {settings.name} {why}", hint=f"start it yourself: {by_hand}")
+            raise Unreachable(f"your peer at {settings.listen} was killed", hint=f"start it again: {start_command}")
+        if no_start_reason:
+            raise Unreachable(f"no peer runs, and {no_start_reason}", hint=f"start one: {start_command}")
+        if reason := why_by_hand(settings, config_values):
+            raise Refused(f"no peer runs, and {settings.name} {reason}", hint=f"start it yourself: {start_command}")
         _start(settings, config)
     return settings.listen
 
 
 def _check_proxies(settings: PeerSettings, config: Path) -> None:
-    """Two projects may share a name, and so a data directory: the faults of one must not reach the services of the
-    other. Raises Conflict if the running peer lacks a proxy of the config file; it may have more, added since."""
+    """Raise `Conflict` if the running peer lacks a proxy that the configuration file defines.
+
+    Two projects may share a name, and therefore a data directory, but the faults of one must not reach the services of
+    the other. The peer may have additional proxies that were added after it started.
+    """
     from raftchaos.cli.connection import ask
     from raftchaos.identity.local import pid_of
 
     running = ask(settings.listen, lambda client: client.proxies())
-    there = {(one.name, port, one.upstream) for one in running for port in (0, parse_address(one.listen)[1])}
-    wanted = {(name, parse_address(at, any_port=True)[1], upstream) for name, at, upstream, *_ in settings.proxies}
-    if not wanted <= there:
+    actual = {(proxy.name, port, proxy.upstream) for proxy in running for port in (0, parse_address(proxy.listen)[1])}
+    configured = {
+        (name, parse_address(listen, any_port=True)[1], upstream) for name, listen, upstream, *_ in settings.proxies
+    }
+    if not configured <= actual:
         raise Conflict(
             f"the peer at {settings.listen} runs with other proxies than {config}",
             hint=RunCommand("end it before you run this again", f"kill {pid_of(settings.listen) or 'PID'}"),
@@ -93,25 +104,27 @@ def _check_proxies(settings: PeerSettings, config: Path) -> None:
 
 
 def _knows_a_cluster() -> bool:
-    """Whether a token or a login says which cluster this user means."""
+    """Return whether a token or a stored login identifies a cluster."""
     from raftchaos.cli.contexts import TOKEN_VARIABLE, read_contexts
 
     return bool(os.environ.get(TOKEN_VARIABLE) or read_contexts())
 
 
 def _config_for(files: Sequence[Path]) -> Path | None:
-    """The settings that `raftchaos init` wrote beside or above the experiments, else those in `chaos`."""
-    first = files[0].absolute()
-    places = [*([first] if first.is_dir() else []), *first.parents[:2], Path("chaos").absolute()]
-    found = (place / "peer.yaml" for place in places)
-    config = next((file for file in found if file.is_file() and not starting.changeable(file)), None)
-    here = Path.cwd()
-    return config.relative_to(here) if config is not None and config.is_relative_to(here) else config
+    """Return the `peer.yaml` that `raftchaos init` wrote beside or above the experiments, or else in `chaos`."""
+    first_path = files[0].absolute()
+    folders = [*([first_path] if first_path.is_dir() else []), *first_path.parents[:2], Path("chaos").absolute()]
+    candidates = (folder / "peer.yaml" for folder in folders)
+    config = next((file for file in candidates if file.is_file() and not starting.changeable(file)), None)
+    current_folder = Path.cwd()
+    return (
+        config.relative_to(current_folder) if config is not None and config.is_relative_to(current_folder) else config
+    )
 
 
 @contextlib.contextmanager
 def _alone() -> Iterator[None]:
-    """Two commands that begin at once start one peer. Raises MachineUnusable."""
+    """Hold a lock so that concurrent commands start only one peer. Raises `HostEnvironmentError`."""
     from raftchaos.files import open_lock
     from raftchaos.identity.local import own_folder
 
@@ -124,45 +137,57 @@ def _alone() -> Iterator[None]:
 
 
 def _answers(listen: str) -> bool:
-    """Whether anybody listens there: in any case the port is taken."""
+    """Return whether any process accepts connections at this address, even one that is not a peer."""
     with contextlib.suppress(OSError), socket.create_connection(parse_address(listen), 1):
         return True
     return False
 
 
-def why_by_hand(settings: PeerSettings, said: Mapping[str, Any]) -> str:
-    """Why a peer with these settings, `said` in its config file, starts only where somebody wants it; else empty."""
+def why_by_hand(settings: PeerSettings, config_values: Mapping[str, Any]) -> str:
+    """Return the reason why a peer may only be started manually, or an empty string if there is none.
+
+    Args:
+        settings: The peer's effective settings.
+        config_values: The contents of its configuration file.
+    """
     from raftchaos.files import is_locked
     from raftchaos.peer.disaster import look
 
-    wider = next((key for key in said if key not in _TAKEN), None)
-    if wider is not None:
-        return f"has the setting `{wider}`"
-    places = {address: parse_address(address, any_port=True)[0] for address in (settings.listen, settings.raft_listen)}
-    for proxy in said.get("proxies") or ():
-        if wider := next((key for key, value in proxy.items() if value and key not in _OF_PROXY), None):
-            return f"lets others on this machine use `{wider}` of its proxy {proxy['name']}"
-        places[proxy["listen"]] = parse_address(proxy["listen"], any_port=True)[0]
+    unsafe_setting = next((key for key in config_values if key not in _TAKEN), None)
+    if unsafe_setting is not None:
+        return f"has the setting `{unsafe_setting}`"
+    hosts_by_address = {
+        address: parse_address(address, any_port=True)[0] for address in (settings.listen, settings.raft_listen)
+    }
+    for proxy in config_values.get("proxies") or ():
+        if unsafe_setting := next((key for key, value in proxy.items() if value and key not in _OF_PROXY), None):
+            return f"lets others on this machine use `{unsafe_setting}` of its proxy {proxy['name']}"
+        hosts_by_address[proxy["listen"]] = parse_address(proxy["listen"], any_port=True)[0]
         if proxy.get("cluster"):
-            places[proxy["cluster"]] = parse_ports(proxy["cluster"])[0]
-    if wide := next((address for address, host in places.items() if not is_loopback(host)), None):
-        return f"listens at {wide}, which other machines may reach"
-    if (settings.data_dir / "raft").exists() and not is_locked(settings.data_dir / "lock"):  # else it runs already
-        others = look(settings.data_dir).has.members.keys() - {settings.name}
-        return f"belongs to a cluster with {', '.join(sorted(others))}" if others else ""
+            hosts_by_address[proxy["cluster"]] = parse_ports(proxy["cluster"])[0]
+    if exposed_address := next((address for address, host in hosts_by_address.items() if not is_loopback(host)), None):
+        return f"listens at {exposed_address}, which other machines may reach"
+    # If it is locked, the peer is running.
+    if (settings.data_dir / "raft").exists() and not is_locked(settings.data_dir / "lock"):
+        other_members = look(settings.data_dir).has.members.keys() - {settings.name}
+        return f"belongs to a cluster with {', '.join(sorted(other_members))}" if other_members else ""
     return ""
 
 
 def _start(settings: PeerSettings, config: Path | None) -> None:
-    """Returns once the peer answers, and says how to end it. Raises MachineUnusable with what it has said."""
+    """Start the peer, wait until it is ready, and print how to stop it.
+
+    Raises:
+        HostEnvironmentError: The peer did not start. The message quotes its log.
+    """
     from raftchaos.subprocesses.launch import READY_TIMEOUT, STOP_TIMEOUT, answers
 
-    words = ["-m", "raftchaos.cli.main", "peer", "--for-run", *(("--config", str(config)) if config else ())]
-    file = settings.data_dir / "peer.log"
-    file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with file.open("wb") as log:
+    arguments = ["-m", "raftchaos.cli.main", "peer", "--for-run", *(("--config", str(config)) if config else ())]
+    log_path = settings.data_dir / "peer.log"
+    log_path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with log_path.open("wb") as log:
         process = starting.start(
-            starting.python(*words),
+            starting.python(*arguments),
             starting.inherited(),
             stdout=log,
             stderr=log,
@@ -170,32 +195,39 @@ def _start(settings: PeerSettings, config: Path | None) -> None:
             cwd=Path.cwd(),
         )
     try:
-        import raftchaos.cli.waiting  # which takes a while, and is needed as soon as the peer answers
+        # These imports are slow and are needed as soon as the peer is ready, so they overlap with its startup.
+        import raftchaos.cli.waiting
         import raftchaos.client  # noqa: F401
 
-        end = time.monotonic() + READY_TIMEOUT
+        deadline = time.monotonic() + READY_TIMEOUT
         while not answers(settings.listen, "/readyz"):
-            if process.poll() is not None or time.monotonic() > end:
-                raise _failure(settings.name, file)
+            if process.poll() is not None or time.monotonic() > deadline:
+                raise _failure(settings.name, log_path)
             time.sleep(_POLL)
-    except BaseException:  # also Ctrl-C: nobody was told of it yet
+    # This includes Ctrl-C. The user does not know about the peer yet, so it must not remain.
+    except BaseException:
         process.terminate()
         with contextlib.suppress(TimeoutExpired):
-            process.wait(STOP_TIMEOUT)  # else the next command finds its ports taken
+            process.wait(STOP_TIMEOUT)  # Otherwise the next command would find its ports in use.
         raise
-    ways = ", ".join(f"{name} is at {listen}" for name, listen, *_ in settings.proxies)
-    told = f"started a peer in the background{ways and f': {ways}'}. It keeps running; to end it: kill {process.pid}"
-    if ways:
-        told += "\nthe proxies end with it, so connect your service directly again first"
+    proxy_list = ", ".join(f"{name} is at {listen}" for name, listen, *_ in settings.proxies)
+    detail = f": {proxy_list}" if proxy_list else ""
+    message = f"started a peer in the background{detail}. It keeps running; to end it: kill {process.pid}"
+    if proxy_list:
+        message += "\nthe proxies end with it, so connect your service directly again first"
     if settings.listen != DEFAULT_API:
-        told += f"\nother commands, such as `raftchaos halt`, find it with --peer {settings.listen}"
+        message += f"\nother commands, such as `raftchaos halt`, find it with --peer {settings.listen}"
     with contextlib.suppress(OSError):
-        print(told, file=sys.stderr, flush=True)
+        print(message, file=sys.stderr, flush=True)
 
 
 def _failure(name: str, log: Path) -> MachineUnusable:
-    """Why a peer did not start: its own sentence, else the end of its log."""
-    told = log.read_text(errors="replace")[-_SAID:].strip()
-    own = re.search(r"^error: (.+)\Z", told, re.MULTILINE)
-    why, hint = (own[1], "") if own else (told, f"to see its log: `cat {shlex.quote(str(log))}`")
-    return MachineUnusable(f"the peer {name} did not start: {why}", hint=hint)
+    """Return the error for a peer that did not start, quoting its error line or else the end of its log."""
+    log_tail = log.read_text(errors="replace")[-_SAID:].strip()
+    if error_line := re.search(r"^error: (.+)\Z", log_tail, re.MULTILINE):
+        reason = error_line[1]
+        hint = ""
+    else:
+        reason = log_tail
+        hint = f"to see its log: `cat {shlex.quote(str(log))}`"
+    return MachineUnusable(f"the peer {name} did not start: {reason}", hint=hint)

@@ -1,4 +1,4 @@
-"""`raftchaos backup`: the state of the cluster as a file."""
+"""`raftchaos backup`: save the state of the cluster to a file."""
 
 from __future__ import annotations
 
@@ -28,18 +28,18 @@ def command(file: Path, strong: bool, peers: str, output: str) -> None:
 
     from raftchaos.peer.disaster import write_backup
 
-    saved = write_backup(file, data)
-    told = {
+    backup = write_backup(file, data)
+    summary = {
         "file": str(file),
         "bytes": len(data),
-        "cluster": saved.cluster,
-        "peer": saved.peer,
-        "release": saved.release,
-        "index": saved.index,
-        "wallMs": saved.wall_ms,
+        "cluster": backup.cluster,
+        "peer": backup.peer,
+        "release": backup.release,
+        "index": backup.index,
+        "wallMs": backup.wall_ms,
     }
     show(
         output,
-        told,
-        f"saved the state of {plain(saved.peer)} at index {saved.index} to {plain(file)}: {len(data)} bytes",
+        summary,
+        f"saved the state of {plain(backup.peer)} at index {backup.index} to {plain(file)}: {len(data)} bytes",
     )

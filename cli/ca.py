@@ -29,13 +29,13 @@ def show_authority(pem: bool, peers: str, output: str) -> None:
     Example:
       raftchaos ca show --pem > ca.pem
     """
-    found = ask(peers, lambda client: client.authority())
+    response = ask(peers, lambda client: client.authority())
     if pem:
-        click.echo("".join(one.certificate for one in found.authorities), nl=False)
+        click.echo("".join(authority.certificate for authority in response.authorities), nl=False)
         return
-    lines = [f"{one.fingerprint}{'  signs' if one.signs else ''}" for one in found.authorities]
-    lines += [f"[yellow]{plain(name)}[/] {plain(why)}" for name, why in found.behind.items()]
-    show(output, found, *(lines or ["this cluster has no CA of its own"]))
+    lines = [f"{authority.fingerprint}{'  signs' if authority.signs else ''}" for authority in response.authorities]
+    lines += [f"[yellow]{plain(name)}[/] {plain(reason)}" for name, reason in response.behind.items()]
+    show(output, response, *(lines or ["this cluster has no CA of its own"]))
 
 
 @command.command("rotate")
@@ -50,5 +50,9 @@ def rotate(peers: str, output: str) -> None:
     Example:
       raftchaos ca rotate
     """
-    begun = ask(peers, lambda client: client.rotate_authority())
-    show(output, begun, f"the CA {plain(begun.fingerprint)} takes over; `raftchaos ca show` shows the progress")
+    new_authority = ask(peers, lambda client: client.rotate_authority())
+    show(
+        output,
+        new_authority,
+        f"the CA {plain(new_authority.fingerprint)} takes over; `raftchaos ca show` shows the progress",
+    )

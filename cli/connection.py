@@ -1,4 +1,4 @@
-"""Connects to a peer: one of the addresses that `--peer` names, as the user who has logged in."""
+"""API calls to the peers that `--peer` names, with the credentials of the current user."""
 
 from __future__ import annotations
 
@@ -14,49 +14,59 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from raftchaos.address import DEFAULT_API
-from raftchaos.cli.output import ASKED, leading, typed_command
+from raftchaos.cli import PEER_VARIABLE
+from raftchaos.cli.output import ASKED, command_with_peer, leading, typed_command
 from raftchaos.errors import START_A_PEER, RaftchaosError
 from raftchaos.hints import Hint, InspectWith, RunCommand
 
 if TYPE_CHECKING:
     from raftchaos.client import Client
 
-PEER_VARIABLE = "RAFTCHAOS_PEER"
 _OF_INIT = "chaos/peer.yaml"
+"""The peer configuration that `raftchaos init` writes by default."""
 
 T = TypeVar("T")
 
 
 def ask(
-    peers: str, question: Callable[[Client], Coroutine[Any, Any, T]], *, tell_stale: bool = True, other: bool = True
+    peers: str,
+    request: Callable[[Client], Coroutine[Any, Any, T]],
+    *,
+    warn_if_stale: bool = True,
+    allow_fallback: bool = True,
 ) -> T:
-    """Opens a client for the peers, asks the question and closes it. Says on stderr if the answer may be old.
+    """Open a client for `peers`, run `request` with it in a new event loop, and return the result.
 
-    `other` as for `credentials_for`.
+    Args:
+        peers: The value of `--peer`.
+        request: The coroutine function that makes the API calls.
+        warn_if_stale: Whether to print a warning on stderr if the response may be out of date.
+        allow_fallback: Whether the most recent login may replace a missing local peer. See
+            `raftchaos.cli.contexts.credentials_for`.
     """
     import asyncio
 
     from raftchaos.cli.contexts import credentials_for
     from raftchaos.client import Client
 
-    found, credentials = credentials_for(peers, other=other)
+    peer_addresses, credentials = credentials_for(peers, allow_fallback=allow_fallback)
     context = click.get_current_context(silent=True)
     if context is not None and peers != (os.environ.get(PEER_VARIABLE) or DEFAULT_API):
         context.meta[ASKED] = peers
 
-    async def asking() -> T:
-        # A loop that has a handler is woken by every signal. Otherwise a Ctrl-C that comes just before it waits is not
-        # noticed until something else happens.
+    async def run_request() -> T:
+        # An event loop that has any signal handler is woken by every signal. Without one, a Ctrl-C that arrives just
+        # before the loop blocks would go unnoticed until the next event.
         if threading.current_thread() is threading.main_thread():
             asyncio.get_running_loop().add_signal_handler(signal.SIGURG, lambda: None)
-        async with Client(found, credentials=credentials) as client:
-            answer = await question(client)
-            if client.stale and tell_stale:
+        async with Client(peer_addresses, credentials=credentials) as client:
+            response = await request(client)
+            if client.stale and warn_if_stale:
                 print(f"this may be out of date: {client.stale}", file=sys.stderr, flush=True)
-            return answer
+            return response
 
     try:
-        return asyncio.run(asking())
+        return asyncio.run(run_request())
     except RaftchaosError as error:
         if context is not None:
             error.hint = _hint_in_context(error, context, peers)
@@ -65,8 +75,6 @@ def ask(
 
 def _hint_in_context(error: RaftchaosError, context: click.Context, peers: str) -> Hint:
     """Return the error's hint, adapted to the peers that the user named and to the project in the current folder."""
-    from raftchaos.cli.main import command_with_peer
-
     hint = error.hint
     if local_peer := error.details.get("meant"):
         return RunCommand(str(hint), _command_for_peer(context, local_peer, peers))
@@ -74,13 +82,14 @@ def _hint_in_context(error: RaftchaosError, context: click.Context, peers: str) 
         return replace(START_A_PEER, command=f"{START_A_PEER.command} --config {_OF_INIT}")
     if ASKED not in context.meta:
         return hint
+    root = context.find_root().command
     match hint:
         case str():
             return leading(hint)
         case RunCommand():
-            return RunCommand(leading(hint.purpose), command_with_peer(hint.command, context.meta[ASKED]))
+            return RunCommand(leading(hint.purpose), command_with_peer(root, hint.command, context.meta[ASKED]))
         case InspectWith():
-            return replace(hint, command=command_with_peer(hint.command, context.meta[ASKED]))
+            return replace(hint, command=command_with_peer(root, hint.command, context.meta[ASKED]))
         case _:
             return hint
 

@@ -1,4 +1,4 @@
-"""`raftchaos console`: the console on this machine, for the user who runs the command."""
+"""`raftchaos console`: serve the web console locally, with the rights of the current user."""
 
 from __future__ import annotations
 
@@ -48,34 +48,37 @@ def command(listen: str, no_browser: bool, peers: str) -> None:
     async def serve(client: Client) -> None:
         from raftchaos.console.server import ConsoleServer
 
-        who = await client.session()
+        session = await client.session()
         server = ConsoleServer(client)
         async with server.serving(host, port):
             link = server.link()
-            emit(f"the console, as {who.name} ({who.role}), until Ctrl-C:\n  {link}")
+            emit(f"the console, as {session.name} ({session.role}), until Ctrl-C:\n  {link}")
             with contextlib.nullcontext() if no_browser else _opened(link):
                 await asyncio.Event().wait()
 
-    ask(peers, serve, tell_stale=False)
+    ask(peers, serve, warn_if_stale=False)
 
 
 @contextlib.contextmanager
 def _opened(link: str) -> Iterator[None]:
-    """Opens it in the browser of this user's desktop, if there is one. All users of a machine can read the command line
-    of a browser, so that names a file which only this user can read."""
+    """Open `link` in the desktop's browser, if there is one, through a file that exists during the block.
+
+    The link is a secret, and every user of a machine can read a browser's command line. The browser is therefore given
+    a file that redirects to the link and that only this user can read.
+    """
     from raftchaos.subprocesses.starting import start
 
     if not (os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")):
-        yield  # a browser for terminals would take this one
+        yield  # A text-mode browser would take over this terminal.
         return
-    with contextlib.ExitStack() as kept, open(os.devnull, "w") as nowhere:
-        try:  # in the home folder: browsers from packages with their own /tmp see no other
-            file = kept.enter_context(
+    with contextlib.ExitStack() as stack, open(os.devnull, "w") as devnull:
+        try:  # The file is in the home folder because sandboxed browsers have a private /tmp.
+            file = stack.enter_context(
                 tempfile.NamedTemporaryFile("w", dir=Path.home(), prefix="raftchaos-console-", suffix=".html")
             )
             file.write(f'<meta http-equiv="refresh" content="0; url={link}">')
             file.flush()
-            start(["xdg-open", file.name], os.environ, stdout=nowhere, stderr=nowhere, start_new_session=True)
+            start(["xdg-open", file.name], os.environ, stdout=devnull, stderr=devnull, start_new_session=True)
         except (OSError, RuntimeError):
             emit("cannot open a browser: open the link yourself")
         yield

@@ -1,4 +1,4 @@
-"""Where `raftchaos login` keeps who calls which cluster: one file that only its user may read."""
+"""The credentials that `raftchaos login` stores for each cluster, in a file that only the user may read."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from raftchaos.address import DEFAULT_API, INSECURE, parse_peers
-from raftchaos.cli.connection import PEER_VARIABLE
+from raftchaos.cli import PEER_VARIABLE
 from raftchaos.errors import DataCorrupt, MachineUnusable, Unreachable, UsageError
 from raftchaos.files import absolute, write_atomically
 
@@ -22,26 +22,31 @@ TOKEN_VARIABLE = "RAFTCHAOS_TOKEN"
 
 
 class Login(Struct, frozen=True):
-    """One cluster."""
+    """The addresses of one cluster and the user's credentials for it."""
 
     peers: list[str]
     token: str
     authorities: str
-    """The CAs to trust, PEM."""
+    """The certificate authorities to trust, in PEM format."""
     certificate: str = ""
-    """File with a certificate and its key, instead of a token."""
+    """The path of a file with a client certificate and its key, which replaces the token."""
 
     def __repr__(self) -> str:
         return f"Login({self.peers})"
 
 
 def contexts_file() -> Path:
-    """The file. Raises MachineUnusable for a user without a home directory."""
+    """Return the path of the file of logins. Raises `HostEnvironmentError` if the user has no home directory."""
     return absolute(os.environ.get("XDG_CONFIG_HOME") or "~/.config") / "raftchaos" / "contexts.json"
 
 
 def read_contexts() -> dict[str, Login]:
-    """All logins by name, the one that was made last first. Raises MachineUnusable if others may read them."""
+    """Return the stored logins by name, most recent first.
+
+    Raises:
+        HostEnvironmentError: Other users can read the file.
+        DataCorrupt: The file cannot be parsed.
+    """
     from raftchaos.identity.private import check_private
 
     try:
@@ -49,62 +54,68 @@ def read_contexts() -> dict[str, Login]:
         if not file.exists():
             return {}
     except (MachineUnusable, PermissionError):
-        return {}  # a user without a home of their own has stored nothing there
+        return {}  # A user without a home directory cannot have stored any login.
     check_private(file)
     try:
         data: dict[str, Any] = json.loads(file.read_text())
-        return {name: Login(**value) for name, value in data.items()}
+        return {name: Login(**fields) for name, fields in data.items()}
     except (ValueError, TypeError, AttributeError) as error:
         raise DataCorrupt(f"{file} is damaged ({error})", hint="remove it and log in again") from None
 
 
 def write_context(name: str, login: Login) -> None:
-    """Keep a login, before all others."""
-    kept = {name: login, **{key: value for key, value in read_contexts().items() if key != name}}
+    """Store a login as the most recent one, replacing any login with the same name."""
+    logins = {name: login, **{key: stored_login for key, stored_login in read_contexts().items() if key != name}}
     file = contexts_file()
     file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    text = json.dumps({key: asdict(value) for key, value in kept.items()}, indent=2)
+    text = json.dumps({key: asdict(stored_login) for key, stored_login in logins.items()}, indent=2)
     write_atomically(file, text.encode())
 
 
 def addresses(peers: str) -> list[str]:
-    """The addresses in `HOST:PORT[,…]`, at least one. Raises `UsageError`."""
-    found = parse_peers(peers)
-    if not found:
+    """Parse `HOST:PORT[,…]` into a list of addresses. Raises `UsageError` if there is none."""
+    parsed = parse_peers(peers)
+    if not parsed:
         raise UsageError("found no address of a peer", hint=f"give --peer HOST:PORT or set {PEER_VARIABLE}")
-    return found
+    return parsed
 
 
-def credentials_for(said: str, *, other: bool = True) -> tuple[list[str], Credentials | None]:
-    """The peers to ask of those that `--peer` names, and who calls them.
+def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[list[str], Credentials | None]:
+    """Return the addresses to call and the credentials to use, given the value of `--peer`.
 
-    The token of the environment comes first, then a login that names one of these peers: it says which cluster is
-    meant there, whichever has the address now. Then comes the user whose peer runs on this machine; where there is none
-    and no peers were named, the newest login, unless it must be this one (not `other`). Raises Unreachable if that peer
-    was killed: a login may be for another cluster, and a halt is meant for this one.
+    The first of these that applies is used:
+
+    1. The token in the environment.
+    2. A login that names one of the peers. It identifies the intended cluster, even if another has the address now.
+    3. The identity of the local user, if a peer runs on this machine.
+    4. The most recent login with its addresses, if no peers were named and `allow_fallback` is true.
+
+    Raises:
+        Unreachable: The last case applies but the local peer was killed. The login may be for another cluster, while a
+            command such as `halt` is meant for the local one.
     """
     from raftchaos.client import Credentials
     from raftchaos.identity.local import socket_of, was_killed
     from raftchaos.identity.private import check_private
 
-    peers = addresses(said)
-    default = other and said == DEFAULT_API
-    text = os.environ.get(TOKEN_VARIABLE, "")
+    peers = addresses(peer_option)
+    may_fall_back = allow_fallback and peer_option == DEFAULT_API
+    token = os.environ.get(TOKEN_VARIABLE, "")
     logins = read_contexts()
-    found = next((one for one in logins.values() if set(peers) & set(one.peers)), None)
-    if text:
-        return peers, Credentials.of(text, found.authorities if found is not None and "@" not in text else "")
-    if found is None and default and logins and socket_of(peers[0]) is None:
-        found = next(iter(logins.values()))
+    login = next((candidate for candidate in logins.values() if set(peers) & set(candidate.peers)), None)
+    if token:
+        return peers, Credentials.of(token, login.authorities if login is not None and "@" not in token else "")
+    if login is None and may_fall_back and logins and socket_of(peers[0]) is None:
+        login = next(iter(logins.values()))
         if was_killed(peers[0]):
             raise Unreachable(
                 f"the peer of this machine at {peers[0]} was killed",
-                hint=f"start it again, or say which cluster you mean, such as --peer {found.peers[0]}",
+                hint=f"start it again, or say which cluster you mean, such as --peer {login.peers[0]}",
             )
-        peers = found.peers
-    if found is None:
-        return peers, Credentials(insecure=True) if said.startswith(INSECURE) else None
-    certificate = Path(found.certificate) if found.certificate else None
+        peers = login.peers
+    if login is None:
+        return peers, Credentials(insecure=True) if peer_option.startswith(INSECURE) else None
+    certificate = Path(login.certificate) if login.certificate else None
     if certificate is not None:
         check_private(certificate)
-    return peers, Credentials(found.token, authorities=found.authorities, certificate=certificate)
+    return peers, Credentials(login.token, authorities=login.authorities, certificate=certificate)

@@ -1,4 +1,4 @@
-"""Reads CSV files of `timestamp,value`."""
+"""A streaming parser for CSV files with the columns `timestamp,value`."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from raftchaos.cli.moments import read_time
 from raftchaos.errors import UsageError
 
 HEADER = "timestamp,value"
-_LINE = 4096  # bytes; a longer line is no reading, and a file of one line must not fill the memory
-_EXCERPT = 60  # characters of a bad line that an error shows
+_LINE = 4096  # A longer line is not a valid row, and a file without line breaks must not exhaust the memory.
+_EXCERPT = 60  # An error message quotes this much of an invalid line.
 
 
 class Reading(NamedTuple):
@@ -24,20 +24,20 @@ class Reading(NamedTuple):
 
 
 def readings(source: BinaryIO, name: str) -> Iterator[Reading]:
-    """The rows of a file of `timestamp,value`, none of which is kept. Raises UsageError with the number of the line."""
-    for number, line in enumerate(iter(lambda: source.readline(_LINE), b""), 1):
+    """Yield the rows of a CSV file one at a time. Raises `UsageError` with the number of an invalid line."""
+    for line_number, line in enumerate(iter(lambda: source.readline(_LINE), b""), 1):
         try:
             text = line.decode("utf-8-sig").strip()
-            if number == 1:
+            if line_number == 1:
                 if [field.lower() for field in _fields(text)] != HEADER.split(","):
                     raise ValueError
             elif text:
-                stamp, value = _fields(text)
-                yield Reading(text, read_time(stamp), float(value or math.nan))
+                timestamp, value = _fields(text)
+                yield Reading(text, read_time(timestamp), float(value or math.nan))
         except (ValueError, OverflowError, csv.Error):
-            expected = f"the header `{HEADER}`" if number == 1 else "a time (ISO 8601, or seconds) and a number"
-            found = line.decode("utf-8-sig", errors="replace").strip()[:_EXCERPT]
-            raise UsageError(f"{name}:{number}: found {found!r}, expected {expected}") from None
+            expected = f"the header `{HEADER}`" if line_number == 1 else "a time (ISO 8601, or seconds) and a number"
+            excerpt = line.decode("utf-8-sig", errors="replace").strip()[:_EXCERPT]
+            raise UsageError(f"{name}:{line_number}: found {excerpt!r}, expected {expected}") from None
 
 
 def _fields(line: str) -> list[str]:

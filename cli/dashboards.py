@@ -1,4 +1,4 @@
-"""`raftchaos dashboards`: what Grafana and Prometheus need to monitor a cluster."""
+"""`raftchaos dashboards`: export the Grafana dashboards and Prometheus rules that monitor a cluster."""
 
 from __future__ import annotations
 
@@ -28,5 +28,5 @@ def export_command(folder: Path, runbooks: str | None, output: str) -> None:
     """
     from raftchaos.dashboards.export import RUNBOOKS, export
 
-    written = [str(file) for file in export(folder, RUNBOOKS if runbooks is None else runbooks)]
-    show(output, {"files": written}, "\n".join(map(plain, written)))
+    paths = [str(file) for file in export(folder, RUNBOOKS if runbooks is None else runbooks)]
+    show(output, {"files": paths}, "\n".join(map(plain, paths)))

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from raftchaos.address import DEFAULT_API, is_loopback, parse_address
-from raftchaos.cli.connection import PEER_VARIABLE
+from raftchaos.cli import PEER_VARIABLE
 from raftchaos.cli.display import task_display
 from raftchaos.cli.options import output_option
 from raftchaos.cli.output import plain, say, show, word
@@ -67,7 +67,7 @@ def command(port: int | None, fixed: bool, listen: str, output: str) -> int:
 
 
 def _keep_shop(port: int, listen: str, fixed: bool) -> None:
-    """Keeps the shop open until a signal ends it."""
+    """Run the demo shop and its peer until a signal arrives."""
     import asyncio
     import contextlib
 
@@ -75,12 +75,13 @@ def _keep_shop(port: int, listen: str, fixed: bool) -> None:
 
     _check_free(listen)
 
-    async def keep() -> None:
+    async def serve() -> None:
         loop = asyncio.get_running_loop()
         task = asyncio.current_task()
         assert task is not None
-        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-            loop.add_signal_handler(number, lambda: task.cancelling() or task.cancel())  # a second one spares the end
+        for signal_number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            # A second signal must not interrupt the cleanup.
+            loop.add_signal_handler(signal_number, lambda: task.cancelling() or task.cancel())
         async with open_shop(port, listen, fixed=fixed) as peer:
             say(f"the shop is open: http://127.0.0.1:{port}/checkout")
             say(f"its peer at {listen} has the proxies {ENTRY} (the entry), {', '.join(DEPENDENCIES)}")
@@ -88,11 +89,14 @@ def _keep_shop(port: int, listen: str, fixed: bool) -> None:
             await stay(peer)
 
     with contextlib.suppress(asyncio.CancelledError):
-        asyncio.run(keep())
+        asyncio.run(serve())
 
 
 def _check_free(listen: str) -> None:
-    """Raises UsageError unless the shop's peer can listen there: its proxies must never be added to another one."""
+    """Raise `UsageError` unless the shop's peer can listen at this address.
+
+    The shop's proxies must never be added to another peer that already listens there.
+    """
     import socket
 
     hint = f"end what listens there, or set {PEER_VARIABLE}=127.0.0.1:7490 in both terminals"
@@ -108,26 +112,28 @@ def _check_free(listen: str) -> None:
 
 
 def played() -> Outcome:
-    """Plays the demonstration, and shows on stderr what happens; whatever ends it, none of its processes stays."""
+    """Run the demonstration with its progress on stderr, and stop all its processes however it ends."""
     import asyncio
 
     from raftchaos.demo.demonstration import Demonstration
     from raftchaos.subprocesses.launch import kill_marked
 
-    began = time.monotonic()
+    started_at = time.monotonic()
     with task_display() as display:
-        demonstration = Demonstration(lambda text: say(f"{time.monotonic() - began:5.1f} s  {text}"), display.update)
+        demonstration = Demonstration(
+            lambda text: say(f"{time.monotonic() - started_at:5.1f} s  {text}"), display.update
+        )
 
-        async def play() -> Outcome:
+        async def run_until_signal() -> Outcome:
             loop = asyncio.get_running_loop()
             task = asyncio.current_task()
             assert task is not None
-            for number in (signal.SIGTERM, signal.SIGHUP):
-                loop.add_signal_handler(number, task.cancel)
+            for signal_number in (signal.SIGTERM, signal.SIGHUP):
+                loop.add_signal_handler(signal_number, task.cancel)
             return await demonstration.run()
 
         try:
-            return asyncio.run(play())
+            return asyncio.run(run_until_signal())
         except asyncio.CancelledError:
             raise KeyboardInterrupt from None
         finally:
@@ -136,24 +142,24 @@ def played() -> Outcome:
 
 
 def outcome_parts(outcome: Outcome) -> list[RenderableType]:
-    """Everything that the demonstration found, for people."""
+    """Return the lines and tables that summarize the demonstration."""
     failover = outcome.failover
     service = outcome.task.service
-    words = [
+    failover_lines = [
         f"The leader, {plain(failover.killed)}, was killed: {failover.without_leader_seconds * 1000:.0f} ms later "
         f"{plain(failover.leader)} led, and {plain(failover.killed)} was back after {failover.restarted_seconds:.1f} s."
     ]
     if failover.fault_off_seconds is not None:
-        words.append(
+        failover_lines.append(
             f"Its fault was reverted within {failover.fault_off_seconds * 1000:.0f} ms, by its other processes."
         )
-    left = "[bold red]A FAULT MAY BE LEFT BEHIND.[/]" if outcome.exit_code > 1 else "[green]No fault left behind.[/]"
+    cleanup = "[bold red]A FAULT MAY BE LEFT BEHIND.[/]" if outcome.exit_code > 1 else "[green]No fault left behind.[/]"
     return [
         _verdict("The shop that needs payments", outcome.first_task),
         _verdict("The shop that charges later, in the same experiment", outcome.task),
         *times_part(service.probes if service else ()),
-        *words,
-        f"{left} {outcome.seconds:.0f} s in all.",
+        *failover_lines,
+        f"{cleanup} {outcome.seconds:.0f} s in all.",
         *(f"[red]not as expected:[/] {plain(problem)}" for problem in outcome.problems),
     ]
 

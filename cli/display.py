@@ -1,4 +1,4 @@
-"""Shows a task while it continues: bars on a terminal, a line a change elsewhere. Always on stderr."""
+"""The live progress of a task on stderr: progress bars on a terminal, and otherwise one line per change."""
 
 from __future__ import annotations
 
@@ -20,21 +20,23 @@ if TYPE_CHECKING:
     from raftchaos.model.api.tasks import RunView, StepView, TaskView
 
 BAR = 24
-OTHER_LINES = 5  # of the screen: the task, what it waits for, what is hidden, the command, and one to breathe
+OTHER_LINES = 5
+"""Screen lines that runs cannot use: the task, what it waits for, the hidden runs, the command, and a spare."""
 FEWEST_LINES = 5
-SEARCH_LINE = 15  # seconds between two lines about the progress of a search
+SEARCH_LINE = 15
+"""The time between two lines about the progress of an exploration."""
 
 
 class Display(Protocol):
-    """Takes the whole task after every change."""
+    """A progress display, which receives the whole task after every change."""
 
     def update(self, view: TaskView) -> None:
-        """Shows what is new."""
+        """Show what has changed since the last call."""
 
 
 @contextmanager
 def task_display() -> Iterator[Display]:
-    """The display that fits where stderr goes."""
+    """Yield progress bars if stderr is a terminal that can redraw, and a line display otherwise."""
     if not redraws(sys.stderr):
         yield Lines()
         return
@@ -48,19 +50,22 @@ def task_display() -> Iterator[Display]:
 
 
 def to_stderr(line: str) -> None:
-    """Writes a line to stderr."""
+    """Write a line to stderr."""
     print(line, file=sys.stderr, flush=True)
 
 
 class Search:
-    """Follows a search for weak spots: says each one once, when it is found."""
+    """The progress of an exploration. Each weak spot is announced once, when it is found."""
 
-    def __init__(self, say: Callable[[str], None]) -> None:
-        self._say = say
+    def __init__(self, print_line: Callable[[str], None]) -> None:
+        self._say = print_line
         self._said: dict[str, int] = {}
 
     def update(self, view: TaskView) -> tuple[float, str] | None:
-        """Returns how far it is, 0 to 1 and in a line; None unless it is a search that runs."""
+        """Announce new weak spots, and return the progress as a fraction and as a line of text.
+
+        Returns None unless the task is a running exploration.
+        """
         if view.exploration is None or view.findings is None or view.status in FINAL or not view.started_ms:
             return None
         from raftchaos.report.weak_spots import found, progress, weak_spots
@@ -72,30 +77,32 @@ class Search:
 
 
 class Lines:
-    """A line for each change of the task, or of a run once it has begun."""
+    """A display that prints a line whenever the status of the task or of a started run changes."""
 
-    def __init__(self, say: Callable[[str], None] = to_stderr) -> None:
-        self._say = say
+    def __init__(self, print_line: Callable[[str], None] = to_stderr) -> None:
+        self._say = print_line
         self._known: dict[str, str] = {}
-        self._search = Search(say)
+        self._search = Search(print_line)
 
     def update(self, view: TaskView) -> None:
-        """Writes what differs from what was told before."""
-        count = view.step_count
-        ended = view.status in FINAL  # then its runs have ended before it, and are told before it
-        if not ended:
-            told = under_way(view)
-            self._tell("task", view.status, f"task {view.id}: {view.status}{told and f' ({told})'}")
-        for step, run in () if searched_quietly(view) else runs_of(view):
-            if run.status in (RunStatus.PLANNED, RunStatus.GRANTED):  # nothing has happened to the service yet
-                continue
-            reason = f" ({explained(run.reason)})" if run.reason else ""
-            place = f"step {step.index + 1}/{count} {step.name}"
-            self._tell(run.id, run.status, f"{place}: {run.node} {run.status}{reason}")
-        if (far := self._search.update(view)) and view.findings:
-            # the first requests are news, too: else the last line would say that it waits for them
-            self._tell("search", f"{view.findings.seconds // SEARCH_LINE} {view.findings.requests > 0}", far[1])
-        if ended:
+        """Print a line for each status that has changed."""
+        has_ended = view.status in FINAL
+        if not has_ended:
+            activity = under_way(view)
+            detail = f" ({activity})" if activity else ""
+            self._tell("task", view.status, f"task {view.id}: {view.status}{detail}")
+        if not searched_quietly(view):
+            for step, run in runs_of(view):
+                if run.status in (RunStatus.PLANNED, RunStatus.GRANTED):  # The service is not affected yet.
+                    continue
+                reason = f" ({explained(run.reason)})" if run.reason else ""
+                step_label = f"step {step.index + 1}/{view.step_count} {step.name}"
+                self._tell(run.id, run.status, f"{step_label}: {run.node} {run.status}{reason}")
+        if (search_progress := self._search.update(view)) and view.findings:
+            _, line = search_progress
+            # The first requests count as a change, or the last line would still say that the search waits for them.
+            self._tell("search", f"{view.findings.seconds // SEARCH_LINE} {view.findings.requests > 0}", line)
+        if has_ended:  # The runs ended before the task, so they are printed first.
             self._tell("task", view.status, f"task {view.id}: {view.status}")
 
     def _tell(self, key: str, status: str, line: str) -> None:
@@ -105,24 +112,24 @@ class Lines:
 
 
 class Bars:
-    """A bar for each run; between the changes it grows by this machine's clock."""
+    """A display with a progress bar for each run. Between updates the bars advance by the local clock."""
 
-    def __init__(self, say: Callable[[str], None] = to_stderr) -> None:
-        """`say` takes the lines that stay above the bars."""
-        self._search = Search(say)
+    def __init__(self, print_line: Callable[[str], None] = to_stderr) -> None:
+        """Create the display. `print_line` prints the lines that remain above the bars."""
+        self._search = Search(print_line)
         self._far: tuple[float, str] | None = None
         self._view: TaskView | None = None
         self._ahead_ms = 0.0
 
     def update(self, view: TaskView) -> None:
-        """Takes the task; the next refresh shows it."""
-        # how far the peer's wall clock is ahead of ours
-        self._ahead_ms = view.now_ms - time.time() * 1000 if view.now_ms else self._ahead_ms
+        """Store the task for the next refresh."""
+        if view.now_ms:
+            self._ahead_ms = view.now_ms - time.time() * 1000
         self._far = self._search.update(view)
         self._view = view
 
     def render(self) -> RenderableType:
-        """What the terminal shows now."""
+        """Return the current contents of the display."""
         import shutil
 
         from rich.console import Group
@@ -133,59 +140,62 @@ class Bars:
         if view is None:
             grid.add_row("waiting for the cluster")
             return grid
-        if far := self._far:  # its runs last until the deadline, which says nothing of how far it is
-            grid.add_row(f"[bold]{plain(view.id)}[/]", word(view.status), bar(far[0]))
-            return Group(grid, plain(under_way(view) or far[1]))
-        now = time.time() * 1000 + self._ahead_ms
-        grid.add_row(f"[bold]{plain(view.id)}[/]", word(view.status), bar(behind(view, now)), "")
-        shown, hidden = fitting(list(runs_of(view)), shutil.get_terminal_size().lines - OTHER_LINES)
-        if hidden:
-            grid.add_row(f"  … {hidden} more runs", "", "", "")
-        for step, run in shown:
+        if search_progress := self._far:  # An exploration's runs last until the deadline, so they show no progress.
+            fraction, line = search_progress
+            grid.add_row(f"[bold]{plain(view.id)}[/]", word(view.status), bar(fraction))
+            return Group(grid, plain(under_way(view) or line))
+        now_ms = time.time() * 1000 + self._ahead_ms
+        grid.add_row(f"[bold]{plain(view.id)}[/]", word(view.status), bar(behind(view, now_ms)), "")
+        visible, hidden_count = fitting(list(runs_of(view)), shutil.get_terminal_size().lines - OTHER_LINES)
+        if hidden_count:
+            grid.add_row(f"  … {hidden_count} more runs", "", "", "")
+        for step, run in visible:
             name = f"  {step.index + 1} {plain(step.name)}"
-            grid.add_row(name, plain(run.node), bar(share(run, now)), word(run.status))
-        told = under_way(view)
-        return Group(grid, *([plain(told)] if told else []))
+            grid.add_row(name, plain(run.node), bar(share(run, now_ms)), word(run.status))
+        activity = under_way(view)
+        return Group(grid, *([plain(activity)] if activity else []))
 
 
 def behind(view: TaskView, now_ms: float) -> float:
-    """How much of a task is behind it, 0 to 1: what its peer said, and what its runs have gained since."""
-    told = view.progress
-    then = view.now_ms or now_ms
-    seconds = sum(step.duration_seconds + step.delay_before_seconds for step in view.steps)
-    if not seconds:
-        return told
-    everybody = view.mode in ("parallel", "sequential")
+    """Return a task's progress from 0 to 1: the peer's last report plus what its runs have advanced since."""
+    progress = view.progress
+    reported_ms = view.now_ms or now_ms
+    total_seconds = sum(step.duration_seconds + step.delay_before_seconds for step in view.steps)
+    if not total_seconds:
+        return progress
+    runs_on_all_targets = view.mode in ("parallel", "sequential")
     for step, run in runs_of(view):
-        beside = len(view.targets) if everybody else len({one.node for one in step.runs})
-        gained = share(run, now_ms) - share(run, then)
-        told += gained * step.duration_seconds / seconds / max(beside, 1)
-    return min(told, 1.0)
+        node_count = len(view.targets) if runs_on_all_targets else len({step_run.node for step_run in step.runs})
+        advance = share(run, now_ms) - share(run, reported_ms)
+        progress += advance * step.duration_seconds / total_seconds / max(node_count, 1)
+    return min(progress, 1.0)
 
 
 def fitting(runs: list[tuple[StepView, RunView]], lines: int) -> tuple[list[tuple[StepView, RunView]], int]:
-    """As many runs as fit on this many lines, in order: those that continue, then the latest that ended; and the
-    rest."""
-    room = max(lines, FEWEST_LINES)
-    if len(runs) <= room:
+    """Return the runs that fit on `lines` lines, in their original order, and the number of hidden runs.
+
+    Unfinished runs have priority, followed by the last of the finished runs.
+    """
+    capacity = max(lines, FEWEST_LINES)
+    if len(runs) <= capacity:
         return runs, 0
-    going = [place for place, (_, run) in enumerate(runs) if not run.ended_ms]
-    ended = [place for place, (_, run) in enumerate(runs) if run.ended_ms]
-    chosen = sorted([*going, *reversed(ended)][:room])
-    return [runs[place] for place in chosen], len(runs) - room
+    unfinished = [index for index, (_, run) in enumerate(runs) if not run.ended_ms]
+    finished = [index for index, (_, run) in enumerate(runs) if run.ended_ms]
+    visible = sorted([*unfinished, *reversed(finished)][:capacity])
+    return [runs[index] for index in visible], len(runs) - capacity
 
 
 def share(run: RunView, now_ms: float) -> float:
-    """How much of a run is behind it, 0 to 1."""
+    """Return a run's progress from 0 to 1."""
     if run.ended_ms:
         return 1.0
     if not run.active_ms or run.duration_seconds <= 0:
         return 0.0
-    behind: float = (now_ms - run.active_ms) / 1000 / run.duration_seconds
-    return min(1.0, max(0.0, behind))
+    fraction: float = (now_ms - run.active_ms) / 1000 / run.duration_seconds
+    return min(1.0, max(0.0, fraction))
 
 
-def bar(part: float) -> str:
-    """A bar that is full to this part."""
-    full = round(BAR * min(1.0, max(0.0, part)))
-    return f"[cyan]{'━' * full}[/][dim]{'─' * (BAR - full)}[/] {part * 100:3.0f} %"
+def bar(fraction: float) -> str:
+    """Return the markup of a progress bar that is filled to `fraction`."""
+    filled_width = round(BAR * min(1.0, max(0.0, fraction)))
+    return f"[cyan]{'━' * filled_width}[/][dim]{'─' * (BAR - filled_width)}[/] {fraction * 100:3.0f} %"

@@ -1,4 +1,4 @@
-"""`raftchaos doctor`: what does not work on this machine, and how to fix it."""
+"""`raftchaos doctor`: diagnose what does not work on this machine, and suggest fixes."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from raftchaos.first_steps.machine import Check
 
 _PATIENCE: Final = 2.0
-"""Seconds for the answer of a peer."""
 _ASKING: Final = ("commands that ask it",)
+"""The features that fail when a peer cannot be called."""
 
 
 @click.command("doctor")
@@ -48,53 +48,65 @@ def command(config: Path | None, peers: str, output: str) -> int:
     """
     from raftchaos.first_steps.machine import Check, check_disk, check_machine
 
-    said = read_config(config) if config is not None else {}
+    config_values = read_config(config) if config is not None else {}
     try:
-        settings = peer_settings({}, said)
-        disk, used = check_disk(settings.data_dir), os.path.isdir(settings.data_dir)
-    except MachineUnusable as error:  # a user without a home, as in many containers
-        settings = peer_settings({"data-dir": "."}, said)
-        disk = Check("data directory", "failed", error.message, ("peers",), str(error.hint))
-        used = False
-    named = peers != DEFAULT_API
-    start = "raftchaos peer" if named or config is None else f"raftchaos peer --config {shlex.quote(str(config))}"
-    way = INSECURE if settings.insecure or peers.startswith(INSECURE) else ""
-    found = [way + address for address in (addresses(peers) if named else [settings.listen])]
-    asked = asyncio.run(_ask(found, named, start))
-    running = socket_of(settings.listen) is not None
-    elsewhere = running and not used and config is None  # as in a pod: the peer was given another folder
-    checks = [*([] if elsewhere else [disk]), *check_machine(settings, running=running), *asked]
-    rows = table("check", "", "found", "does not work", "how to fix it", firm=["check", ""])
-    for one in checks:
-        if one.state != "ok":
-            rows.add_row(one.name, word(one.state), plain(one.found), ", ".join(one.affects), plain(one.fix))
-    working = ", ".join(one.name for one in checks if one.state == "ok")
-    failed = any(one.state == "failed" for one in checks)
-    data = {"usable": not failed, "checks": [one._asdict() for one in checks]}
-    show(output, data, f"ok: {plain(working)}", rows)
-    return MachineUnusable.spec.exit_code if failed else 0
+        settings = peer_settings({}, config_values)
+        disk_check = check_disk(settings.data_dir)
+        data_dir_exists = os.path.isdir(settings.data_dir)
+    except MachineUnusable as error:  # The user has no home directory, as in many containers.
+        settings = peer_settings({"data-dir": "."}, config_values)
+        disk_check = Check("data directory", "failed", error.message, ("peers",), str(error.hint))
+        data_dir_exists = False
+    peers_given = peers != DEFAULT_API
+    start_command = (
+        "raftchaos peer" if peers_given or config is None else f"raftchaos peer --config {shlex.quote(str(config))}"
+    )
+    scheme = INSECURE if settings.insecure or peers.startswith(INSECURE) else ""
+    peer_addresses = [scheme + address for address in (addresses(peers) if peers_given else [settings.listen])]
+    peer_checks = asyncio.run(_ask(peer_addresses, peers_given, start_command))
+    peer_is_running = socket_of(settings.listen) is not None
+    # In a pod, for example, the running peer was given another data directory, so the default one is irrelevant.
+    uses_other_data_dir = peer_is_running and not data_dir_exists and config is None
+    checks = [] if uses_other_data_dir else [disk_check]
+    checks += check_machine(settings, running=peer_is_running)
+    checks += peer_checks
+    rows = table("check", "", "found", "does not work", "how to fix it", no_wrap=["check", ""])
+    for check in checks:
+        if check.state != "ok":
+            rows.add_row(check.name, word(check.state), plain(check.found), ", ".join(check.affects), plain(check.fix))
+    passed_names = ", ".join(check.name for check in checks if check.state == "ok")
+    any_failed = any(check.state == "failed" for check in checks)
+    data = {"usable": not any_failed, "checks": [check._asdict() for check in checks]}
+    show(output, data, f"ok: {plain(passed_names)}", rows)
+    return MachineUnusable.spec.exit_code if any_failed else 0
 
 
-async def _ask(peers: Sequence[str], named: bool, start: str) -> list[Check]:
-    return await asyncio.gather(*(_peer(address, named, start) for address in peers))
+async def _ask(peers: Sequence[str], required: bool, start_command: str) -> list[Check]:
+    return await asyncio.gather(*(_peer(address, required, start_command) for address in peers))
 
 
-async def _peer(address: str, named: bool, start: str) -> Check:
-    """Whether a peer answers there. One that somebody has named must. `start` is the command that starts it."""
+async def _peer(address: str, required: bool, start_command: str) -> Check:
+    """Check whether a peer responds at `address`.
+
+    Args:
+        address: The peer's API address.
+        required: Whether an unreachable peer is a failure, which it is if the user named it.
+        start_command: The command to suggest for starting the peer.
+    """
     from raftchaos.client import Client
     from raftchaos.first_steps.machine import Check
 
-    what = f"peer {address}"
-    _, credentials = credentials_for(address, other=False)
+    check_name = f"peer {address}"
+    _, credentials = credentials_for(address, allow_fallback=False)
     try:
         async with Client([address], credentials=credentials, timeout=_PATIENCE) as client:
             status = await client.status()
     except Unreachable as error:
-        fix = f"start it: {start}; if it runs as another user, log in: raftchaos login {address}"
-        return Check(what, "failed" if named else "limited", str(error), _ASKING, fix)
+        fix = f"start it: {start_command}; if it runs as another user, log in: raftchaos login {address}"
+        return Check(check_name, "failed" if required else "limited", str(error), _ASKING, fix)
     except RaftchaosError as error:
-        return Check(what, "limited", str(error), _ASKING, str(error.hint))
-    found = f"{status.name} ({status.role}, {status.version})"
+        return Check(check_name, "limited", str(error), _ASKING, str(error.hint))
+    description = f"{status.name} ({status.role}, {status.version})"
     if status.unsafe:
-        return Check(what, "limited", found, ("new experiments",), "; ".join(status.unsafe))
-    return Check(what, "ok", found)
+        return Check(check_name, "limited", description, ("new experiments",), "; ".join(status.unsafe))
+    return Check(check_name, "ok", description)

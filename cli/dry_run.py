@@ -1,4 +1,7 @@
-"""How a preview is shown: which nodes and runs an orchestration would touch now, and whether it would be accepted."""
+"""The output of `--dry-run`: the nodes and runs that an experiment would affect, and whether it is accepted.
+
+For an exploration, a dry run also starts an observation: a short task that watches the traffic without any fault.
+"""
 
 from __future__ import annotations
 
@@ -21,50 +24,55 @@ if TYPE_CHECKING:
     from raftchaos.model.loading import Document
 
 ANYBODY = "*"
-_PATIENCE = 150.0  # seconds: a look ends by itself well before, unless other tasks keep its proxies
+"""The node name of a run that goes to the first node that asks for it."""
+_PATIENCE = 150.0  # An observation ends long before this, unless other tasks hold its proxies.
 
 
 async def look_at_searches(
-    client: Client, chosen: Sequence[Document], previews: Sequence[PreviewAnswer]
+    client: Client, experiments: Sequence[Document], previews: Sequence[PreviewAnswer]
 ) -> dict[str, TaskView]:
-    """Lets each search that would be accepted look at the traffic, one after another: a task without any fault, which
-    ends with this command. Returns these tasks by the names of the searches."""
-    looks = {}
-    for document, preview in zip(chosen, previews, strict=True):
+    """Run an observation for each exploration that would be accepted, one after another.
+
+    The observations are canceled if this command ends first. Returns their tasks by the name of the exploration.
+    """
+    observations = {}
+    for document, preview in zip(experiments, previews, strict=True):
         if not (preview.accepted and any(step.scenario == EXPLORE for step in preview.steps)):
             continue
         if not preview.asked or (document.data["spec"].get("safety") or {}).get("requireApproval"):
-            needs = "an approval" if preview.asked else "the role operator"
-            say(f"note: {document.name} does not look at the traffic: that is a task, which needs {needs}")
+            requirement = "an approval" if preview.asked else "the role operator"
+            say(f"note: {document.name} does not look at the traffic: that is a task, which needs {requirement}")
             continue
-        say(f"{document.name}: looking for up to a minute without any fault{', with its load' * bool(preview.load)}")
-        (looks[preview.name],) = await see_through(client, _look(client, document), _PATIENCE, [])
-    return looks
+        with_load = ", with its load" if preview.load else ""
+        say(f"{document.name}: looking for up to a minute without any fault{with_load}")
+        (observations[preview.name],) = await see_through(client, _look(client, document), _PATIENCE, [])
+    return observations
 
 
-async def _look(client: Client, search: Document) -> list[TaskView]:
-    """Under a name of its own, so that the name of the search still means its last real task."""
-    written = search.written
-    spec = {name: value for name, value in written["spec"].items() if name != "schedule"}
-    spec["explore"] = {**search.data["spec"]["explore"], "lookOnly": True}
-    metadata = {**written["metadata"], "name": f"look-{search.name}"[: limits.NAME].rstrip("-")}
-    return [await client.submit({**written, "metadata": metadata, "spec": spec})]
+async def _look(client: Client, exploration: Document) -> list[TaskView]:
+    """Submit an observation under its own name, so that the exploration's name still refers to its last real task."""
+    source = exploration.written
+    spec = {name: value for name, value in source["spec"].items() if name != "schedule"}
+    spec["explore"] = {**exploration.data["spec"]["explore"], "lookOnly": True}
+    metadata = {**source["metadata"], "name": f"look-{exploration.name}"[: limits.NAME].rstrip("-")}
+    return [await client.submit({**source, "metadata": metadata, "spec": spec})]
 
 
-def preview_parts(preview: PreviewAnswer, look: TaskView | None = None) -> list[RenderableType]:
-    """A preview for people, with what the `look` of a search has seen. The experiment itself was not submitted."""
+def preview_parts(preview: PreviewAnswer, observation: TaskView | None = None) -> list[RenderableType]:
+    """Return the lines and tables that describe a preview, including the results of an exploration's observation."""
     parts: list[RenderableType] = [
         f"[bold]{plain(preview.name)}[/]{mode_of(preview)}, not submitted",
         f"runs on {plain(', '.join(preview.targets) or 'no node')}; {_limits(preview)}",
     ]
-    stages = (f"stage {place} on {', '.join(nodes)}" for place, nodes in enumerate(preview.stages, start=1))
+    stages = (f"stage {number} on {', '.join(nodes)}" for number, nodes in enumerate(preview.stages, start=1))
     parts += [plain(stage) for stage in stages]
     parts += disarmed_part(preview)
     rows = table("step", "faults", "delay", "seconds", "runs on", right=["delay", "seconds"])
     for step in preview.steps:
         nodes = [run.node for run in step.runs if run.node != ANYBODY]
-        offered = len(step.runs) - len(nodes)
-        nodes += [f"the first {offered} to ask" if offered > 1 else "the first to ask"] if offered else []
+        unassigned = len(step.runs) - len(nodes)
+        if unassigned:
+            nodes.append(f"the first {unassigned} to ask" if unassigned > 1 else "the first to ask")
         rows.add_row(
             plain(step.name),
             plain("; ".join(given(fault) for fault in step.faults)),
@@ -75,33 +83,41 @@ def preview_parts(preview: PreviewAnswer, look: TaskView | None = None) -> list[
     parts.append(rows)
     parts += pods_part(preview.steps) + conditions_part(preview.steps)
     for step in preview.steps:
-        for node, deeds in step.deeds.items():
-            parts.append(f"{plain(step.name)} on {plain(node)}: {plain(deeds)}")
+        for node, activities in step.deeds.items():
+            parts.append(f"{plain(step.name)} on {plain(node)}: {plain(activities)}")
     for load in preview.load:
-        sent = f"{load.requests_per_second:g} requests a second, {load.target}"
-        parts.append(plain(f"load {load.name}, from {', '.join(load.nodes) or 'no node'}: {sent}"))
-    parts += _look_parts(look, preview.deadline_seconds) if look else []
+        rate_and_target = f"{load.requests_per_second:g} requests a second, {load.target}"
+        parts.append(plain(f"load {load.name}, from {', '.join(load.nodes) or 'no node'}: {rate_and_target}"))
+    if observation:
+        parts += _look_parts(observation, preview.deadline_seconds)
     for refusal in preview.refusals:
         hint = f" ({plain(refusal.hint)})" if refusal.hint else ""
         parts.append(f"[red]would be refused:[/] {plain(refusal.error)}{hint}")
     if preview.accepted:
-        unknown = "" if preview.asked else " if the nodes can run it, which only an operator can check"
-        parts.append(f"[green]would be accepted[/]{unknown}")
+        caveat = "" if preview.asked else " if the nodes can run it, which only an operator can check"
+        parts.append(f"[green]would be accepted[/]{caveat}")
     return parts
 
 
-def _look_parts(look: TaskView, deadline_seconds: float) -> list[RenderableType]:
-    if look.findings is None or not look.started_ms:
-        return [f"[yellow]it could not look at the traffic:[/] {plain(verdict_words(look))}"]
-    late = (look.findings.remaining_seconds or 0) > deadline_seconds
-    told = "[yellow]that is longer than its deadline:[/] raise `deadlineSeconds`, or search fewer proxies or faults"
-    return [*search_parts(look), *[told] * late]
+def _look_parts(observation: TaskView, deadline_seconds: float) -> list[RenderableType]:
+    if observation.findings is None or not observation.started_ms:
+        return [f"[yellow]it could not look at the traffic:[/] {plain(verdict_words(observation))}"]
+    parts = search_parts(observation)
+    if (observation.findings.remaining_seconds or 0) > deadline_seconds:
+        parts.append(
+            "[yellow]that is longer than its deadline:[/] raise `deadlineSeconds`, or search fewer proxies or faults"
+        )
+    return parts
 
 
 def _limits(preview: PreviewAnswer) -> str:
+    """Describe the blast radius and the deadline of a preview."""
     bounds = preview.limits
-    given = {"maxNodes": bounds.max_nodes, "maxPercent": bounds.max_percent}
-    said = ", ".join(f"{key} {most}" for key, most in given.items() if most)
-    at_once = min(bounds.at_once, preview.takers or bounds.at_once)
-    nodes = f"faults on at most {at_once} of {bounds.active_nodes} nodes at once{said and f' ({said})'}; "
-    return f"{nodes if bounds.active_nodes > 1 else ''}ends after {roughly(preview.deadline_seconds)} at the latest"
+    settings = {"maxNodes": bounds.max_nodes, "maxPercent": bounds.max_percent}
+    configured = ", ".join(f"{key} {limit}" for key, limit in settings.items() if limit)
+    detail = f" ({configured})" if configured else ""
+    max_concurrent = min(bounds.at_once, preview.takers or bounds.at_once)
+    deadline = f"ends after {roughly(preview.deadline_seconds)} at the latest"
+    if bounds.active_nodes > 1:
+        return f"faults on at most {max_concurrent} of {bounds.active_nodes} nodes at once{detail}; {deadline}"
+    return deadline

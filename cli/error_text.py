@@ -1,4 +1,4 @@
-"""The words in which the command line reports an error: one line from the problem to the command to type."""
+"""The formatting of errors: one line that states the problem and the command to type next."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`raftchaos exec`: runs a program whose calls to services outside go through the peer's proxies."""
+"""`raftchaos exec`: run a program whose calls to external services go through the peer's proxies."""
 
 from __future__ import annotations
 
@@ -17,21 +17,21 @@ if TYPE_CHECKING:
 
 
 _SHARED: Final = ("localhost", "127.0.0.1", "::1")
-"""Where other services listen, too."""
+"""The loopback addresses on which other services also listen."""
 
 
 @click.command("exec", context_settings={"allow_interspersed_args": False})
-@click.argument("words", metavar="COMMAND [ARGUMENTS]...", nargs=-1, required=True, type=click.UNPROCESSED)
+@click.argument("program", metavar="COMMAND [ARGUMENTS]...", nargs=-1, required=True, type=click.UNPROCESSED)
 @click.option(
     "--ca-file",
-    "files",
+    "ca_files",
     metavar="FILE",
     multiple=True,
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
     help="CA bundle that the program uses instead of the system's, such as a package's. May be repeated.",
 )
 @peer_option
-def command(words: tuple[str, ...], files: tuple[Path, ...], peers: str) -> None:
+def command(program: tuple[str, ...], ca_files: tuple[Path, ...], peers: str) -> None:
     """Run a program whose HTTPS calls go through the proxies of the peer on this machine.
 
     This applies to the services of all proxies with `--certificate auto`. Their names resolve to the proxies, whose
@@ -48,30 +48,36 @@ def command(words: tuple[str, ...], files: tuple[Path, ...], peers: str) -> None
     """
     from raftchaos.subprocesses.elsewhere import become
 
-    # never of a cluster that this user is only logged in to: the program trusts what is answered here
-    proxies = ask(peers, lambda client: client.proxies(), other=False)
-    # every user of this machine may call toxiproxy's API, and could lead any host to an address where he listens
-    found = [one for one in proxies if not one.of_toxiproxy and (one.own_certificate or _stands_alone(one))]
-    if not found:
+    # The program will trust what the peer returns, so a stored login for another cluster must not be used.
+    proxies = ask(peers, lambda client: client.proxies(), allow_fallback=False)
+    # Any local user may call the toxiproxy API, and could use it to redirect a host to their own listener.
+    usable_proxies = [
+        proxy for proxy in proxies if not proxy.of_toxiproxy and (proxy.own_certificate or _stands_alone(proxy))
+    ]
+    if not usable_proxies:
         raise NotFound(
             "the peer has no proxy that programs can find in place of a service",
             hint="`raftchaos proxy add stripe 127.1.0.1:443 https://api.stripe.com --certificate auto`",
         )
     hosts: dict[str, str] = {}
-    for proxy in found:
+    for proxy in usable_proxies:
         host = parse_service(proxy.upstream)[0].lower()
-        place = parse_address(proxy.listen)[0]
-        if hosts.setdefault(host, place) != place:
+        listen_host = parse_address(proxy.listen)[0]
+        if hosts.setdefault(host, listen_host) != listen_host:
             raise UsageError(
-                f"found proxies for {host} at {hosts[host]} and at {place}, expected all at one address",
+                f"found proxies for {host} at {hosts[host]} and at {listen_host}, expected all at one address",
                 hint=f"remove the proxy {proxy.name}, and add it again at {hosts[host]} with its own port",
             )
-    become(words, hosts, [proxy.own_certificate for proxy in found], files)
+    become(program, hosts, [proxy.own_certificate for proxy in usable_proxies], ca_files)
 
 
 def _stands_alone(proxy: ProxyView) -> bool:
-    """Whether all that a program says to the host of a service may go to this proxy, which does not end TLS."""
-    (ours, port) = parse_address(proxy.listen)
-    (theirs, same, https) = parse_service(proxy.upstream)
-    alone = is_loopback(ours) and ours not in _SHARED
-    return alone and port == same and not (https or is_address(theirs) or is_loopback(theirs))
+    """Return whether all traffic for the upstream's host can go to this proxy, which does not terminate TLS."""
+    listen_host, listen_port = parse_address(proxy.listen)
+    upstream_host, upstream_port, https = parse_service(proxy.upstream)
+    has_own_address = is_loopback(listen_host) and listen_host not in _SHARED
+    return (
+        has_own_address
+        and listen_port == upstream_port
+        and not (https or is_address(upstream_host) or is_loopback(upstream_host))
+    )

@@ -1,4 +1,4 @@
-"""`raftchaos fault`: the fault types and the active faults; injects and reverts them."""
+"""`raftchaos fault`: list fault types and active faults, and inject or revert a fault."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 Json = dict[str, Any]
 T = TypeVar("T")
 UNKNOWN = 4
-"""Exit code if the outcome is unknown."""
+"""The exit code when a node did not respond, so that its active faults are unknown."""
 
 
 @click.group("fault", cls=Noun)
@@ -80,21 +80,24 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     Example:
       raftchaos fault list --node node-2
     """
-    found, silent = ask(peers, lambda client: _active(client, nodes))
+    active_faults, errors_by_node = ask(peers, lambda client: _active(client, nodes))
     columns = ["node", "run", "fault", "target", "set by", "journal", "mark", "touched"]
-    rows = table(*columns, firm=["node", "fault", "set by", "mark"])
-    for node, fault in found:
-        words = map(plain, (node, fault.run, fault.fault, fault.target, fault.origin))
+    rows = table(*columns, no_wrap=["node", "fault", "set by", "mark"])
+    for node, fault in active_faults:
+        cells = map(plain, (node, fault.run, fault.fault, fault.target, fault.origin))
         touched = fault.effect.get(TOUCHED, "-")
         mark = {"": "active", SeenFault.UNREADABLE: "cannot be read back"}.get(fault.mark, fault.mark)
-        rows.add_row(*words, "yes" if fault.journal else "no", plain(mark), str(touched))
-    told = [f"{plain(node)} did not answer: {plain(problem)}" for node, problem in silent.items()]
-    nothing = "it is unknown whether it has active faults" if silent else "no active faults"
-    data = {"faults": [{"node": node, **builtins(fault)} for node, fault in found], "silent": silent}
-    show(output, data, *([rows] if found else []), *told, *([] if found else [nothing]))
-    if any(fault.mark == SeenFault.LEFT_OVER for _, fault in found):
+        rows.add_row(*cells, "yes" if fault.journal else "no", plain(mark), str(touched))
+    error_lines = [f"{plain(node)} did not answer: {plain(problem)}" for node, problem in errors_by_node.items()]
+    data = {"faults": [{"node": node, **builtins(fault)} for node, fault in active_faults], "silent": errors_by_node}
+    if active_faults:
+        show(output, data, rows, *error_lines)
+    else:
+        conclusion = "it is unknown whether it has active faults" if errors_by_node else "no active faults"
+        show(output, data, *error_lines, conclusion)
+    if any(fault.mark == SeenFault.LEFT_OVER for _, fault in active_faults):
         return RevertFailed.spec.exit_code
-    return UNKNOWN if silent else 0
+    return UNKNOWN if errors_by_node else 0
 
 
 @command.command("inject")
@@ -200,31 +203,35 @@ def revert(id_: str | None, everything: bool, data_dir: Path | None, peers: str,
         _revert_by_hand(data_dir, output)
     elif id_ is not None and not everything:
         task = id_.partition("/")[0]
-        view = ask(peers, lambda client: by_id(client, task, lambda found: client.cancel(found, reason="fault revert")))
+        view = ask(
+            peers, lambda client: by_id(client, task, lambda task_id: client.cancel(task_id, reason="fault revert"))
+        )
         show(output, view, f"{plain(view.id)} is {plain(view.status)}")
     else:
         raise UsageError("found nothing to revert", hint="give the ID of a task or run, or --all")
 
 
 def _revert_by_hand(data_dir: Path | None, output: str) -> None:
+    """Revert every fault in the undo journal of a local data directory, without a peer."""
     from raftchaos.config import data_dir_here
     from raftchaos.faults.by_hand import revert_all
 
     folder = absolute(data_dir) if data_dir else data_dir_here()
-    done = revert_all(folder)
-    told = {"dataDir": str(folder), "reverted": list(done.reverted), "left": done.left}
-    if done.left:
-        reasons = "".join(f"\n  {run}: {problem}" for run, problem in done.left.items())
-        among = f"{len(done.left)} of {len(done.reverted) + len(done.left)} runs"
+    outcome = revert_all(folder)
+    data = {"dataDir": str(folder), "reverted": list(outcome.reverted), "left": outcome.left}
+    if outcome.left:
+        reasons = "".join(f"\n  {run}: {problem}" for run, problem in outcome.left.items())
+        failed_share = f"{len(outcome.left)} of {len(outcome.reverted) + len(outcome.left)} runs"
         raise RevertFailed(
-            f"{among} could not be reverted, or not recorded as reverted:{reasons}",
+            f"{failed_share} could not be reverted, or not recorded as reverted:{reasons}",
             hint="fix what is named there and run the command again",
-            details=told,
+            details=data,
         )
-    show(output, told, *([f"{plain(run)} is reverted" for run in done.reverted] or ["there were no active faults"]))
+    show(output, data, *([f"{plain(run)} is reverted" for run in outcome.reverted] or ["there were no active faults"]))
 
 
 async def _only_node(client: Client) -> tuple[str, ...]:
+    """Return the name of the cluster's only node. Raises `UsageError` unless there is exactly one."""
     names = [node.name for node in await client.nodes()]
     if len(names) != 1:
         raise UsageError(f"found no --node, expected one or more of {', '.join(names)}")
@@ -234,62 +241,74 @@ async def _only_node(client: Client) -> tuple[str, ...]:
 async def _inject(client: Client, document: Json, *, wait: bool) -> TaskView:
     from raftchaos.cli.waiting import see_through, until_signal
 
-    async def submitted() -> list[TaskView]:
+    async def submit() -> list[TaskView]:
         return [await _typed(client.submit(document))]
 
-    return (await (until_signal(see_through(client, submitted(), None, [])) if wait else submitted()))[0]
+    if wait:
+        views = await until_signal(see_through(client, submit(), None, []))
+    else:
+        views = await submit()
+    return views[0]
 
 
-async def _typed(answer: Awaitable[T]) -> T:
-    """The answer to a document that was made of typed words. Its problems are told without the path to them."""
+async def _typed(request: Awaitable[T]) -> T:
+    """Await a request whose document was built from options, and shorten the paths in its validation errors.
+
+    The user never saw the document, so a path is reduced to the parameter's name.
+    """
     try:
-        return await answer
+        return await request
     except InvalidDocument as error:
-        told = [
-            f"{one['path'].partition('.steps[0].')[2].removeprefix('parameters.') or one['path']}: {one['message']}"
-            for one in error.details.get("problems", ())
-        ]
-        error.message = "\n  ".join(told) or error.message
+        lines = []
+        for problem in error.details.get("problems", ()):
+            parameter = problem["path"].partition(".steps[0].")[2].removeprefix("parameters.")
+            lines.append(f"{parameter or problem['path']}: {problem['message']}")
+        error.message = "\n  ".join(lines) or error.message
         error.hint = InspectWith("raftchaos fault types [NAME]", "the fault types and their parameters")
         raise
 
 
-async def _active(client: Client, wanted: tuple[str, ...]) -> tuple[list[tuple[str, SeenFault]], dict[str, str]]:
-    """What is active at these nodes or all, and why some did not answer."""
+async def _active(
+    client: Client, requested_nodes: tuple[str, ...]
+) -> tuple[list[tuple[str, SeenFault]], dict[str, str]]:
+    """Return the active faults with their nodes, and the error of each node that did not respond.
+
+    An empty `requested_nodes` selects all nodes.
+    """
     nodes = {node.name for node in await client.nodes()}
-    missing = [name for name in wanted if name not in nodes]
+    missing = [name for name in requested_nodes if name not in nodes]
     if missing:
         raise NotFound(f"there is no node {missing[0]!r}", hint=InspectWith("raftchaos node list", "the nodes"))
-    names = list(wanted) or sorted(nodes)
-    # through the peer: its caller may have no way to the others, or no token for them, as in a pod
-    answers = await asyncio.gather(*(client.active_faults(node=name) for name in names), return_exceptions=True)
-    found: list[tuple[str, SeenFault]] = []
-    silent: dict[str, str] = {}
-    for name, told in zip(names, answers, strict=True):
-        if isinstance(told, RaftchaosError):
-            silent[name] = str(told)
-        elif isinstance(told, BaseException):
-            raise told
+    names = list(requested_nodes) or sorted(nodes)
+    # The peer forwards the requests, because the caller may have no route or token for other nodes, as in a pod.
+    responses = await asyncio.gather(*(client.active_faults(node=name) for name in names), return_exceptions=True)
+    active_faults: list[tuple[str, SeenFault]] = []
+    errors_by_node: dict[str, str] = {}
+    for name, response in zip(names, responses, strict=True):
+        if isinstance(response, RaftchaosError):
+            errors_by_node[name] = str(response)
+        elif isinstance(response, BaseException):
+            raise response
         else:
-            found += [(name, fault) for fault in told]
-    return found, silent
+            active_faults += [(name, fault) for fault in response]
+    return active_faults, errors_by_node
 
 
 def _parameters(settings: tuple[str, ...]) -> Json:
-    """The parameters that `NAME=VALUE` say. Raises `UsageError`."""
+    """Parse `NAME=VALUE` settings into nested parameters; a name may be a dotted path. Raises `UsageError`."""
     parameters: Json = {}
     for setting in settings:
         path, equals, text = setting.partition("=")
-        *outer, name = path.split(".")
-        if not equals or not all((*outer, name)):
+        *parent_keys, name = path.split(".")
+        if not equals or not all((*parent_keys, name)):
             raise UsageError(
                 f"found --set {setting!r}, expected NAME=VALUE",
                 hint=InspectWith("raftchaos fault types TYPE", "the names"),
             )
-        place = parameters
-        for part in outer:
-            place = place.setdefault(part, {})
-            if not isinstance(place, dict):
-                raise UsageError(f"found --set {setting!r} after a value for {part}", hint="give only one of the two")
-        place[name] = value_of(text)
+        mapping = parameters
+        for key in parent_keys:
+            mapping = mapping.setdefault(key, {})
+            if not isinstance(mapping, dict):
+                raise UsageError(f"found --set {setting!r} after a value for {key}", hint="give only one of the two")
+        mapping[name] = value_of(text)
     return parameters

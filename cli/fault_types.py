@@ -1,4 +1,4 @@
-"""The catalogue of faults as `raftchaos fault types` shows it."""
+"""The catalog of faults, as `raftchaos fault types` prints it."""
 
 from __future__ import annotations
 
@@ -11,22 +11,30 @@ from raftchaos.records.record import to_plain
 
 
 def list_types(output: str) -> None:
-    """All faults and built-in scenarios."""
-    lacking = {name: needs.why_not(fault.needs) for name, fault in FAULTS.items()}
+    """Print all fault types and built-in scenarios."""
+    unsupported_reasons = {name: needs.why_not(fault.needs) for name, fault in FAULTS.items()}
     faults = table("users see", "fault", "kind", "here", "what it does")
-    before = ""
+    previous_symptom = ""
     for fault in grouped(FAULTS.values()):
-        group = fault.shows if fault.shows != before else ""
-        before = fault.shows
-        faults.add_row(group, fault.type, fault.kind, "no" if lacking[fault.type] else "yes", plain(fault.summary))
+        symptom = fault.shows if fault.shows != previous_symptom else ""
+        previous_symptom = fault.shows
+        faults.add_row(
+            symptom, fault.type, fault.kind, "no" if unsupported_reasons[fault.type] else "yes", plain(fault.summary)
+        )
     scenarios = table("scenario", "faults", "summary")
-    for name, parts in BUILT_IN.items():
-        scenarios.add_row(name, ", ".join(part.type for part in parts), plain(SUMMARIES.get(name)))
+    for name, scenario_faults in BUILT_IN.items():
+        scenarios.add_row(
+            name, ", ".join(scenario_fault.type for scenario_fault in scenario_faults), plain(SUMMARIES.get(name))
+        )
     data = {
-        "faults": [{**as_data(fault), "whyNot": lacking[fault.type] or ""} for fault in FAULTS.values()],
+        "faults": [{**as_data(fault), "whyNot": unsupported_reasons[fault.type] or ""} for fault in FAULTS.values()],
         "scenarios": [
-            {"name": name, "summary": SUMMARIES.get(name), "faults": [to_plain(part) for part in parts]}
-            for name, parts in BUILT_IN.items()
+            {
+                "name": name,
+                "summary": SUMMARIES.get(name),
+                "faults": [to_plain(scenario_fault) for scenario_fault in scenario_faults],
+            }
+            for name, scenario_faults in BUILT_IN.items()
         ],
     }
     hint = "`raftchaos fault types NAME` shows the parameters of a fault type, and what this machine lacks for it"
@@ -34,21 +42,21 @@ def list_types(output: str) -> None:
 
 
 def show_type(name: str, output: str) -> None:
-    """One fault with its parameters and needs."""
+    """Print one fault type with its parameters and requirements."""
     fault = FAULTS[name]
     data = {**as_data(fault), "whyNot": needs.why_not(fault.needs) or ""}
     rows = table("parameter", "default", "meaning")
     for parameter in data["parameters"]:
         default = "required" if parameter["required"] else value_words(parameter["default"])
         rows.add_row(parameter["name"], plain(default), plain(parameter["description"]))
-    facts = [f"[bold]{name}[/] ({data['kind']}): {plain(data['summary'])}"]
+    lines = [f"[bold]{name}[/] ({data['kind']}): {plain(data['summary'])}"]
     for need in fault.needs:
-        found = needs.NEEDS[need]
-        lack = needs.lacks(need)
-        here = f"[red]{plain(lack)}[/] ({plain(found.how)})" if lack else "here"
-        facts.append(f"needs {plain(found.meaning)}: {here}")
+        requirement = needs.NEEDS[need]
+        missing = needs.lacks(need)
+        availability = f"[red]{plain(missing)}[/] ({plain(requirement.how)})" if missing else "here"
+        lines.append(f"needs {plain(requirement.meaning)}: {availability}")
     if fault.protocol:
-        facts.append(f"works on {plain(fault.protocol)} streams")
+        lines.append(f"works on {plain(fault.protocol)} streams")
     if fault.kind == "continuous":
-        facts.append(f"is reverted within {fault.revert_seconds:g} s")
-    show(output, data, "\n".join(facts), rows)
+        lines.append(f"is reverted within {fault.revert_seconds:g} s")
+    show(output, data, "\n".join(lines), rows)

@@ -1,4 +1,7 @@
-"""Reads the files that the user names, and checks them all before using any; writes reports."""
+"""The files that the user names: reading and validating experiments, and writing reports.
+
+All input files are validated before any of them is used.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ if TYPE_CHECKING:
 
 ENDINGS = (".yaml", ".yml", ".json")
 _OURS = b"raftchaos.io/"
-"""In each of our documents, as their `apiVersion`; not in the settings of a peer."""
+"""The `apiVersion` prefix that every raftchaos document contains, and a peer's configuration does not."""
 _FIRST = "write first experiments with `raftchaos init`"
 
 FILES = click.argument("files", metavar="FILE…", nargs=-1, required=True, type=click.Path(path_type=Path))
@@ -45,50 +48,58 @@ def read_documents(
     *,
     environment: bool = True,
 ) -> list[Document]:
-    """The documents of all files, checked together; `-` is standard input, a folder all of its files. `settings` are
-    `NAME=VALUE` of variables. `environment`: variables may read it,
-    except for what proves who calls a peer.
+    """Read the documents of all files and validate them together.
 
-    Raises `UsageError` that names every file that cannot be read, or a setting that none of them has, and
-    `InvalidDocument` with all problems of all files.
+    Args:
+        files: The paths to read. `-` is standard input, and a folder stands for the files in it.
+        settings: Values for the documents' variables, as `NAME=VALUE`.
+        environment: Whether variables may read the environment. `RAFTCHAOS_*` is excluded, as it holds credentials.
+
+    Raises:
+        UsageError: Files cannot be read (all are named), or a setting matches no variable.
+        InvalidDocument: The documents are invalid. It lists the problems of all files.
     """
     from raftchaos.model.loading import load_files
     from raftchaos.model.variables import Given
 
-    names = [name for name in os.environ if environment and not name.startswith("RAFTCHAOS_")]
-    given = Given(_settings(settings), {name: os.environ[name] for name in names})
+    readable_names = [name for name in os.environ if environment and not name.startswith("RAFTCHAOS_")]
+    inputs = Given(_settings(settings), {name: os.environ[name] for name in readable_names})
     texts = read_texts(files)
     try:
-        documents = load_files(texts, given)
+        documents = load_files(texts, inputs)
     except InvalidDocument:
         _refuse_settings(texts)
-        # it may name a fault of an installed package, which takes long to find
+        # The document may name a fault from an installed package. Finding those is slow, so it is done only now.
         from raftchaos.faults.plugins import packages
 
         packages.load()
-        documents = load_files(texts, given)
-    known = {name for document in documents for name in document.data["spec"].get("variables", ())}
-    for name in given.settings.keys() - known:
+        documents = load_files(texts, inputs)
+    variable_names = {name for document in documents for name in document.data["spec"].get("variables", ())}
+    for name in inputs.settings.keys() - variable_names:
         from raftchaos.model.problems import spelling_hint
 
-        raise UsageError(f"found --set {name}, which is no variable of the files", hint=spelling_hint(name, known))
+        raise UsageError(
+            f"found --set {name}, which is no variable of the files", hint=spelling_hint(name, variable_names)
+        )
     _warn(documents)
     return documents
 
 
 def _warn(documents: Iterable[Document]) -> None:
-    """Says on stderr which probes would find a broken service healthy."""
+    """Warn on stderr about command probes that would report a broken service as healthy."""
     for document in documents:
         for probe in document.data.get("spec", {}).get("steadyState") or ():
             if probe["type"] == "command":
                 from raftchaos.model.probes.command import doubt
 
-                if told := doubt(probe["parameters"]["command"], reads_output="output" in (probe.get("expect") or {})):
-                    say(harmless(f"warning: {document.origin.file}: the probe {probe['name']!r}: {told}"))
+                if warning := doubt(
+                    probe["parameters"]["command"], reads_output="output" in (probe.get("expect") or {})
+                ):
+                    say(harmless(f"warning: {document.origin.file}: the probe {probe['name']!r}: {warning}"))
 
 
 def _refuse_settings(texts: Iterable[tuple[str, bytes]]) -> None:
-    """Raises UsageError if one of the files has the settings of a peer, which `init` writes beside the experiments."""
+    """Raise `UsageError` if a file is a peer's configuration, which `init` writes beside the experiments."""
     from raftchaos.config import read_config
 
     for file in (Path(name) for name, text in texts if _OURS not in text):
@@ -97,60 +108,69 @@ def _refuse_settings(texts: Iterable[tuple[str, bytes]]) -> None:
         except RaftchaosError:
             continue
         if settings:
-            beside = file.parent / "experiments"
+            experiments_folder = file.parent / "experiments"
             hint = (
-                RunCommand("run its experiments", f"raftchaos run {shlex.quote(str(beside))}")
-                if beside.is_dir()
+                RunCommand("run its experiments", f"raftchaos run {shlex.quote(str(experiments_folder))}")
+                if experiments_folder.is_dir()
                 else _FIRST
             )
             raise UsageError(f"{file} has the settings of a peer, and no experiment", hint=hint)
 
 
-def _settings(words: Sequence[str]) -> dict[str, str]:
-    pairs = [word.partition("=") for word in words]
-    for word, (name, equals, _) in zip(words, pairs, strict=True):
+def _settings(settings: Sequence[str]) -> dict[str, str]:
+    pairs = [setting.partition("=") for setting in settings]
+    for setting, (name, equals, _) in zip(settings, pairs, strict=True):
         if not (name and equals):
-            raise UsageError(f"found --set {word!r}, expected NAME=VALUE; for example --set region=eu-1")
+            raise UsageError(f"found --set {setting!r}, expected NAME=VALUE; for example --set region=eu-1")
     return {name: text for name, _, text in pairs}
 
 
 def scenarios_of(orchestration: Document, documents: Sequence[Document]) -> list[dict[str, Any]]:
-    """The scenarios and other orchestrations among the documents that the steps of an orchestration name."""
+    """Return the scenarios and other experiments among `documents` that the steps of `orchestration` refer to."""
     from raftchaos.model.checking import documents_used
 
-    return [dict(one.data) for one in documents_used(orchestration, documents)]
+    return [dict(document.data) for document in documents_used(orchestration, documents)]
 
 
 def experiments_of(documents: Sequence[Document]) -> list[Document]:
-    """The orchestrations among the documents that are to be run."""
+    """Return the documents that are experiments to run."""
     from raftchaos.model.checking import experiments
 
     return experiments(documents)
 
 
 def read_texts(files: Sequence[Path]) -> list[tuple[str, bytes]]:
-    """The names and contents of all files; `-` is standard input, a folder all files in it that have documents of ours.
-    Raises `UsageError` that names every file that cannot be read."""
+    """Return the name and contents of each file.
+
+    `-` is standard input, and a folder stands for the files in it that contain raftchaos documents.
+
+    Raises:
+        UsageError: Files cannot be read. The message names all of them.
+    """
     texts: dict[str, bytes] = {}
-    unreadable: list[UsageError] = []
+    errors: list[UsageError] = []
     for path in files:
         try:
             texts.update(_in_folder(path) if path.is_dir() else [_read(path)])
         except UsageError as error:
-            unreadable.append(error)
-    if unreadable:
-        raise UsageError("\n".join(error.message for error in unreadable), hint=unreadable[0].hint)
+            errors.append(error)
+    if errors:
+        raise UsageError("\n".join(error.message for error in errors), hint=errors[0].hint)
     return list(texts.items())
 
 
 def _in_folder(folder: Path) -> list[tuple[str, bytes]]:
-    """Those below it that have documents of ours, sorted by name. Raises UsageError if there is none."""
+    """Read the files below `folder` that contain raftchaos documents, sorted by name and without hidden files.
+
+    Raises:
+        UsageError: There is no such file.
+    """
     files = (file for file in sorted(folder.rglob("*")) if file.suffix in ENDINGS and file.is_file())
-    seen = (file for file in files if not any(part.startswith(".") for part in file.relative_to(folder).parts))
-    found = [(name, text) for name, text in map(_read, seen) if _OURS in text]
-    if not found:
+    visible_files = (file for file in files if not any(part.startswith(".") for part in file.relative_to(folder).parts))
+    texts = [(name, text) for name, text in map(_read, visible_files) if _OURS in text]
+    if not texts:
         raise UsageError(f"found no experiment in {folder}", hint=_FIRST)
-    return found
+    return texts
 
 
 def _read(path: Path) -> tuple[str, bytes]:
@@ -158,7 +178,8 @@ def _read(path: Path) -> tuple[str, bytes]:
         try:
             return str(path), read_bytes(path)
         except UsageError as error:
-            error.hint = error.hint if os.path.lexists(path) else _meant(path)
+            if not os.path.lexists(path):
+                error.hint = _meant(path)
             raise
     with read_file(path) as stream:
         data = stream.read(limits.DOCUMENT + 1)
@@ -168,60 +189,67 @@ def _read(path: Path) -> tuple[str, bytes]:
 
 
 def _meant(missing: Path) -> Hint:
-    """The hint for a file that does not exist: the folder from which it does, else a similar one beside it, or where
-    `init` writes them."""
+    """Return the hint for a path that does not exist.
+
+    It suggests another working directory in which the path exists, or else a file with a similar name, either in the
+    same folder or where `init` writes experiments.
+    """
     import difflib
 
-    here = [Path(word) for word in typed_arguments() if word.endswith(ENDINGS) and os.path.exists(word)]
+    existing_files = [
+        Path(argument) for argument in typed_arguments() if argument.endswith(ENDINGS) and os.path.exists(argument)
+    ]
     with contextlib.suppress(OSError):
         for folder in (*Path.cwd().parents[:-1], *sorted(Path().iterdir())):
-            if all(os.path.exists(folder / file) for file in (missing, *here)):
+            if all(os.path.exists(folder / file) for file in (missing, *existing_files)):
                 return RunCommand("it is in another folder", f"cd {shlex.quote(str(folder))} && {typed_command()}")
-    there: dict[str, Path] = {}
+    files_by_stem: dict[str, Path] = {}
     for folder in (Path("chaos/experiments"), missing.parent):
-        with contextlib.suppress(OSError, ValueError):  # ValueError: a null character in the name
-            there |= {file.stem: file for file in folder.iterdir() if file.suffix in ENDINGS and file != missing}
-    near = difflib.get_close_matches(missing.stem, there, n=1)
-    if not near:
+        with contextlib.suppress(OSError, ValueError):  # A null character in the name raises ValueError.
+            files_by_stem |= {
+                file.stem: file for file in folder.iterdir() if file.suffix in ENDINGS and file != missing
+            }
+    matches = difflib.get_close_matches(missing.stem, files_by_stem, n=1)
+    if not matches:
         return f"correct the path, or {_FIRST}"
-    return DidYouMean(str(missing), (str(there[near[0]]),))
+    return DidYouMean(str(missing), (str(files_by_stem[matches[0]]),))
 
 
 @contextlib.contextmanager
 def read_file(file: Path) -> Iterator[BinaryIO]:
-    """The bytes of a file that a person has named; `-` is standard input. Raises UsageError if it cannot be read."""
+    """Open a file for binary reading; `-` is standard input. Raises `UsageError` if it cannot be opened."""
     if str(file) == "-":
         if sys.stdin is None:
             raise UsageError("standard input is closed", hint="name a file, or pipe data in")
         yield sys.stdin.buffer
         return
     try:
-        stream = open(file, "rb")  # noqa: SIM115 - closed below; only errors of opening are the caller's
+        # Only errors from opening the file are converted, so the `with` statement comes later.
+        stream = open(file, "rb")  # noqa: SIM115
     except OSError as error:
         raise UsageError(f"cannot read {file}: {error.strerror}", hint="correct the name of the file") from error
     with stream:
         yield stream
 
 
-def check_report(file: Path, form: str | None = None) -> None:
-    """Raises UsageError if a report cannot be written to this file: better before an experiment than after it."""
-    if form is None:
+def check_report(file: Path, report_format: str | None = None) -> None:
+    """Raise `UsageError` if a report cannot be written to `file`, so that this is known before the experiment."""
+    if report_format is None:
         form_of(file)
     if file.is_dir() or not file.parent.is_dir():
         raise UsageError(f"{file} cannot be written: found no folder {file.parent}, or a folder in place of the file")
 
 
-def report_text(reports: Sequence[TaskReport], form: str) -> str:
-    """Reports in one of the formats; the commands in Markdown name the peer that was asked."""
-    text = rendered(*reports, form=form)
-    return leading(text) if form == "markdown" else text
+def report_text(reports: Sequence[TaskReport], report_format: str) -> str:
+    """Render reports in the given format. In Markdown, suggested commands get the current `--peer` option."""
+    text = rendered(*reports, form=report_format)
+    return leading(text) if report_format == "markdown" else text
 
 
-def write_reports(reports: Sequence[TaskReport], file: Path, form: str | None = None) -> None:
-    """Write reports to a file, in the format that its name asks for unless another is named; only JUnit takes more than
-    one."""
+def write_reports(reports: Sequence[TaskReport], file: Path, report_format: str | None = None) -> None:
+    """Write reports to a file, by default in the format that its suffix implies. Only JUnit holds several."""
     try:
-        text = harmless(report_text(reports, form or form_of(file)))  # shown by `cat`, too
+        text = harmless(report_text(reports, report_format or form_of(file)))  # `cat` may print it.
         file.write_text(text, encoding="utf-8")
     except OSError as error:
         raise UsageError(f"{file} cannot be written: {error.strerror}", hint="name another file") from None

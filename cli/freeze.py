@@ -1,4 +1,4 @@
-"""`raftchaos freeze`: times in which no experiment starts."""
+"""`raftchaos freeze`: manage the periods in which no experiment may start."""
 
 from __future__ import annotations
 
@@ -35,9 +35,9 @@ def add(begin: datetime | None, end: datetime, reason: str, peers: str, output: 
     Example:
       raftchaos freeze add --from 2026-12-24 --to 2027-01-02T08:00 --reason "Christmas sale"
     """
-    from_ms, to_ms = (int((at or datetime.now(UTC)).timestamp() * 1000) for at in (begin, end))
-    found = ask(peers, lambda client: client.freeze(from_ms, to_ms, reason=reason))
-    show(output, {"freezes": found}, _rows(found))
+    from_ms, to_ms = (int((boundary or datetime.now(UTC)).timestamp() * 1000) for boundary in (begin, end))
+    freezes = ask(peers, lambda client: client.freeze(from_ms, to_ms, reason=reason))
+    show(output, {"freezes": freezes}, _rows(freezes))
 
 
 @command.command("list")
@@ -49,8 +49,8 @@ def list_(peers: str, output: str) -> None:
     Example:
       raftchaos freeze list
     """
-    found = ask(peers, lambda client: client.freezes())
-    show(output, {"freezes": found}, _rows(found))
+    freezes = ask(peers, lambda client: client.freezes())
+    show(output, {"freezes": freezes}, _rows(freezes))
 
 
 @command.command("remove")
@@ -67,8 +67,8 @@ def remove(id_: str, peers: str, output: str) -> None:
     show(output, {"removed": id_}, f"removed {plain(id_)}")
 
 
-def _rows(found: tuple[FreezeView, ...]) -> TableContent:
-    rows = table("id", "from", "to", "reason", firm=["id", "from", "to"])
-    for one in found:
-        rows.add_row(plain(one.id), local(one.from_ms), local(one.to_ms), plain(one.reason))
+def _rows(freezes: tuple[FreezeView, ...]) -> TableContent:
+    rows = table("id", "from", "to", "reason", no_wrap=["id", "from", "to"])
+    for freeze in freezes:
+        rows.add_row(plain(freeze.id), local(freeze.from_ms), local(freeze.to_ms), plain(freeze.reason))
     return rows

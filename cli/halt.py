@@ -1,4 +1,4 @@
-"""`raftchaos halt`: reverts every fault at once."""
+"""`raftchaos halt`: the emergency stop, which reverts every fault at once."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ def command(reason: str, peers: str, output: str) -> None:
       raftchaos halt --reason "customers complain"
     """
     try:
-        answer = ask(peers, lambda client: client.halt(reason))
+        response = ask(peers, lambda client: client.halt(reason))
     except Unreachable as error:
         purpose = f"{error.hint}; to revert the faults of a machine without its peer"
         error.hint = RunCommand(purpose, "raftchaos fault revert --all")
         raise
-    told = ", ".join(answer.told)
-    logged = (
+    notified_peers = ", ".join(response.told)
+    log_status = (
         "it is in the log, so every peer obeys it"
-        if answer.logged
+        if response.logged
         else "[yellow]there is no quorum: it will be in the log as soon as there is one[/]"
     )
-    done = "halted: every fault is reverted, and nothing starts until `raftchaos resume`"
-    show(output, answer, done, f"{plain(answer.id)} was sent to {plain(told)}; {logged}")
+    headline = "halted: every fault is reverted, and nothing starts until `raftchaos resume`"
+    show(output, response, headline, f"{plain(response.id)} was sent to {plain(notified_peers)}; {log_status}")

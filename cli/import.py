@@ -1,4 +1,4 @@
-"""`raftchaos import`: experiments of other tools become ours."""
+"""`raftchaos import`: convert the experiments of other tools to raftchaos documents."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from raftchaos.imports.foreign import Remark
 
 _LOST: Final = 4
+"""The exit code when a part of the input could not be converted."""
 
 
 @click.command("import")
@@ -39,30 +40,30 @@ def command(files: tuple[Path, ...], output: str) -> None:
     from raftchaos.errors import InvalidDocument
     from raftchaos.imports.importing import import_text
 
-    unknown: list[InvalidDocument] = []
+    errors: list[InvalidDocument] = []
     documents: list[dict[str, Any]] = []
     lost: list[Remark] = []
     decided: list[Remark] = []
     ignored: list[Remark] = []
     for name, text in read_texts(files):
         try:
-            found = import_text(text.decode("utf-8-sig", errors="replace"), name)
+            conversion = import_text(text.decode("utf-8-sig", errors="replace"), name)
         except InvalidDocument as error:
-            unknown.append(error)
+            errors.append(error)
             continue
-        documents += found.documents
-        lost += found.remarks.lost
-        decided += found.remarks.decided
-        ignored += found.remarks.ignored
-    if unknown and not (documents or lost):
-        raise unknown[0]
+        documents += conversion.documents
+        lost += conversion.remarks.lost
+        decided += conversion.remarks.decided
+        ignored += conversion.remarks.ignored
+    if errors and not (documents or lost):
+        raise errors[0]
     if output == "json":
         show("json", {"documents": documents, "lost": lost, "decided": decided, "ignored": ignored})
     elif documents:
         emit(as_yaml(documents))
-    others = [error.message.splitlines()[-1].strip() for error in unknown]
-    for title, remarks in (("Not carried over:", [*lost, *others]), ("Please check:", decided)):
+    error_lines = [error.message.splitlines()[-1].strip() for error in errors]
+    for title, remarks in (("Not carried over:", [*lost, *error_lines]), ("Please check:", decided)):
         if remarks:
             click.echo("\n".join([title, *(f"  {plain(str(remark))}" for remark in remarks)]), err=True)
-    if lost or others:
+    if lost or error_lines:
         raise SystemExit(_LOST)

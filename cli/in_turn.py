@@ -1,5 +1,7 @@
-"""Runs the experiments of `raftchaos run` one after another, so that none spoils the verdict of the next, and writes
-their reports."""
+"""Running experiments from the command line: submitting tasks, waiting for them, and writing their reports.
+
+Several experiments run one after another by default, so that the faults of one cannot affect the verdict of the next.
+"""
 
 from __future__ import annotations
 
@@ -22,116 +24,125 @@ if TYPE_CHECKING:
     from raftchaos.model.loading import Document
 
 _SEVERAL: Final = ".xml"
-"""The end of the names of reports that have room for several experiments."""
+"""The suffix of the only report format that can hold several experiments."""
 
 
 class Waiting(NamedTuple):
-    """How the end of the tasks is waited for."""
+    """The options of `raftchaos run` that control how it waits for its tasks."""
 
     timeout: float | None
-    """Seconds for each, or for all if they run together."""
+    """The time limit in seconds for each task, or for all of them if they run together."""
     keep_running: bool
     together: bool
     reports: tuple[Path, ...]
 
 
-def check_reports(files: Sequence[Path], experiments: int) -> None:
-    """Raises UsageError if the reports of this many experiments cannot be written to these files."""
+def check_reports(files: Sequence[Path], experiment_count: int) -> None:
+    """Raise `UsageError` if the reports of this many experiments cannot be written to these files."""
     for file in files:
         check_report(file)
-        if experiments > 1 and file.suffix != _SEVERAL:
+        if experiment_count > 1 and file.suffix != _SEVERAL:
             raise UsageError(
-                f"found {experiments} experiments for the report {file}, which can hold only one",
+                f"found {experiment_count} experiments for the report {file}, which can hold only one",
                 hint="JUnit (.xml) can hold all; `raftchaos report NAME --output FILE` writes others later",
             )
 
 
 async def run_in_turn(
-    client: Client, chosen: Sequence[Document], documents: Sequence[Document], waiting: Waiting, ended: list[TaskView]
+    client: Client,
+    experiments: Sequence[Document],
+    documents: Sequence[Document],
+    options: Waiting,
+    finished: list[TaskView],
 ) -> None:
-    """Runs all, each once the one before it has ended, and adds them to `ended`. The reports are also written if the
-    wait is broken off: CI shows what there is."""
+    """Run the experiments, sequentially unless `options.together` is set, and append their tasks to `finished`.
+
+    The reports are written even if the wait is interrupted, so that CI can show partial results.
+    """
     reports: list[TaskReport] = []
     complete = False
     try:
-        for group in [chosen] if waiting.together else [[one] for one in chosen]:
-            await _run(client, group, documents, waiting, ended, reports)
+        groups = [experiments] if options.together else [[experiment] for experiment in experiments]
+        for group in groups:
+            await _run(client, group, documents, options, finished, reports)
         complete = True
     finally:
-        for file in waiting.reports if reports else ():
-            try:
-                write_reports(reports, file)
-            except RaftchaosError as error:
-                if complete:
-                    raise
-                print(f"there is no report: {error}", file=sys.stderr, flush=True)
+        if reports:
+            for file in options.reports:
+                try:
+                    write_reports(reports, file)
+                except RaftchaosError as error:
+                    if complete:  # Otherwise this error would hide the one that interrupted the wait.
+                        raise
+                    print(f"there is no report: {error}", file=sys.stderr, flush=True)
 
 
 async def _run(
     client: Client,
     group: Sequence[Document],
     documents: Sequence[Document],
-    waiting: Waiting,
-    ended: list[TaskView],
+    options: Waiting,
+    finished: list[TaskView],
     reports: list[TaskReport],
 ) -> None:
-    """Submits a group and waits for one after the other."""
+    """Submit a group of experiments together, wait for each, and append the results to `finished` and `reports`."""
     from raftchaos.cli.unused import tell_unused
     from raftchaos.cli.waiting import see_through, wait_for
 
-    telling: list[asyncio.Task[None]] = []
+    warning_tasks: list[asyncio.Task[None]] = []
 
-    async def begin() -> list[TaskView]:
-        views = await submit(client, group, documents, end_all=not waiting.keep_running)
-        telling.append(asyncio.create_task(tell_unused(client, views)))
+    async def submit_group() -> list[TaskView]:
+        views = await submit(client, group, documents, cancel_on_error=not options.keep_running)
+        warning_tasks.append(asyncio.create_task(tell_unused(client, views)))
         return views
 
-    submitting = begin()
-    tasks: list[str] = []
+    submission = submit_group()
+    task_ids: list[str] = []
     complete = False
     try:
-        if waiting.keep_running:
-            tasks = [view.id for view in await submitting]
-            for place, task in enumerate(tasks):
-                ended.append(await wait_for(client, task, waiting.timeout, tasks[place + 1 :]))
+        if options.keep_running:
+            task_ids = [view.id for view in await submission]
+            for index, task_id in enumerate(task_ids):
+                finished.append(await wait_for(client, task_id, options.timeout, task_ids[index + 1 :]))
         else:
-            ended += await see_through(client, submitting, waiting.timeout, tasks)
+            finished += await see_through(client, submission, options.timeout, task_ids)
         complete = True
     finally:
-        for one in telling:
-            one.cancel()
-        for task in tasks if waiting.reports else ():
-            try:
-                reports.append(await client.report(task))
-            except RaftchaosError as error:
-                if complete:
-                    raise
-                print(f"there is no report: {error}", file=sys.stderr, flush=True)
+        for warning_task in warning_tasks:
+            warning_task.cancel()
+        if options.reports:
+            for task_id in task_ids:
+                try:
+                    reports.append(await client.report(task_id))
+                except RaftchaosError as error:
+                    if complete:
+                        raise
+                    print(f"there is no report: {error}", file=sys.stderr, flush=True)
 
 
 async def submit(
-    client: Client, chosen: Sequence[Document], documents: Sequence[Document], *, end_all: bool
+    client: Client, experiments: Sequence[Document], documents: Sequence[Document], *, cancel_on_error: bool
 ) -> list[TaskView]:
-    """Submits all. If one is refused, those before it continue, unless they are to `end_all`."""
+    """Submit the experiments. If one is refused, the earlier ones keep running unless `cancel_on_error` is set."""
     views: list[TaskView] = []
-    for orchestration in chosen:
+    for orchestration in experiments:
         try:
             views.append(await client.submit(orchestration.written, scenarios=scenarios_of(orchestration, documents)))
         except RaftchaosError as error:
-            before = [view.id for view in views]
-            if before and end_all:
+            submitted_ids = [view.id for view in views]
+            if submitted_ids and cancel_on_error:
                 from raftchaos.cli.waiting import end
 
-                await end(client, before)
-            elif before:
-                error.message += f" (submitted before it: {', '.join(before)})"
+                await end(client, submitted_ids)
+            elif submitted_ids:
+                error.message += f" (submitted before it: {', '.join(submitted_ids)})"
             raise
     return views
 
 
 def verdicts_table(views: Sequence[TaskView]) -> TableContent:
-    """One row for each experiment."""
-    rows = table("experiment", "verdict", "why", firm=["experiment", "verdict"])
+    """Return a table with the verdict of each experiment."""
+    rows = table("experiment", "verdict", "why", no_wrap=["experiment", "verdict"])
     for view in views:
         rows.add_row(plain(view.name), word(view.verdict or view.status), plain(verdict_words(view)))
     return rows

@@ -1,4 +1,4 @@
-"""`raftchaos init`: writes first experiments for a service of somebody who is new."""
+"""`raftchaos init`: generate the first experiments for a service, and the configuration of their peer."""
 
 from __future__ import annotations
 
@@ -94,30 +94,30 @@ def command(
 
     missing = {"--service": not service, "--depends-on": not depends_on, "--below-ms": below_ms is None}
     if any(missing.values()) and (sys.stdin is None or not sys.stdin.isatty()):
-        lacking = ", ".join(name for name, lacks in missing.items() if lacks)
+        missing_options = ", ".join(name for name, is_missing in missing.items() if is_missing)
         raise UsageError(
-            f"there is no terminal to ask for {lacking}",
+            f"there is no terminal to ask for {missing_options}",
             hint=RunCommand("for an example with options", "raftchaos init --help"),
         )
     config = folder / "peer.yaml"
-    _check_room([config], force)  # before anybody answers questions
+    _check_room([config], force)  # Fail before the user has answered any questions.
     healthy = None if below_ms is None else Healthy(read_status(status or "2xx"), round(below_ms))
-    named = [read_dependency(text) for text in depends_on]
+    named_dependencies = [read_dependency(text) for text in depends_on]
     if service:
-        found, seen = asyncio.run(look(read_service(service)))
+        target, first_response = asyncio.run(look(read_service(service)))
     else:
-        found, seen = questions.ask_service()
-    named = named or questions.ask_dependencies(found)
-    healthy = healthy or questions.ask_healthy(found, seen, status)
+        target, first_response = questions.ask_service()
+    named_dependencies = named_dependencies or questions.ask_dependencies(target)
+    healthy = healthy or questions.ask_healthy(target, first_response, status)
 
-    clusters = asyncio.run(clusters_among(address for _, address in named))
-    unsearchable = searches.why_not(found, [address for _, address in named])
-    if weak_spots and unsearchable:
-        raise UsageError(f"a search for weak spots {unsearchable}", hint="leave out --weak-spots")
-    peer = place_peer(found, named, config, set(clusters), entry=weak_spots)
-    documents = experiments(found, healthy, peer.name, peer.proxies)
+    clusters = asyncio.run(clusters_among(address for _, address in named_dependencies))
+    unsupported_reason = searches.why_not(target, [address for _, address in named_dependencies])
+    if weak_spots and unsupported_reason:
+        raise UsageError(f"a search for weak spots {unsupported_reason}", hint="leave out --weak-spots")
+    peer = place_peer(target, named_dependencies, config, set(clusters), entry=weak_spots)
+    documents = experiments(target, healthy, peer.name, peer.proxies)
     if peer.entry:
-        documents[searches.NAME] = searches.first_search(found, healthy, peer.name, peer.entry, peer.proxies)
+        documents[searches.NAME] = searches.first_search(target, healthy, peer.name, peer.entry, peer.proxies)
     files = {folder / "experiments" / f"{name}.yaml": document for name, document in documents.items()}
     texts = {file: _text(file, document) for file, document in files.items()}
     problems = _checked(texts, peer.proxies)
@@ -136,24 +136,34 @@ def command(
     peer_settings({}, read_config(config))
     for problem in problems:
         click.echo(f"note: {problem}", err=True)
-    again = ["raftchaos", "init", str(folder), "--service", str(found), "--below-ms", str(healthy.below_ms)]
-    again += [word for name, address in named for word in ("--depends-on", f"{name}={address}")]
-    again += ["--status", str(healthy.status)] * (healthy.status != "2xx")
-    offer = "" if weak_spots or unsearchable else shlex.join([*again, "--force", "--weak-spots"])
-    _tell(output, config, list(texts), peer, offer)
+    search_command = ""
+    if not (weak_spots or unsupported_reason):
+        arguments = ["raftchaos", "init", str(folder), "--service", str(target), "--below-ms", str(healthy.below_ms)]
+        for name, address in named_dependencies:
+            arguments += ["--depends-on", f"{name}={address}"]
+        if healthy.status != "2xx":
+            arguments += ["--status", str(healthy.status)]
+        search_command = shlex.join([*arguments, "--force", "--weak-spots"])
+    _tell(output, config, list(texts), peer, search_command)
 
 
 def _text(file: Path, document: Mapping[str, Any]) -> str:
-    """An experiment with what a person should know about it."""
+    """Return an experiment as YAML, with introductory comments for the user."""
     spec = document["spec"]
-    head = _EXPERIMENT.format(question=spec["description"], file=shlex.quote(str(file)))
-    more = _SEARCH if "explore" in spec else _HARD if spec["steps"][0]["scenario"] != "latency" else ""
-    return head + more + as_yaml([document])
+    header = _EXPERIMENT.format(question=spec["description"], file=shlex.quote(str(file)))
+    if "explore" in spec:
+        header += _SEARCH
+    elif spec["steps"][0]["scenario"] != "latency":
+        header += _HARD
+    return header + as_yaml([document])
 
 
 def _checked(texts: Mapping[Path, str], proxies: Iterable[Proxy]) -> list[str]:
-    """Checks the experiments as `raftchaos validate` does, and asks their probe once. Returns what is wrong now with
-    the service and its dependencies; raises InvalidDocument."""
+    """Validate the experiments, run their probe once, and return the problems of the service and its dependencies.
+
+    Raises:
+        InvalidDocument: `raftchaos validate` would reject an experiment.
+    """
     from raftchaos.first_steps.service import problems_now
     from raftchaos.model.loading import load_files, resolve
 
@@ -162,11 +172,11 @@ def _checked(texts: Mapping[Path, str], proxies: Iterable[Proxy]) -> list[str]:
 
 
 def _check_room(files: Iterable[Path], force: bool) -> None:
-    """Raises Conflict if one of the files exists, and may not be replaced."""
-    there = [str(file) for file in files if file.exists()]
-    if there and not force:
+    """Raise `Conflict` if one of the files exists, unless `force` is set."""
+    existing = [str(file) for file in files if file.exists()]
+    if existing and not force:
         raise Conflict(
-            f"found {', '.join(there)}, which `init` would replace",
+            f"found {', '.join(existing)}, which `init` would replace",
             hint=RunCommand("name another folder, or replace them", "raftchaos init --force"),
         )
 
@@ -177,21 +187,25 @@ def _write(texts: Mapping[Path, str]) -> None:
         file.write_text(text, encoding="utf-8")
 
 
-def _tell(output: str, config: Path, files: Sequence[Path], peer: FirstPeer, offer: str) -> None:
-    """What was written, and what to do now; `offer` is the command that adds a search, if one makes sense."""
-    run = f"raftchaos run {shlex.quote(str(files[0]))}"
+def _tell(output: str, config: Path, files: Sequence[Path], peer: FirstPeer, search_command: str) -> None:
+    """Print the written files and the next steps. `search_command` adds an exploration, or is empty."""
+    run_command = f"raftchaos run {shlex.quote(str(files[0]))}"
     settings = peer_settings({}, peer.settings)
-    by_hand = why_by_hand(settings, peer.settings)
-    first = f"Start the proxies{', in a terminal of its own' if by_hand else '; this breaks nothing yet'}"
+    manual_reason = why_by_hand(settings, peer.settings)
+    first_step = f"Start the proxies{', in a terminal of its own' if manual_reason else '; this breaks nothing yet'}"
     if is_locked(settings.data_dir / "lock"):
-        first = f"Restart the peer, which runs with the old settings: kill {pid_of(settings.listen) or 'PID'}, then"
-    start = f"raftchaos peer --config {shlex.quote(str(config))}" if by_hand else f"{run} --dry-run"
-    commands = [start, f"{run} --wait"]
+        first_step = (
+            f"Restart the peer, which runs with the old settings: kill {pid_of(settings.listen) or 'PID'}, then"
+        )
+    start_command = (
+        f"raftchaos peer --config {shlex.quote(str(config))}" if manual_reason else f"{run_command} --dry-run"
+    )
+    commands = [start_command, f"{run_command} --wait"]
     lines = [
         f"wrote {config}, and {len(files)} experiments in {files[0].parent}",
         "",
-        f"1. {first}:",
-        f"     {start}",
+        f"1. {first_step}:",
+        f"     {start_command}",
         "2. Let your service connect to them, and restart it:",
         *(f"     {instead(proxy.listen, proxy.upstream)} ({proxy.name})" for proxy in peer.proxies),
         "3. See whether it survives:",
@@ -202,11 +216,11 @@ def _tell(output: str, config: Path, files: Sequence[Path], peer: FirstPeer, off
         search = f"raftchaos run {shlex.quote(str(files[-1]))}"
         lines += ["4. See what a search for weak spots would meet, then start it:"]
         lines += [f"     {search} --dry-run", f"     {search} --wait"]
-    elif offer:
+    elif search_command:
         lines += [
             "",
             "raftchaos can also search for the fewest faults that break it. To add such a search:",
-            f"     {offer}",
+            f"     {search_command}",
         ]
     data = {
         "files": [str(config), *map(str, files)],

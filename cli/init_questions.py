@@ -1,4 +1,4 @@
-"""The three questions of `raftchaos init`, for a terminal."""
+"""On a terminal, the command prompts for the service's address, its dependencies, and what counts as healthy."""
 
 from __future__ import annotations
 
@@ -23,68 +23,75 @@ T = TypeVar("T")
 
 
 def ask_service() -> tuple[Service, Seen]:
-    """The address of the service, and what it answers now."""
+    """Prompt for the address of the service, and return the service with its current response.
+
+    If an HTTP service has a problem, the prompt repeats until the user enters the same address twice.
+    """
     _say("1. Address of your service (URL or HOST:PORT). Choose a page that uses all its dependencies, such as /cart.")
-    before = None
+    previous_address = None
     while True:
-        typed = _asked("   address", read_service, before)
-        service, seen = asyncio.run(look(typed))
-        answer = f"it answers {seen.status} in {seen.milliseconds:.0f} ms" if seen.status else seen.problem
-        _say(f"   now: {answer}")
-        again = format_address(typed.host, typed.port) if typed.guessed else typed.url
-        if not seen.problem or not service.url or again == before:
-            return service, seen
-        before = again
+        entered = _asked("   address", read_service, previous_address)
+        service, response = asyncio.run(look(entered))
+        description = (
+            f"it answers {response.status} in {response.milliseconds:.0f} ms" if response.status else response.problem
+        )
+        _say(f"   now: {description}")
+        address = format_address(entered.host, entered.port) if entered.guessed else entered.url
+        if not response.problem or not service.url or address == previous_address:
+            return service, response
+        previous_address = address
         _say("   Correct the address, or start the service and press Enter.")
 
 
 def ask_dependencies(service: Service) -> list[tuple[str, str]]:
-    """What it depends on: names and addresses."""
-    found = sockets()
+    """Prompt for the service's dependencies, suggesting its open connections. Returns names and addresses."""
+    open_sockets = sockets()
     port = service.port if service.here else 0
-    known = processes(found, port)
-    offered = dependencies(found, port, known.service, known.names, known.ours)
+    process_info = processes(open_sockets, port)
+    suggestions = dependencies(open_sockets, port, process_info.service, process_info.names, process_info.ours)
     _say("2. What does it depend on?")
-    for number, one in enumerate(offered, 1):
-        user = "your service" if one.own else one.used_by
-        _say(f"   {number}  {one.address:<21} {one.service:<13} {user and f'{user} is connected'}".rstrip())
-    if not offered:
+    for number, dependency in enumerate(suggestions, 1):
+        user = "your service" if dependency.own else dependency.used_by
+        connection = f"{user} is connected" if user else ""
+        _say(f"   {number}  {dependency.address:<21} {dependency.service:<13} {connection}".rstrip())
+    if not suggestions:
         _say("   Nothing is connected now. Type where it connects to, such as 127.0.0.1:6379 or db.example:5432.")
-    own = ",".join(str(number) for number, one in enumerate(offered, 1) if one.own)
-    what = "numbers, or HOST:PORT, with commas" if offered else "HOST:PORT, with commas"
-    return _asked(f"   {what}", lambda text: _chosen(text, offered), own or None)
+    default = ",".join(str(number) for number, dependency in enumerate(suggestions, 1) if dependency.own)
+    label = "numbers, or HOST:PORT, with commas" if suggestions else "HOST:PORT, with commas"
+    return _asked(f"   {label}", lambda text: _chosen(text, suggestions), default or None)
 
 
-def _chosen(text: str, offered: Sequence[Dependency]) -> list[tuple[str, str]]:
+def _chosen(text: str, suggestions: Sequence[Dependency]) -> list[tuple[str, str]]:
+    """Parse a list of addresses and of numbers that refer to `suggestions`."""
     words = [word for word in re.split(r"[,\s]+", text) if word]
     if not words:
         raise UsageError("found nothing, expected at least one address")
-    numbers = {str(number): one.address for number, one in enumerate(offered, 1)}
-    return [read_dependency(numbers.get(word, word)) for word in words]
+    addresses_by_number = {str(number): dependency.address for number, dependency in enumerate(suggestions, 1)}
+    return [read_dependency(addresses_by_number.get(word, word)) for word in words]
 
 
-def ask_healthy(service: Service, seen: Seen, status: str | None) -> Healthy:
-    """When an answer is good. `status` is the one that was given as an option."""
+def ask_healthy(service: Service, response: Seen, status: str | None) -> Healthy:
+    """Prompt for the status and the response time of a healthy service. `status` is the value of `--status`."""
     _say("3. When is the service healthy?")
     if service.url and status is None:
-        now = str(seen.status) if 200 <= seen.status < 400 else "2xx"
-        wanted = _asked("   status of the answer", read_status, now)
+        default_status = str(response.status) if 200 <= response.status < 400 else "2xx"
+        expected_status = _asked("   status of the answer", read_status, default_status)
     else:
-        wanted = read_status(status or "2xx")
-    longest = click.prompt("   maximum response time, in ms", "1000", type=Milliseconds(1, 59_000), err=True)
-    return Healthy(wanted, round(longest))
+        expected_status = read_status(status or "2xx")
+    max_ms = click.prompt("   maximum response time, in ms", "1000", type=Milliseconds(1, 59_000), err=True)
+    return Healthy(expected_status, round(max_ms))
 
 
-def _asked(question: str, read: Callable[[str], T], default: str | None = None) -> T:
-    """What somebody types, once it can be read."""
+def _asked(question: str, parse: Callable[[str], T], default: str | None = None) -> T:
+    """Prompt until `parse` accepts the input, and return the parsed value."""
 
-    def value(text: Any) -> T:
+    def convert(text: Any) -> T:
         try:
-            return read(str(text))
+            return parse(str(text))
         except UsageError as error:
             raise click.BadParameter(f"{error.message} ({error.hint})" if error.hint else error.message) from None
 
-    answer: T = click.prompt(question, default, value_proc=value, err=True)
+    answer: T = click.prompt(question, default, value_proc=convert, err=True)
     return answer
 
 

@@ -1,4 +1,4 @@
-"""`raftchaos login`: stores a token for a cluster."""
+"""`raftchaos login`: verify and store the credentials for a cluster."""
 
 from __future__ import annotations
 
@@ -59,42 +59,43 @@ def command(
 
     from raftchaos.client import Client, Credentials
 
-    found = addresses(peers)
+    peer_addresses = addresses(peers)
     if certificate is not None and ca is None:
         raise UsageError(
             "found --certificate without --ca", hint="`raftchaos ca show --pem` on a peer's machine prints it"
         )
-    holder = certificate.absolute() if certificate is not None else None
-    text = _token(token_file) if holder is None else ""
-    trusted = read_text(ca) if ca is not None else ""
+    certificate_path = certificate.absolute() if certificate is not None else None
+    token = _token(token_file) if certificate_path is None else ""
+    ca_pem = read_text(ca) if ca is not None else ""
 
-    async def asking() -> tuple[Credentials, Status]:
-        credentials = replace(Credentials.of(text, trusted), certificate=holder)
-        if not trusted:
+    async def verify_credentials() -> tuple[Credentials, Status]:
+        credentials = replace(Credentials.of(token, ca_pem), certificate=certificate_path)
+        if not ca_pem:
             from raftchaos.client.ways import authorities_of
 
-            pem = await authorities_of(found[0], credentials.fingerprint)
+            pem = await authorities_of(peer_addresses[0], credentials.fingerprint)
             credentials = Credentials(credentials.token, authorities=pem.decode())
-        async with Client(found, credentials=credentials) as client:
+        async with Client(peer_addresses, credentials=credentials) as client:
             return credentials, await client.status()
 
-    credentials, status = asyncio.run(asking())
-    write_context(name, Login(found, credentials.token, credentials.authorities, str(holder or "")))
-    told = {"name": name, "peers": found, "cluster": status.cluster, "file": str(contexts_file())}
-    show(output, told, f"logged in to the cluster {plain(status.cluster)} at {plain(', '.join(found))}")
+    credentials, status = asyncio.run(verify_credentials())
+    write_context(name, Login(peer_addresses, credentials.token, credentials.authorities, str(certificate_path or "")))
+    data = {"name": name, "peers": peer_addresses, "cluster": status.cluster, "file": str(contexts_file())}
+    show(output, data, f"logged in to the cluster {plain(status.cluster)} at {plain(', '.join(peer_addresses))}")
 
 
 def _token(file: Path | None) -> str:
+    """Read the token from `file`, the environment, a prompt or standard input, in that order."""
     if file is not None:
         return read_text(file).strip()
-    text = os.environ.get(TOKEN_VARIABLE)
-    if not text and sys.stdin is not None and sys.stdin.isatty():
+    token = os.environ.get(TOKEN_VARIABLE)
+    if not token and sys.stdin is not None and sys.stdin.isatty():
         return str(click.prompt("Token", hide_input=True, err=True))
-    text = text or ("" if sys.stdin is None else sys.stdin.readline().strip())
-    if not text:
+    token = token or ("" if sys.stdin is None else sys.stdin.readline().strip())
+    if not token:
         raise UsageError(
             "found no token",
             hint=f"say --token-file FILE, set {TOKEN_VARIABLE}, or pipe it in; `raftchaos token create NAME` on a "
             "peer's machine makes one",
         )
-    return text
+    return token

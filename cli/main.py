@@ -1,6 +1,6 @@
-"""The entry point of `raftchaos`: the group of commands, and the one place where errors become words and exit codes.
+"""The entry point of `raftchaos`: the root group, and the conversion of errors into messages and exit codes.
 
-Commands are loaded when they are used, so that `raftchaos --help` imports nothing but click.
+Commands are imported on first use, so that `raftchaos --help` imports little more than click.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from raftchaos.cli import INTERRUPTED, collect_rarely
 
 if __name__ == "__main__":
     collect_rarely()
-# The current folder may be anybody's, but modules are looked for there first: by `python -m`, and if PYTHONPATH has a
-# colon too many.
+# The current folder may be untrusted, yet Python searches it for modules first under `python -m`, and also if
+# PYTHONPATH has an empty entry.
 if __name__ == "__main__" and not sys.flags.safe_path:
     del sys.path[0]
 if "" in (os.environ.get("PYTHONPATH") or "-").split(os.pathsep):
@@ -25,7 +25,6 @@ import errno
 import importlib
 import io
 import itertools
-import re
 from collections.abc import Sequence
 from typing import NoReturn
 
@@ -36,7 +35,7 @@ from raftchaos.cli.error_text import complete_hint, format_error, usage_error
 from raftchaos.errors import InvalidDocument, MachineUnusable, RaftchaosError, UsageError
 from raftchaos.hints import DidYouMean, Hint, RunCommand
 
-OUTPUT_CLOSED = 141  # 128 + SIGPIPE: the reader of our output has gone
+OUTPUT_CLOSED = 141  # Shells report 128 + SIGPIPE when the reader of a program's output has exited.
 
 FIRST: dict[str, str] = {
     "init": "Write the first experiments for your service.",
@@ -81,11 +80,11 @@ MEANT = {
     "stop": RunCommand("to revert every fault at once", "raftchaos halt"),
     "start": RunCommand("to start an experiment", "raftchaos run FILE"),
 }
-"""What people type who know other programs."""
+"""Suggestions for commands that users know from other programs."""
 
 
 class LazyGroup(click.Group):
-    """A group whose commands live in modules of their own name, imported on first use."""
+    """A group that imports each command on first use, from the module with the command's name."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(COMMANDS)
@@ -109,7 +108,7 @@ class LazyGroup(click.Group):
 
         try:
             return super().invoke(ctx)
-        except KeyboardInterrupt:  # while an experiment runs, `run` has a handler of its own
+        except KeyboardInterrupt:  # While an experiment runs, `run` handles Ctrl-C itself.
             if ctx.obj and ctx.obj[0] == "run":
                 say(f"interrupted; to run it again: {typed()}")
             raise
@@ -159,34 +158,35 @@ def cli() -> None:
 
 
 def program() -> NoReturn:
-    """`raftchaos` as a process. Python's clean-up at the end is left out: it is much of the time of a short command."""
+    """Run `main` and exit without Python's finalization, which takes much of the time of a short command."""
     code = main()
     for stream in (sys.stdout, sys.stderr):
-        with contextlib.suppress(OSError, ValueError, AttributeError):  # closed, or nobody reads it any more
+        # The stream is closed or has no reader.
+        with contextlib.suppress(OSError, ValueError, AttributeError):
             stream.flush()
     os._exit(code)
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Runs one command and returns its exit code. User errors are told on stderr, without a traceback."""
+    """Run one command and return its exit code. User errors are printed on stderr, without a traceback."""
     from raftchaos.cli.output import Harmless
 
     args = list(sys.argv[1:] if argv is None else argv)
     if args[:1] == ["help"]:
         args = [*args[1:], "--help"]
-    if sys.stderr is None:  # closed before the start; what is told there goes nowhere, and not to stdout instead
+    if sys.stderr is None:  # If stderr was closed at startup, `print` would fall back to stdout.
         sys.stderr = open(os.devnull, "w")  # noqa: SIM115 - it stays open until the end
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
-            stream.reconfigure(errors="replace")  # names and messages may have letters that a terminal does not know
-    said = None if sys.stdout is None else Harmless(sys.stdout)
-    with contextlib.redirect_stdout(said), contextlib.redirect_stderr(Harmless(sys.stderr)):
+            stream.reconfigure(errors="replace")  # The terminal's encoding may lack some characters.
+    safe_stdout = None if sys.stdout is None else Harmless(sys.stdout)
+    with contextlib.redirect_stdout(safe_stdout), contextlib.redirect_stderr(Harmless(sys.stderr)):
         return _code(args)
 
 
 def _code(args: list[str]) -> int:
-    """The exit code of a command, whose errors are told."""
-    from raftchaos.cli.output import OutputClosed, OutputFailed
+    """Run a command, report its errors, and return its exit code."""
+    from raftchaos.cli.output import OutputClosed, OutputFailed, find_command
 
     try:
         try:
@@ -194,7 +194,8 @@ def _code(args: list[str]) -> int:
         except OutputFailed:
             raise
         except RaftchaosError as error:
-            error.hint = complete_hint(error, args, _command_in(args)[0])
+            command_path, _ = find_command(cli, args)
+            error.hint = complete_hint(error, args, command_path)
             return report(error, output=wanted_output(args))
     except (OutputClosed, BrokenPipeError):
         _forget_output()
@@ -205,7 +206,7 @@ def _code(args: list[str]) -> int:
 
 
 def _run(args: list[str]) -> int:
-    """The exit code of a command. Raises RaftchaosError."""
+    """Run a command and return its exit code. Errors of click and of file access become `RaftchaosError`."""
     from raftchaos.cli.output import OutputFailed
 
     try:
@@ -213,7 +214,7 @@ def _run(args: list[str]) -> int:
         if sys.stdout is not None:
             sys.stdout.flush()
     except click.exceptions.NoArgsIsHelpError as error:
-        if wanted_output(args) == "table":  # a group without its command: its help is the best answer
+        if wanted_output(args) == "table":  # A group was named without a subcommand, so its help is shown.
             print(error.format_message(), file=sys.stderr)
             return UsageError.spec.exit_code
         raise UsageError("found no command") from None
@@ -222,7 +223,7 @@ def _run(args: list[str]) -> int:
     except (click.Abort, KeyboardInterrupt):
         return INTERRUPTED
     except OSError as error:
-        if error.errno == errno.ENOSPC and _raised_by_writing(error):  # click writes its help by itself
+        if error.errno == errno.ENOSPC and _raised_by_writing(error):  # Click writes its help directly.
             raise OutputFailed(f"the answer could not be written to stdout: {error.strerror}") from error
         if error.filename is None:
             raise
@@ -231,59 +232,33 @@ def _run(args: list[str]) -> int:
 
 
 def _raised_by_writing(error: OSError) -> bool:
-    """Whether it came from click, which writes nothing but stdout, or from this module, and not from a command."""
+    """Return whether the error came from writing to stdout, and not from a command's own work.
+
+    That is the case if it was raised in click, which writes nothing else, in this module, or in the output module.
+    """
     from raftchaos.cli.output import Harmless
 
-    at = error.__traceback__
-    while at is not None and at.tb_next is not None:
-        at = at.tb_next
-    return at is not None and str(at.tb_frame.f_globals.get("__name__")).startswith(
-        ("click.", __name__, Harmless.__module__)
-    )
+    innermost = error.__traceback__
+    if innermost is None:
+        return False
+    while innermost.tb_next is not None:
+        innermost = innermost.tb_next
+    module_name = str(innermost.tb_frame.f_globals.get("__name__"))
+    return module_name.startswith(("click.", __name__, Harmless.__module__))
 
 
 def _forget_output() -> None:
-    """What Python still holds for stdout must go somewhere, or it complains at exit."""
+    """Redirect stdout to /dev/null, so that flushing its buffer at exit does not fail again."""
     if sys.stdout is not None:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
-def _command_in(args: Sequence[str]) -> tuple[str, click.Command]:
-    """The command that these words name, as a person types it, and itself."""
-    named = ["raftchaos"]
-    context = click.Context(cli)
-    command: click.Command = cli
-    for word in args:
-        found = command.get_command(context, word) if isinstance(command, click.Group) else None
-        if found is None:
-            break
-        named.append(word)
-        command = found
-    return " ".join(named), command
-
-
-def command_with_peer(command_line: str, peers: str) -> str:
-    """Add `--peer` to a command of raftchaos that asks a peer and does not name one yet."""
-    invocation, arrow, file = command_line.partition(" > ")
-    words = invocation.split()
-    if words[:1] != ["raftchaos"] or any(word.partition("=")[0] in ("--peer", "--all") for word in words):
-        return command_line
-    _, command = _command_in(words[1:])
-    if not any(parameter.name == "peers" for parameter in command.params):
-        return command_line
-    return f"{invocation} --peer {peers}{arrow}{file}"
-
-
-def with_peer(text: str, peers: str) -> str:
-    """The text, whose commands (in backticks) name the peers that they are to ask."""
-    return re.sub(r"(?<=`)(?<!\\`)raftchaos [^`]+", lambda match: command_with_peer(match[0], peers), text)
-
-
 def report(error: RaftchaosError, *, output: str) -> int:
-    """Tells an error: words on stderr and, for programs, a problem document on stdout. Returns the exit code."""
+    """Print an error on stderr and return its exit code. For JSON or YAML, also print a problem document."""
     from raftchaos.cli.output import show
 
-    with contextlib.suppress(OSError):  # the exit code and stdout still tell, where nobody takes stderr
+    # If stderr is unusable, the exit code and stdout still report the error.
+    with contextlib.suppress(OSError):
         print(f"error: {format_error(error.message, error.hint)}", file=sys.stderr, flush=True)
     if output != "table":
         show(output, {**error.problem(), "exitCode": error.spec.exit_code})
@@ -291,11 +266,16 @@ def report(error: RaftchaosError, *, output: str) -> int:
 
 
 def wanted_output(args: Sequence[str]) -> str:
-    """`json`, `yaml` or `table`, as the words ask. Looks at the words themselves: an error may come before parsing."""
-    for word, following in itertools.pairwise([*args, ""]):
-        for kind in ("json", "yaml"):
-            if word in (f"-o{kind}", f"--output={kind}") or (word in ("-o", "--output") and following == kind):
-                return kind
+    """Return the requested output format: `json`, `yaml` or `table`.
+
+    The raw arguments are scanned because an error may occur before click has parsed them.
+    """
+    for argument, next_argument in itertools.pairwise([*args, ""]):
+        for output_format in ("json", "yaml"):
+            if argument in (f"-o{output_format}", f"--output={output_format}") or (
+                argument in ("-o", "--output") and next_argument == output_format
+            ):
+                return output_format
     return "table"
 
 

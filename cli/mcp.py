@@ -1,4 +1,4 @@
-"""`raftchaos mcp`: the cluster as tools for assistants."""
+"""`raftchaos mcp`: offer the cluster to AI assistants through the Model Context Protocol."""
 
 from __future__ import annotations
 
@@ -35,10 +35,10 @@ def command(allow_run: bool, peers: str) -> None:
             raise
         raise UsageError("found no package mcp of version 2 or later", hint="pip install 'raftchaos[mcp]'") from None
     packages.load()
-    found, credentials = credentials_for(peers)
+    peer_addresses, credentials = credentials_for(peers)
 
     async def serve() -> None:
-        async with Client(found, credentials=credentials) as client:
+        async with Client(peer_addresses, credentials=credentials) as client:
             await make_server(client, allow_run=allow_run).run_stdio_async()
 
     asyncio.run(serve())

@@ -1,4 +1,7 @@
-"""What to correct when an experiment could test nothing, as exactly as the proxies of the peer show it."""
+"""Hints for an experiment that tests nothing, derived from the counters of the peer's proxies.
+
+The usual causes are a service that bypasses its proxies and a dependency that is down.
+"""
 
 from __future__ import annotations
 
@@ -19,49 +22,55 @@ if TYPE_CHECKING:
     from raftchaos.model.api.tasks import TaskView
 
 _Failures = dict[tuple[str, str], int]
-"""How often each proxy could not reach its service, by the proxy's name and the service's address."""
+"""The number of failed upstream connections, by proxy name and upstream address."""
 
 
-async def with_corrections(client: Client, work: Awaitable[None], ended: Sequence[TaskView]) -> list[str]:
-    """Awaits `work`, which runs tasks and adds them to `ended`. Returns a clause for each thing to correct."""
-    before = asyncio.create_task(_failures(client))
+async def with_corrections(client: Client, work: Awaitable[None], finished: Sequence[TaskView]) -> list[str]:
+    """Await `work`, which runs tasks and appends them to `finished`, and return hints for the inconclusive ones."""
+    initial_errors = asyncio.create_task(_failures(client))
     try:
         await work
-        found = [line for view in ended for line in await _corrections(client, view, before)]
+        corrections = [line for view in finished for line in await _corrections(client, view, initial_errors)]
     finally:
-        before.cancel()
-    return [harmless(line) for line in dict.fromkeys(found)]
+        initial_errors.cancel()
+    return [harmless(line) for line in dict.fromkeys(corrections)]
 
 
-async def _corrections(client: Client, view: TaskView, before: Awaitable[_Failures]) -> list[str]:
+async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable[_Failures]) -> list[str]:
+    """Return what the user should correct if the task was inconclusive."""
     category = view.reason_category if view.verdict == Verdict.INCONCLUSIVE else None
     if category is ReasonCategory.NO_EVIDENCE:
         with contextlib.suppress(RaftchaosError):
-            if idle := await unused(client, view) or await _bypassed(client, view):
-                return idle
+            if proxy_hints := await unused(client, view) or await _bypassed(client, view):
+                return proxy_hints
         return ["the fault touched nothing: let your service use what it hits (see `raftchaos proxy list`)"]
     if category is ReasonCategory.NOT_WELL:
-        earlier = await before
-        down = [proxy for proxy, count in (await _failures(client)).items() if count > earlier.get(proxy, count)]
-        named = [f"the proxy {name} cannot reach {upstream}: start {name} there" for name, upstream in down]
-        return named or ["your service was not healthy: start it and its dependencies, or correct `steadyState`"]
+        errors_before = await initial_errors
+        errors_after = await _failures(client)
+        unreachable = [proxy for proxy, count in errors_after.items() if count > errors_before.get(proxy, count)]
+        proxy_hints = [
+            f"the proxy {name} cannot reach {upstream}: start {name} there" for name, upstream in unreachable
+        ]
+        return proxy_hints or ["your service was not healthy: start it and its dependencies, or correct `steadyState`"]
     return []
 
 
 async def _bypassed(client: Client, view: TaskView) -> list[str]:
-    """A clause for each proxy at which a fault touched nothing and that has no client, though it had one lately."""
-    idle = (step for step in view.steps if not any(one.get(TOUCHED) for run in step.runs for one in run.effects))
-    named = [name for step in idle for fault in step.faults for name in fault.common.proxies]
+    """Return a hint for each proxy whose fault affected nothing and which had a client recently but has none now."""
+    ineffective_steps = (
+        step for step in view.steps if not any(effect.get(TOUCHED) for run in step.runs for effect in run.effects)
+    )
+    proxy_names = [name for step in ineffective_steps for fault in step.faults for name in fault.common.proxies]
     return [
-        f"the fault at the proxy {one.name} touched nothing: let your service connect to "
-        f"{instead(one.listen, one.upstream)}, and probe a page that needs it"
-        for one in await client.proxies()
-        if one.name in named and not (one.stats and one.stats.active) and not one.own_certificate
+        f"the fault at the proxy {proxy.name} touched nothing: let your service connect to "
+        f"{instead(proxy.listen, proxy.upstream)}, and probe a page that needs it"
+        for proxy in await client.proxies()
+        if proxy.name in proxy_names and not (proxy.stats and proxy.stats.active) and not proxy.own_certificate
     ]
 
 
 async def _failures(client: Client) -> _Failures:
-    """Empty if the peer does not say: the verdict stands without it."""
+    """Return the upstream errors of each proxy, or nothing if the request fails. The verdict does not need them."""
     with contextlib.suppress(RaftchaosError):
         proxies = await client.proxies()
         return {(proxy.name, proxy.upstream): proxy.stats.upstream_errors if proxy.stats else 0 for proxy in proxies}

@@ -1,4 +1,4 @@
-"""Times as people and programs write them."""
+"""Parsing of timestamps: ISO 8601, or seconds or milliseconds since the epoch."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from datetime import UTC, datetime
 
 from raftchaos.errors import UsageError
 
-_LATEST = 1e11  # as seconds the year 5138, as milliseconds 1973
+_LATEST = 1e11  # Larger numbers are milliseconds: this is the year 5138 in seconds, and 1973 in milliseconds.
 
 
 def read_time(text: str) -> float:
-    """Seconds since the epoch, of ISO 8601 (UTC without a zone), or of seconds or milliseconds. Raises ValueError."""
+    """Parse a timestamp into seconds since the epoch. The default time zone is UTC. Raises `ValueError`."""
     try:
         number = float(text)
     except ValueError:
@@ -23,7 +23,7 @@ def read_time(text: str) -> float:
 
 
 def moment_of(text: str | None, option: str) -> float | None:
-    """The time that an option names, in seconds since the epoch. Raises UsageError."""
+    """Parse the timestamp of an optional command-line option. Raises `UsageError` that names the option."""
     try:
         return None if text is None else read_time(text)
     except ValueError:

@@ -1,4 +1,4 @@
-"""Names as people type them: the beginning of a task's id, and what Tab completes by asking a peer."""
+"""Completion of names: abbreviated task IDs, and shell completion with names that a peer provides."""
 
 from __future__ import annotations
 
@@ -17,54 +17,62 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _PATIENCE: Final = 1.5
-"""Seconds that a person waits after Tab."""
+"""The longest time that the user has to wait after pressing Tab."""
 
 
-async def by_id(client: Client, task: str, question: Callable[[str], Awaitable[T]]) -> T:
-    """Asks the question about the task that a person names by its id, see `whole_id`."""
+async def by_id(client: Client, task: str, request: Callable[[str], Awaitable[T]]) -> T:
+    """Call `request` with `task`. If no task has that ID, expand it with `expand_task_id` and try again."""
     try:
-        return await question(task)
+        return await request(task)
     except NotFound:
-        found = await whole_id(client, task)
-        if found == task:
+        task_id = await whole_id(client, task)
+        if task_id == task:
             raise
-        return await question(found)
+        return await request(task_id)
 
 
 async def whole_id(client: Client, task: str) -> str:
-    """The newest task of an experiment with this name, or the only id among the newest that begins so; `task` itself if
-    there is none. Raises UsageError for several."""
-    if not task:  # an unset variable of a script, which every id begins with
+    """Expand an experiment's name to the ID of its newest task, or a prefix to the ID of a recent task.
+
+    Returns `task` unchanged if nothing matches.
+
+    Raises:
+        UsageError: The prefix matches several tasks.
+    """
+    if not task:  # An unset variable in a script would be a prefix of every ID.
         return task
     rows = (await client.tasks(limit=limits.PAGE)).tasks
-    if named := [row for row in rows if row.name == task]:
-        return max(named, key=lambda row: row.submitted_ms).id
-    known = [row.id for row in rows]
-    found = [one for one in known if one.startswith(task)]
-    if not found or task in known:
+    if same_name := [row for row in rows if row.name == task]:
+        return max(same_name, key=lambda row: row.submitted_ms).id
+    task_ids = [row.id for row in rows]
+    matches = [task_id for task_id in task_ids if task_id.startswith(task)]
+    if not matches or task in task_ids:
         return task
-    if len(found) > 1:
+    if len(matches) > 1:
         raise UsageError(
-            f"found {len(found)} tasks that begin with {task!r}: {', '.join(found[:5])}", hint="type more of the id"
+            f"found {len(matches)} tasks that begin with {task!r}: {', '.join(matches[:5])}", hint="type more of the id"
         )
-    return found[0]
+    return matches[0]
 
 
-def completed(names: Callable[[Client], Awaitable[Iterable[str]]]) -> Callable[..., list[str]]:
-    """What completes a word by these names of the asked peer; nothing where none answers in time."""
+def completed(fetch_names: Callable[[Client], Awaitable[Iterable[str]]]) -> Callable[..., list[str]]:
+    """Return a shell completion callback for the names that `fetch_names` gets from a peer.
+
+    The callback offers nothing if no peer responds in time.
+    """
 
     def complete(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
         from raftchaos.cli.connection import ask
 
-        async def question(client: Client) -> Iterable[str]:
+        async def request(client: Client) -> Iterable[str]:
             async with asyncio.timeout(_PATIENCE):
-                return await names(client)
+                return await fetch_names(client)
 
         try:
-            found = ask(context.params.get("peers") or DEFAULT_API, question, tell_stale=False)
+            names = ask(context.params.get("peers") or DEFAULT_API, request, warn_if_stale=False)
         except (RaftchaosError, TimeoutError, OSError):
             return []
-        return [name for name in found if name.startswith(incomplete)]
+        return [name for name in names if name.startswith(incomplete)]
 
     return complete
 
@@ -82,7 +90,7 @@ async def _proxies(client: Client) -> list[str]:
 
 
 def fault_types(_: click.Context, __: click.Parameter, incomplete: str) -> list[str]:
-    """The fault types that begin so. Asks nobody."""
+    """Complete the name of a fault type, without calling a peer."""
     from raftchaos.model.faults import FAULTS
 
     return [name for name in FAULTS if name.startswith(incomplete)]
@@ -93,8 +101,8 @@ async def _schedules(client: Client) -> list[str]:
 
 
 async def _tokens(client: Client) -> list[str]:
-    found = await client.tokens()
-    return [*(token.name for token in found.tokens), *(token.id for token in found.join_tokens)]
+    response = await client.tokens()
+    return [*(token.name for token in response.tokens), *(token.id for token in response.join_tokens)]
 
 
 TASKS: Final[Any] = completed(_tasks)

@@ -1,4 +1,4 @@
-"""`raftchaos node`: the peers as the cluster's registry knows them."""
+"""`raftchaos node`: inspect and manage the nodes in the cluster's registry."""
 
 from __future__ import annotations
 
@@ -7,19 +7,19 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from raftchaos.cli import survivor
 from raftchaos.cli.connection import ask
 from raftchaos.cli.names import NODES
 from raftchaos.cli.nodes_table import nodes_table
 from raftchaos.cli.options import Noun, client_options
 from raftchaos.cli.output import builtins, plain, show, spaced, table, value_words
+from raftchaos.cli.survivor import force_new_cluster_command
 from raftchaos.errors import UsageError
 
 if TYPE_CHECKING:
     from raftchaos.client import Client
     from raftchaos.model.api.cluster import NodeView
 
-_LOOK: Final = 0.5  # seconds between two looks at a node's runs
+_LOOK: Final = 0.5
 NAME = click.argument("name", metavar="NAME", shell_complete=NODES)
 
 
@@ -28,7 +28,7 @@ def command() -> None:
     """List, show, drain, promote and remove nodes; create a cluster from a survivor."""
 
 
-command.add_command(survivor.command)
+command.add_command(force_new_cluster_command)
 
 
 @command.command("list")
@@ -78,7 +78,7 @@ def drain(name: str, undo: bool, wait: bool, peers: str, output: str) -> None:
     if undo and wait:
         raise UsageError("found --undo and --wait, expected one of them")
 
-    async def question(client: Client) -> NodeView:
+    async def request(client: Client) -> NodeView:
         if undo:
             return await client.undrain(name)
         node = await client.drain(name)
@@ -87,9 +87,14 @@ def drain(name: str, undo: bool, wait: bool, peers: str, output: str) -> None:
             node = await client.node(name)
         return node
 
-    node = ask(peers, question)
-    told = "runs again" if undo else "no new runs, and has none" if wait else "no new runs"
-    show(output, node, f"{plain(name)} is given {told}")
+    node = ask(peers, request)
+    if undo:
+        allowance = "runs again"
+    elif wait:
+        allowance = "no new runs, and has none"
+    else:
+        allowance = "no new runs"
+    show(output, node, f"{plain(name)} is given {allowance}")
 
 
 @command.command("promote")
@@ -117,14 +122,15 @@ def remove(name: str, peers: str, output: str) -> None:
     """
     from raftchaos.model.nodes import NodeStatus
 
-    async def leave(client: Client) -> bool:
-        lost = (await client.node(name)).status is NodeStatus.FAILED
+    async def remove_node(client: Client) -> bool:
+        had_failed = (await client.node(name)).status is NodeStatus.FAILED
         await client.remove_node(name)
-        return lost
+        return had_failed
 
-    told = [f"{plain(name)} is no longer a member of the cluster"]
-    if ask(peers, leave):
-        told.append(
+    lines = [f"{plain(name)} is no longer a member of the cluster"]
+    had_failed = ask(peers, remove_node)
+    if had_failed:
+        lines.append(
             "if its machine still runs, run `raftchaos fault revert --all` there to revert any remaining faults"
         )
-    show(output, {"removed": name}, *told)
+    show(output, {"removed": name}, *lines)

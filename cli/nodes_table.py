@@ -1,4 +1,4 @@
-"""How nodes are shown."""
+"""The table of nodes that `raftchaos status` and `raftchaos node list` print."""
 
 from __future__ import annotations
 
@@ -13,19 +13,20 @@ if TYPE_CHECKING:
 
 
 def nodes_table(nodes: Sequence[NodeView]) -> TableContent:
-    """A table of nodes, one row each."""
+    """Return a table with one row for each node."""
     rows = table(
-        "node", "status", "role", "API", "labels", "proxies", "live runs", right=["live runs"], firm=["node", "API"]
+        "node", "status", "role", "API", "labels", "proxies", "live runs", right=["live runs"], no_wrap=["node", "API"]
     )
     for node in nodes:
-        part = "leader" if node.leader else node.role or "-"
-        behind = f" ({node.behind} log {'entry' if node.behind == 1 else 'entries'} behind)" if node.behind else ""
+        role = "leader" if node.leader else node.role or "-"
+        entries = "entry" if node.behind == 1 else "entries"
+        behind = f" ({node.behind} log {entries} behind)" if node.behind else ""
         status = word(node.status) + (f", {word('drained')}" if node.drained else "")
         labels = ", ".join(f"{key}={value}" for key, value in sorted(node.labels.items()))
         rows.add_row(
             plain(node.name),
             status + (f" ({plain('; '.join(node.reasons))})" if node.reasons else ""),
-            word(part) + behind,
+            word(role) + behind,
             plain(node.api_address),
             plain(labels),
             plain(", ".join(node.proxies)),

@@ -1,4 +1,4 @@
-"""`raftchaos operator`: experiments as resources of Kubernetes."""
+"""`raftchaos operator`: the Kubernetes operator, which runs experiments that are custom resources."""
 
 from __future__ import annotations
 
@@ -102,14 +102,16 @@ def run_command(
     from raftchaos.operator.bounds import Bounds
     from raftchaos.operator.main import OperatorSettings, run_operator
 
-    radius = {name: most for name, most in (("maxNodes", max_nodes), ("maxPods", max_pods)) if most is not None}
-    bounds = Bounds(frozenset((*PROTECTED, *protected)), radius)
+    blast_radius = {
+        name: limit for name, limit in (("maxNodes", max_nodes), ("maxPods", max_pods)) if limit is not None
+    }
+    bounds = Bounds(frozenset((*PROTECTED, *protected)), blast_radius)
     settings = OperatorSettings(namespaces, url, account or SERVICE_ACCOUNT, listen, certificate, bounds)
-    found, credentials = credentials_for(peers)
+    peer_addresses, credentials = credentials_for(peers)
 
-    async def running() -> None:
-        async with Client(found, credentials=credentials) as client:
+    async def run() -> None:
+        async with Client(peer_addresses, credentials=credentials) as client:
             await run_operator(settings, client)
 
     set_up("info", log_format, "operator")
-    asyncio.run(running())
+    asyncio.run(run())

@@ -1,4 +1,4 @@
-"""What many commands take alike: where the cluster is, and how the answer is to look."""
+"""The options, parameter types and group class that many commands share."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar
 import click
 
 from raftchaos.address import DEFAULT_API, INSECURE
-from raftchaos.cli.connection import PEER_VARIABLE
+from raftchaos.cli import PEER_VARIABLE
 from raftchaos.errors import UsageError
 
 _UNITS: Final = {"ms": 0.001, "": 1.0, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0, "d": 86_400.0}
@@ -20,20 +20,20 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 SHORT: Final = {"ls": "list", "rm": "remove", "recover": "revert"}
-"""Words that hands type for others."""
+"""Subcommand names that users type out of habit, with the subcommands that they stand for."""
 
 
 class Noun(click.Group):
-    """A group that says of each of its commands the whole first sentence; click alone would cut it off."""
+    """A group of subcommands that accepts aliases and suggests corrections for misspelled names."""
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """See `click.Group`; knows `SHORT` words too."""
+        """Return the subcommand with this name or alias."""
         return super().get_command(ctx, cmd_name) or super().get_command(ctx, SHORT.get(cmd_name, cmd_name))
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """See `click.Group`; says which commands there are."""
+        """Resolve the subcommand, raising `UsageError` with a spelling hint if it does not exist."""
         if args and not args[0].startswith("-") and self.get_command(ctx, args[0]) is None:
             from raftchaos.model.problems import spelling_hint  # Imported late, so that commands start faster.
 
@@ -41,7 +41,7 @@ class Noun(click.Group):
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """See `click.Group`."""
+        """List each subcommand with its whole first sentence, which click would truncate."""
         with formatter.section("Commands"):
             formatter.write_dl(
                 [(name, self.commands[name].get_short_help_str(1000)) for name in self.list_commands(ctx)]
@@ -49,28 +49,28 @@ class Noun(click.Group):
 
 
 def span(text: str) -> float:
-    """The seconds of a span of time as people write it: 90, 90s, 1m30s, 1.5m, 12h or 30d. The `type` of an option."""
+    """Parse a duration such as 90, 90s, 1m30s, 1.5m, 12h or 30d into seconds, as the `type` of an option."""
     parts = _PART.findall(str(text))
-    rest = _PART.sub("", str(text))
-    if rest or not parts or any(unit not in _UNITS for _, unit in parts):
+    unparsed = _PART.sub("", str(text))
+    if unparsed or not parts or any(unit not in _UNITS for _, unit in parts):
         raise click.BadParameter(f"found {text!r}, expected seconds, or a number with a unit such as 30s, 5m or 12h")
     return float(sum(float(count) * _UNITS[unit] for count, unit in parts))
 
 
 class Milliseconds(click.FloatRange):
-    """A time in milliseconds, also with a unit: 300, 300ms or 0.3s."""
+    """A duration in milliseconds, with an optional unit: 300, 300ms or 0.3s."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """See `click.ParamType`."""
+        """Convert the value to milliseconds and check its range."""
         try:
-            found = span(f"{value}ms" if str(value)[-1:].isdigit() else value)
+            seconds = span(f"{value}ms" if str(value)[-1:].isdigit() else value)
         except click.BadParameter:
             self.fail(f"found {value!r}, expected milliseconds, such as 300", param, ctx)
-        return super().convert(round(found * 1000, 9), param, ctx)
+        return super().convert(round(seconds * 1000, 9), param, ctx)
 
 
 def value_of(text: str) -> Any:
-    """What somebody has typed as a value: JSON, else text."""
+    """Parse a value as JSON, or return it as a string if it is not valid JSON."""
     try:
         return json.loads(text)
     except ValueError:
@@ -78,7 +78,7 @@ def value_of(text: str) -> Any:
 
 
 def output_option(function: F) -> F:
-    """Adds `-o table|json|yaml`."""
+    """Add the option `-o table|json|yaml` to a command."""
     return click.option(
         "-o",
         "--output",
@@ -90,20 +90,20 @@ def output_option(function: F) -> F:
 
 
 def peer_option(function: F) -> F:
-    """Adds `--peer HOST:PORT[,…]`, and `--insecure`, which is the same as http:// before it."""
+    """Add `--peer HOST:PORT[,…]` and `--insecure`, which is equivalent to prefixing the peers with http://."""
 
-    def believed(context: click.Context, _: click.Parameter, peers: str) -> str:
+    def apply_insecure(context: click.Context, _: click.Parameter, peers: str) -> str:
         return INSECURE + peers.removeprefix(INSECURE) if context.meta.get(INSECURE) else peers
 
-    def believe(context: click.Context, _: click.Parameter, said: bool) -> None:
-        context.meta[INSECURE] = said
+    def remember_insecure(context: click.Context, _: click.Parameter, is_insecure: bool) -> None:
+        context.meta[INSECURE] = is_insecure
 
-    insecure = click.option(
+    insecure_option = click.option(
         "--insecure",
         is_flag=True,
-        is_eager=True,  # before the other one
+        is_eager=True,  # The callback of --peer needs its value.
         expose_value=False,
-        callback=believe,
+        callback=remember_insecure,
         help="Connect without TLS or authentication: for peers with --insecure.",
     )
     return click.option(
@@ -114,11 +114,11 @@ def peer_option(function: F) -> F:
         default=DEFAULT_API,
         show_default=True,
         show_envvar=True,
-        callback=believed,
+        callback=apply_insecure,
         help="API addresses of peers, tried in turn.",
-    )(insecure(function))
+    )(insecure_option(function))
 
 
 def client_options(function: F) -> F:
-    """Adds what every command takes that asks a peer."""
+    """Add the options of every command that calls a peer: `--peer`, `--insecure` and `--output`."""
     return peer_option(output_option(function))

@@ -1,4 +1,8 @@
-"""How answers are shown: tables for people, JSON and YAML for programs."""
+"""The output of commands: tables and lines for people, JSON and YAML for programs.
+
+Text from documents and peers is untrusted. Its control characters are escaped before it reaches the terminal, and
+`escape` also keeps it from being read as markup. Commands that a message suggests get the user's `--peer` option.
+"""
 
 from __future__ import annotations
 
@@ -52,22 +56,23 @@ STYLES = {
 
 _NUMBER = r"[-+]?(\.\d+|\d+(\.\d*)?)([eE][-+]?\d+)?|0o[0-7]+"
 _COMMANDS = {
-    letter: f"\\u{letter:04x}"  # as JSON has it, too
+    code_point: f"\\u{code_point:04x}"  # JSON uses the same notation.
     for first, last in ((0, 8), (0x0B, 0x1F), (0x7F, 0x9F), (0x200E, 0x200F), (0x202A, 0x202E), (0x2066, 0x2069))
-    for letter in range(first, last + 1)
+    for code_point in range(first, last + 1)
 }
-"""What a terminal obeys, and what changes the order of letters."""
-UNLIMITED_WIDTH = 1_000_000  # columns of a pipe or file, so that nothing is wrapped or cut there
+"""Escape sequences for terminal control characters and for Unicode's bidirectional formatting characters."""
+UNLIMITED_WIDTH = 1_000_000
+"""The width of a pipe or file, in which nothing should be wrapped or truncated."""
 ASKED = "raftchaos.asked"
-"""Where click's context keeps the peers that a command asks, unless others would ask them, too."""
+"""The key in click's `Context.meta` for the value of `--peer`. It is set only if that differs from the default."""
 
 
 class OutputClosed(Exception):
-    """The reader of our output has gone."""
+    """The reader of stdout has closed its end of the pipe."""
 
 
 class OutputFailed(RaftchaosError):
-    """stdout does not take what is to be said: the disk is full, or it was closed before the start."""
+    """Writing to stdout failed, because the disk is full or stdout was closed at startup."""
 
     spec = ErrorSpec("output-failed", 500, 5, False, "send the output elsewhere; the command itself was carried out")
 
@@ -79,10 +84,10 @@ class TableContent:
     for `-o json` or an empty list.
     """
 
-    def __init__(self, columns: Sequence[str], right: Sequence[str], firm: Sequence[str]) -> None:
+    def __init__(self, columns: Sequence[str], right: Sequence[str], no_wrap: Sequence[str]) -> None:
         self.columns = columns
         self.right = right
-        self.firm = firm
+        self.firm = no_wrap
         self.title: str | None = None
         self.show_header = True
         self._rows: list[tuple[str, ...]] = []
@@ -120,25 +125,25 @@ class TableContent:
         return rich_table
 
 
-def table(*columns: str, right: Sequence[str] = (), firm: Sequence[str] = ()) -> TableContent:
+def table(*columns: str, right: Sequence[str] = (), no_wrap: Sequence[str] = ()) -> TableContent:
     """Return an empty table.
 
     Args:
         columns: The headers.
         right: The columns that hold numbers. They are aligned right and never wrapped.
-        firm: Other columns that must not be wrapped in a narrow terminal.
+        no_wrap: Other columns that must not be wrapped in a narrow terminal.
     """
-    return TableContent(columns, right, firm)
+    return TableContent(columns, right, no_wrap)
 
 
 class Harmless:
-    """An output of this process that no text of a stranger commands: all that is written to it is `harmless`."""
+    """A wrapper for a text stream that escapes control characters, so that text cannot control the terminal."""
 
     def __init__(self, stream: TextIO) -> None:
         self.stream = stream
 
     def write(self, text: str) -> int:
-        """As the stream does it."""
+        """Write `text` with its control characters escaped."""
         return self.stream.write(harmless(text))
 
     def __getattr__(self, name: str) -> Any:
@@ -146,24 +151,30 @@ class Harmless:
 
 
 def obeying(stream: TextIO) -> TextIO:
-    """The stream without this wall, for what rich draws: texts of strangers in it must be `plain`."""
+    """Return the stream beneath a `SanitizedStream`, for styled output. Untrusted text must be escaped first."""
     return stream.stream if isinstance(stream, Harmless) else stream
 
 
 def redraws(stream: TextIO | None) -> bool:
-    """Whether it is a terminal that can change what it shows. Some only take lines: Emacs' shell, consoles of CI."""
+    """Return whether the stream is a terminal that can redraw. Emacs's shell and CI consoles cannot."""
     return stream is not None and stream.isatty() and os.environ.get("TERM", "dumb") not in ("dumb", "unknown")
 
 
-def emit(text: str, *, drawn: bool = False) -> None:
-    """Writes text to `stdout`; `drawn` by rich, with colours."""
-    with stdout() as taken:
-        (obeying(taken) if drawn else taken).write(text if text.endswith("\n") else text + "\n")
+def emit(text: str, *, styled: bool = False) -> None:
+    """Write `text` to stdout, ending with a newline. With `styled`, its ANSI sequences are not escaped."""
+    with stdout() as stream:
+        target = obeying(stream) if styled else stream
+        target.write(text if text.endswith("\n") else text + "\n")
 
 
 @contextlib.contextmanager
 def stdout() -> Iterator[TextIO]:
-    """To write to. Raises `OutputClosed` if nobody reads it any more, `OutputFailed` if it takes nothing."""
+    """Yield stdout, and flush it at the end of the block.
+
+    Raises:
+        OutputClosed: The reader has closed the pipe.
+        OutputFailed: Writing failed for another reason.
+    """
     if sys.stdout is None:
         raise OutputFailed("stdout is closed, so the answer cannot be shown")
     try:
@@ -176,18 +187,18 @@ def stdout() -> Iterator[TextIO]:
 
 
 def builtins(data: Any) -> Any:
-    """What a peer answered, and anything with it, as dicts and lists, with the names of the API."""
+    """Convert API objects, also nested ones, into dicts and lists with the API's field names."""
     import msgspec
 
     return msgspec.to_builtins(data, str_keys=True, enc_hook=str)
 
 
 def as_yaml(documents: Sequence[Any]) -> str:
-    """Documents as a file that `raftchaos run` takes."""
+    """Serialize documents as YAML that `raftchaos run` accepts."""
     import yaml
 
     class Dumper(yaml.SafeDumper):
-        """Quotes what YAML 1.2 reads as a number, and PyYAML does not, such as 12e5."""
+        """A dumper that quotes strings such as 12e5, which are numbers in YAML 1.2 but not to PyYAML."""
 
     Dumper.add_representer(
         str,
@@ -199,7 +210,7 @@ def as_yaml(documents: Sequence[Any]) -> str:
 
 
 def show(output: str, data: Any, *parts: RenderableType) -> None:
-    """Shows `data` as JSON or YAML, or else the parts that say the same to people."""
+    """Print a command's result: `data` if `output` is `json` or `yaml`, and otherwise the lines and tables `parts`."""
     if output == "json":
         emit(json.dumps(builtins(data), indent=2, ensure_ascii=False))
     elif output == "yaml":
@@ -211,7 +222,7 @@ def show(output: str, data: Any, *parts: RenderableType) -> None:
 
 
 def say(text: str) -> None:
-    """Tells a person on stderr what is no part of the answer, if anybody reads it."""
+    """Print a message that is not part of the result on stderr, ignoring write errors."""
     with contextlib.suppress(OSError):
         print(leading(text), file=sys.stderr, flush=True)
 
@@ -234,14 +245,51 @@ def typed() -> str:
     return f"`{typed_command()}`"
 
 
-def leading(text: str, written: Callable[[str], str] = str) -> str:
-    """The text, whose commands (in backticks) lead to the peers that this one asks, `written` as the text needs it."""
-    context = None if "`raftchaos " not in text else click.get_current_context(silent=True)
+def find_command(root: click.Command, arguments: Sequence[str]) -> tuple[str, click.Command]:
+    """Return the path, such as `raftchaos task show`, and the command that `arguments` select below `root`."""
+    path = ["raftchaos"]
+    context = click.Context(root)
+    command = root
+    for argument in arguments:
+        subcommand = command.get_command(context, argument) if isinstance(command, click.Group) else None
+        if subcommand is None:
+            break
+        path.append(argument)
+        command = subcommand
+    return " ".join(path), command
+
+
+def command_with_peer(root: click.Command, command_line: str, peers: str) -> str:
+    """Add `--peer` to a raftchaos command line if its command has that option and it is not given yet."""
+    invocation, arrow, file = command_line.partition(" > ")
+    arguments = invocation.split()
+    options = {argument.partition("=")[0] for argument in arguments}
+    if arguments[:1] != ["raftchaos"] or options & {"--peer", "--all"}:
+        return command_line
+    _, command = find_command(root, arguments[1:])
+    if not any(parameter.name == "peers" for parameter in command.params):
+        return command_line
+    return f"{invocation} --peer {peers}{arrow}{file}"
+
+
+def text_with_peer(root: click.Command, text: str, peers: str) -> str:
+    """Apply `command_with_peer` to each raftchaos command that `text` quotes in backticks."""
+    return re.sub(r"(?<=`)(?<!\\`)raftchaos [^`]+", lambda match: command_with_peer(root, match[0], peers), text)
+
+
+def leading(text: str, escape_peers: Callable[[str], str] = str) -> str:
+    """Add the current command's `--peer` option to the commands that `text` quotes in backticks.
+
+    Args:
+        text: A message that may suggest commands.
+        escape_peers: Escapes the option's value for the syntax of `text`, such as markup.
+    """
+    if "`raftchaos " not in text:
+        return text
+    context = click.get_current_context(silent=True)
     if context is None or ASKED not in context.meta:
         return text
-    from raftchaos.cli.main import with_peer
-
-    return with_peer(text, written(context.meta[ASKED]))
+    return text_with_peer(context.find_root().command, text, escape_peers(context.meta[ASKED]))
 
 
 def render(*parts: RenderableType) -> None:
@@ -253,9 +301,10 @@ def render(*parts: RenderableType) -> None:
         text = "\n".join(render_markup(harmless(str(part)), color=color) for part in parts)
     else:
         text = _render_with_rich(parts)
-    lines = ["raftchaos", *(line.rstrip() for line in text.strip("\n").splitlines())]
-    # a table has an empty line above and below it: between two of them one is enough
-    emit("\n".join(line for before, line in itertools.pairwise(lines) if before or line), drawn=True)
+    lines = [line.rstrip() for line in text.strip("\n").splitlines()]
+    # Every table has a blank line above and below it, so consecutive blank lines are collapsed into one.
+    kept_lines = lines[:1] + [line for previous, line in itertools.pairwise(lines) if previous or line]
+    emit("\n".join(kept_lines), styled=True)
 
 
 def _render_with_rich(parts: Sequence[RenderableType]) -> str:
@@ -270,8 +319,8 @@ def _render_with_rich(parts: Sequence[RenderableType]) -> str:
         highlight=False,
         emoji=False,
         soft_wrap=not is_terminal,
-        width=room(),
-        height=25,  # without a height, rich ignores the width on a dumb terminal
+        width=output_width(),
+        height=25,  # Without a height, rich ignores the width on a dumb terminal.
     )
     for part in parts:
         if isinstance(part, TableContent) and console.width < UNLIMITED_WIDTH:
@@ -281,26 +330,29 @@ def _render_with_rich(parts: Sequence[RenderableType]) -> str:
 
 
 def fitted(rows: rich.table.Table, console: Console) -> rich.table.Table:
-    """The table with no word broken in two, as an address that is to be copied; where the terminal is too narrow for
-    that, a list with a line for each value."""
+    """Size the columns so that no word is broken, because users copy values such as addresses.
+
+    If the terminal is too narrow for that, return a two-column table with one line for each value instead.
+    """
     from rich.measure import Measurement
 
     for column in rows.columns:
         cells = (Measurement.get(console, console.options, cell) for cell in (column.header, *column.cells))
         column.min_width = max(cell.maximum if column.no_wrap else cell.minimum for cell in cells)
     if Measurement.get(console, console.options.update(max_width=10_000), rows).minimum < console.width:
-        return rows  # rich draws such a table one letter wider than it says
-    listed = table("", "").__rich__()
-    listed.title = rows.title
-    listed.show_header = False
+        # The comparison is strict because rich draws the table one column wider than it measures.
+        return rows
+    vertical_table = table("", "").__rich__()
+    vertical_table.title = rows.title
+    vertical_table.show_header = False
     for values in zip(*(column.cells for column in rows.columns), strict=True):
         for column, value in zip(rows.columns, values, strict=True):
-            listed.add_row(column.header, value, end_section=column is rows.columns[-1])
-    return listed
+            vertical_table.add_row(column.header, value, end_section=column is rows.columns[-1])
+    return vertical_table
 
 
-def room() -> int:
-    """How many letters fit on a line of the output."""
+def output_width() -> int:
+    """Return the width of stdout in columns."""
     if sys.stdout is None or not sys.stdout.isatty():
         return UNLIMITED_WIDTH
     import shutil
@@ -309,57 +361,57 @@ def room() -> int:
 
 
 def word(value: Any) -> str:
-    """A status word in its colour."""
+    """Return the markup for a status word in its color."""
     text = "-" if value in (None, "") else str(value)
     style = STYLES.get(text)
     return f"[{style}]{plain(text)}[/]" if style else plain(text)
 
 
 def harmless(text: str) -> str:
-    """Text of a stranger, without power over the terminal."""
+    """Escape the control characters in untrusted text, so that it cannot control the terminal."""
     return text.translate(_COMMANDS)
 
 
 def plain(value: Any) -> str:
-    """The same, in which square brackets are no markup."""
+    """Return markup that displays an untrusted value literally, or `-` if the value is empty."""
     return "-" if value is None or value == "" else escape_markup(harmless(str(value)))
 
 
 def spaced(name: str) -> str:
-    """The name of a field as words: `liveRuns` is `live runs`."""
+    """Convert a camelCase field name into words: `liveRuns` becomes `live runs`."""
     return "".join(f" {letter.lower()}" if letter.isupper() else letter for letter in name)
 
 
 def value_words(value: Any) -> str:
-    """A value of a document as a person writes it: no needless decimals, lists and mappings without their brackets."""
+    """Format a document's value for people, without needless decimals and without brackets."""
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, float):
         return f"{value:.15g}"
     if isinstance(value, list | tuple):
-        return ", ".join(value_words(one) for one in value)
+        return ", ".join(value_words(element) for element in value)
     if isinstance(value, dict):
-        return ", ".join(f"{key}={value_words(one)}" for key, one in sorted(value.items()))
+        return ", ".join(f"{key}={value_words(element)}" for key, element in sorted(value.items()))
     return "" if value is None else str(value)
 
 
 def moment(seconds: float) -> str:
-    """A time since 1970 as people read it, in UTC."""
+    """Format seconds since the epoch as a date and time in UTC."""
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M:%SZ")
 
 
 def local(wall_ms: float) -> str:
-    """Milliseconds since 1970 as the date and time of this machine's time zone."""
+    """Format milliseconds since the epoch as a date and time in the local time zone."""
     return datetime.fromtimestamp(wall_ms / 1000).astimezone().strftime("%Y-%m-%d %H:%M %Z")
 
 
 def ago(wall_ms: int | float | None, now_ms: float) -> str:
-    """How long ago, roughly: `12 s`, `3 min`, `2 h`, `5 d`."""
+    """Format the time since `wall_ms` approximately, such as `12 s` or `3 min`, or as `-` if it is unset."""
     return roughly(max(0.0, (now_ms - wall_ms) / 1000)) if wall_ms else "-"
 
 
 def roughly(seconds: float) -> str:
-    """A length of time in its largest unit."""
+    """Format a duration in the largest unit of which it has at least two: seconds, minutes, hours or days."""
     for limit, unit, size in ((120, "s", 1), (7200, "min", 60), (172_800, "h", 3600)):
         if seconds < limit:
             return f"{seconds / size:.0f} {unit}"

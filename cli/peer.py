@@ -1,4 +1,4 @@
-"""`raftchaos peer`: runs a peer of the cluster on this machine."""
+"""`raftchaos peer`: run a peer on this machine."""
 
 from __future__ import annotations
 
@@ -112,8 +112,8 @@ def command(config: Path | None, for_run: bool, **flags: object) -> int:
       raftchaos peer --name node-2 --listen 127.0.0.1:7482 --raft-listen 127.0.0.1:7483 --join 127.0.0.1:7480
       raftchaos peer --name node-3 --listen 127.0.0.1:7484 --raft-listen 127.0.0.1:7485 --join 127.0.0.1:7480
     """
-    said = {name.replace("_", "-"): value for name, value in flags.items()}
-    settings = peer_settings(said, read_config(config) if config is not None else None)
+    flag_values = {name.replace("_", "-"): value for name, value in flags.items()}
+    settings = peer_settings(flag_values, read_config(config) if config is not None else None)
 
     from raftchaos.peer import run_peer
 

@@ -1,4 +1,4 @@
-"""`raftchaos proxy`: the proxies of one peer, in which proxy faults are injected."""
+"""`raftchaos proxy`: manage the proxies of one peer, into which proxy faults are injected."""
 
 from __future__ import annotations
 
@@ -38,14 +38,14 @@ def list_(peers: str, output: str) -> None:
         else:
             counters = ["-"] * len(counter_columns)
         rows.add_row(*map(plain, (proxy.node, proxy.name, proxy.listen, proxy.upstream or "(spare)")), *counters)
-    refused = [
-        f"clients refused the certificate of {plain(proxy.name)} {count} time{'s' * (count > 1)}; "
+    certificate_warnings = [
+        f"clients refused the certificate of {plain(proxy.name)} {count} {'times' if count > 1 else 'time'}; "
         f"connections passed on unread: {proxy.stats.unread}"
         for proxy in proxies
         if proxy.stats and (count := proxy.stats.distrusted)
     ]
     problems = [plain(f"{proxy.name}: {problem}") for proxy in proxies for problem in proxy.problems]
-    show(output, {"proxies": proxies}, rows, *refused, *problems)
+    show(output, {"proxies": proxies}, rows, *certificate_warnings, *problems)
 
 
 @command.command("add")
@@ -76,7 +76,7 @@ def list_(peers: str, output: str) -> None:
     help="Ports for the servers that UPSTREAM announces (Kafka, Redis Cluster, Sentinel): each gets a proxy.",
 )
 @client_options
-def add(name: str, listen: str, upstream: str, cluster: str, peers: str, output: str, **files: str) -> None:
+def add(name: str, listen: str, upstream: str, cluster: str, peers: str, output: str, **tls_options: str) -> None:
     """Add the proxy NAME, which relays TCP from LISTEN (HOST:PORT) to UPSTREAM (HOST:PORT, or https://HOST).
 
     The peer stores the proxy in its data directory, so it survives a restart. With a certificate the proxy terminates
@@ -98,13 +98,13 @@ def add(name: str, listen: str, upstream: str, cluster: str, peers: str, output:
     parse_service(upstream, what="UPSTREAM")
     if cluster:
         parse_ports(cluster, what="--cluster")
-    proxy = ask(peers, lambda client: client.add_proxy(name, listen, upstream, cluster=cluster, **files))
-    told = f"{plain(proxy.node)} relays {plain(proxy.listen)} to {plain(proxy.upstream)} as {plain(name)}"
+    proxy = ask(peers, lambda client: client.add_proxy(name, listen, upstream, cluster=cluster, **tls_options))
+    message = f"{plain(proxy.node)} relays {plain(proxy.listen)} to {plain(proxy.upstream)} as {plain(name)}"
     if proxy.own_certificate:
-        told += ", for programs that `raftchaos exec -- COMMAND` starts"
+        message += ", for programs that `raftchaos exec -- COMMAND` starts"
     if cluster:
-        told += f"; the servers that it announces get {plain(cluster)}, as {plain(name)}-1 and so on"
-    show(output, proxy, told)
+        message += f"; the servers that it announces get {plain(cluster)}, as {plain(name)}-1 and so on"
+    show(output, proxy, message)
 
 
 @command.command("trust")
@@ -140,9 +140,9 @@ def trust(hosts: tuple[str, ...], volume: Path, files: tuple[Path, ...]) -> None
     from raftchaos.subprocesses.elsewhere import machine_stores, write_stores
 
     host_names(hosts)
-    known = Path(machine_stores()[0]).read_bytes() + b"\n"
-    known += b"".join(pem_of(one) for file in files for one in split(read_bytes(file), str(file)))
-    write_stores(volume / pod_certificates.TRUSTED, known + pod_certificates.make(volume, hosts, known))
+    trusted_pem = Path(machine_stores()[0]).read_bytes() + b"\n"
+    trusted_pem += b"".join(pem_of(certificate) for file in files for certificate in split(read_bytes(file), str(file)))
+    write_stores(volume / pod_certificates.TRUSTED, trusted_pem + pod_certificates.make(volume, hosts, trusted_pem))
     click.echo(f"this pod trusts the proxies of raftchaos as {', '.join(hosts)}")
 
 

@@ -1,4 +1,4 @@
-"""`raftchaos report`: what a finished task has shown, as a file for people, for CI or for other tools."""
+"""`raftchaos report`: write the report of a finished task for people, CI or other tools."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 @click.argument("task", shell_complete=TASKS)
 @click.option(
     "--format",
-    "form",
+    "report_format",
     type=click.Choice(list(FORMATS)),
     help="Default: from the name of the file; markdown without one.",
 )
@@ -38,13 +38,15 @@ if TYPE_CHECKING:
 )
 @click.option(
     "--experiment",
-    "number",
+    "weak_spot_number",
     type=click.IntRange(min=1),
     metavar="N",
     help="In place of the report: an experiment that shows weak spot N of a search again, on stdout.",
 )
 @peer_option
-def command(task: str, form: str | None, files: tuple[Path, ...], number: int | None, peers: str) -> None:
+def command(
+    task: str, report_format: str | None, files: tuple[Path, ...], weak_spot_number: int | None, peers: str
+) -> None:
     """Write the report of the finished task TASK: its verdict, what was done, and what all nodes saw.
 
     \b
@@ -53,24 +55,27 @@ def command(task: str, form: str | None, files: tuple[Path, ...], number: int | 
       raftchaos report checkout-resilience-1a2b3c4d --format junit
       raftchaos report weak-spots-1a2b3c4d --experiment 2 > payments-and-redis.yaml
     """
-    if number is not None:
-        if form or files:
+    if weak_spot_number is not None:
+        if report_format or files:
             raise UsageError("found --experiment with --format or --output", hint="save it with `> FILE.yaml`")
-        _experiment(ask(peers, lambda client: by_id(client, task, partial(client.report, so_far=True))), number)
+        _experiment(
+            ask(peers, lambda client: by_id(client, task, partial(client.report, so_far=True))), weak_spot_number
+        )
         return
     for file in files:
-        check_report(file, form)
-    found = ask(peers, lambda client: by_id(client, task, client.report))
+        check_report(file, report_format)
+    report = ask(peers, lambda client: by_id(client, task, client.report))
     if not files:
-        emit(report_text([found], form or "markdown"))
+        emit(report_text([report], report_format or "markdown"))
     for file in files:
-        write_reports([found], file, form)
+        write_reports([report], file, report_format)
 
 
-def _experiment(report: TaskReport, number: int) -> None:
+def _experiment(report: TaskReport, weak_spot_number: int) -> None:
+    """Print an experiment that reproduces one of the report's weak spots."""
     from raftchaos.report.regression import regression
 
-    made = regression(report, number)
-    emit("".join(f"# {line}\n" for line in made.remarks) + as_yaml([made.document]))
-    if made.incomplete:
-        say(f"note: {made.remarks[-1]}")
+    experiment = regression(report, weak_spot_number)
+    emit("".join(f"# {line}\n" for line in experiment.remarks) + as_yaml([experiment.document]))
+    if experiment.incomplete:
+        say(f"note: {experiment.remarks[-1]}")

@@ -1,4 +1,4 @@
-"""`raftchaos restore`: a new cluster from a saved state."""
+"""`raftchaos restore`: create a new cluster from a backup."""
 
 from __future__ import annotations
 
@@ -47,24 +47,24 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
     from raftchaos.peer.disaster import read_backup, restore
     from raftchaos.peer.membership import advertised
 
-    who = name or default_name()
-    check_name(who, "--name")
-    saved = read_backup(file)
+    peer_name = name or default_name()
+    check_name(peer_name, "--name")
+    backup = read_backup(file)
     address = advertised(raft_listen, advertise)
-    cluster, begin = restore(saved, absolute(data_dir), name=who, address=address, clock=SystemClock())
-    told = {
+    cluster, restoration = restore(backup, absolute(data_dir), name=peer_name, address=address, clock=SystemClock())
+    data = {
         "cluster": cluster,
-        "name": who,
+        "name": peer_name,
         "dataDir": str(data_dir),
-        "index": begin.index,
-        "from": {"cluster": saved.cluster, "peer": saved.peer, "index": saved.index, "wallMs": saved.wall_ms},
-        "tasksEnded": list(begin.ended),
-        "nodesDropped": list(begin.dropped),
+        "index": restoration.index,
+        "from": {"cluster": backup.cluster, "peer": backup.peer, "index": backup.index, "wallMs": backup.wall_ms},
+        "tasksEnded": list(restoration.ended),
+        "nodesDropped": list(restoration.dropped),
     }
     show(
         output,
-        told,
-        f"created the cluster {cluster} with the state of {plain(saved.peer)} at index {saved.index}",
-        f"ended {len(begin.ended)} unfinished tasks, dropped {len(begin.dropped)} nodes",
-        f"start it: raftchaos peer --name {plain(who)} --data-dir {plain(data_dir)}",
+        data,
+        f"created the cluster {cluster} with the state of {plain(backup.peer)} at index {backup.index}",
+        f"ended {len(restoration.ended)} unfinished tasks, dropped {len(restoration.dropped)} nodes",
+        f"start it: raftchaos peer --name {plain(peer_name)} --data-dir {plain(data_dir)}",
     )

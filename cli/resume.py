@@ -1,4 +1,4 @@
-"""`raftchaos resume`: lifts a halt."""
+"""`raftchaos resume`: lift a halt."""
 
 from __future__ import annotations
 
@@ -19,6 +19,6 @@ def command(halts: tuple[str, ...], peers: str, output: str) -> None:
     Example:
       raftchaos resume
     """
-    answer = ask(peers, lambda client: client.resume(list(halts) or None))
-    lifted = answer.lifted
-    show(output, answer, f"lifted: {plain(', '.join(lifted))}" if lifted else "nothing was halted")
+    response = ask(peers, lambda client: client.resume(list(halts) or None))
+    lifted = response.lifted
+    show(output, response, f"lifted: {plain(', '.join(lifted))}" if lifted else "nothing was halted")

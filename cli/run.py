@@ -1,4 +1,4 @@
-"""`raftchaos run`: hands the orchestrations of files to the cluster."""
+"""`raftchaos run`: validate experiment files, and preview, schedule or run their experiments."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from raftchaos.cli.files import FILES, SETTINGS, experiments_of, read_documents,
 from raftchaos.cli.in_turn import Waiting, check_reports, run_in_turn, submit, verdicts_table
 from raftchaos.cli.options import client_options, span
 from raftchaos.cli.output import plain, say, show, typed
-from raftchaos.errors import RaftchaosError, UsageError
+from raftchaos.errors import RaftchaosError, Refused, UsageError
 
 if TYPE_CHECKING:
     from raftchaos.client import Client
@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from raftchaos.model.api.tasks import PreviewAnswer, TaskView
     from raftchaos.model.loading import Document
 
-SEVERITY = (0, 4, 1, 6)  # of exit codes: with several tasks the worst counts
+SEVERITY = (0, 4, 1, 6)
+"""Exit codes from best to worst: passed, no verdict, failed, not reverted. The worst of several tasks counts."""
 
 
 @click.command("run")
@@ -77,99 +78,126 @@ def command(
       raftchaos run chaos --report junit.xml
     """
     documents = read_documents(files, settings)
-    chosen = experiments_of(documents)
-    if not chosen:
+    experiments = experiments_of(documents)
+    if not experiments:
         raise UsageError("found no ChaosOrchestration in the files, so there is nothing to run")
-    scheduled = [document for document in chosen if document.data["spec"].get("schedule") is not None]
-    check_reports(reports, len(chosen) - len(scheduled))
-    why_not = f"{scheduled[0].name} has a schedule, which needs a permanent peer" if scheduled else ""
+    scheduled = [document for document in experiments if document.data["spec"].get("schedule") is not None]
+    check_reports(reports, len(experiments) - len(scheduled))
+    no_start_reason = f"{scheduled[0].name} has a schedule, which needs a permanent peer" if scheduled else ""
     _say_prices(documents)
-    peers = peers_or_own(peers, files, why_not=why_not)
+    peers = peers_or_own(peers, files, no_start_reason=no_start_reason)
     from raftchaos.cli.waiting import until_signal
 
     if dry_run:
-        from raftchaos.cli.dry_run import look_at_searches, preview_parts
-
-        searching = any(one.data["spec"].get("explore") for one in chosen)
-        previews, idle = ask(peers, lambda client: _preview(client, chosen, documents))
-        looks = ask(peers, lambda client: until_signal(look_at_searches(client, chosen, previews))) if searching else {}
-        parts = [part for one in previews for part in preview_parts(one, looks.get(one.name))]
-        data = {"previews": previews, **({"looks": list(looks.values())} if looks else {})}
-        show(output, data, *parts, *(f"[yellow]{plain(line)}[/]" for line in idle))
-        return 0 if all(one.accepted for one in previews) else 5
+        return _dry_run(experiments, documents, peers, output)
     if scheduled:
         from raftchaos.cli.schedule import schedule_parts
 
-        chosen = [document for document in chosen if document not in scheduled]
-        if not chosen and (wait or reports):
+        experiments = [document for document in experiments if document not in scheduled]
+        if not experiments and (wait or reports):
             name = scheduled[0].name
             raise UsageError(
                 f"{name} has a schedule, so it does not run now, and there is nothing to wait for",
                 hint=f"leave out --wait and --report; then `raftchaos schedule trigger {name}` runs it now",
             )
         schedules = ask(peers, lambda client: _schedule(client, scheduled, documents))
-        if not chosen:
-            show(output, {"schedules": schedules}, *(part for one in schedules for part in schedule_parts(one)))
+        if not experiments:
+            show(
+                output, {"schedules": schedules}, *(part for schedule in schedules for part in schedule_parts(schedule))
+            )
             return 0
-        for one in schedules:
-            say(f"{one.name} runs by its schedule: `raftchaos schedule show {one.name}`")
-    if not (wait or reports or (len(chosen) > 1 and not together)):
-        views = ask(peers, lambda client: until_signal(_begin(client, chosen, documents)))
+        for schedule in schedules:
+            say(f"{schedule.name} runs by its schedule: `raftchaos schedule show {schedule.name}`")
+    runs_sequentially = len(experiments) > 1 and not together
+    if not (wait or reports or runs_sequentially):
+        views = ask(peers, lambda client: until_signal(_begin(client, experiments, documents)))
         show(output, {"tasks": views}, *(f"submitted {view.id}" for view in views))
         return 0
     from raftchaos.cli.mistakes import with_corrections
     from raftchaos.cli.task_view import task_exit_code, task_parts
 
-    ended: list[TaskView] = []
-    waiting = Waiting(timeout, keep_running, together, reports)
+    finished: list[TaskView] = []
+    wait_options = Waiting(timeout, keep_running, together, reports)
 
-    async def running(client: Client) -> list[str]:
-        return await with_corrections(client, run_in_turn(client, chosen, documents, waiting, ended), ended)
+    async def run_all(client: Client) -> list[str]:
+        return await with_corrections(
+            client, run_in_turn(client, experiments, documents, wait_options, finished), finished
+        )
 
     try:
-        corrections = ask(peers, lambda client: until_signal(running(client)))
+        corrections = ask(peers, lambda client: until_signal(run_all(client)))
     except (RaftchaosError, KeyboardInterrupt, SystemExit):
-        if ended and output == "table":
-            show(output, None, verdicts_table(ended))
+        if finished and output == "table":
+            show(output, None, verdicts_table(finished))
         raise
-    show(output, {"tasks": ended}, *(task_parts(ended[0]) if len(ended) == 1 else [verdicts_table(ended)]))
+    show(output, {"tasks": finished}, *(task_parts(finished[0]) if len(finished) == 1 else [verdicts_table(finished)]))
     for correction in corrections:
         say(f"hint: {correction}, then run it again: {typed()}")
-    return max((task_exit_code(view) for view in ended), key=SEVERITY.index)
+    return max((task_exit_code(view) for view in finished), key=SEVERITY.index)
+
+
+def _dry_run(experiments: Sequence[Document], documents: Sequence[Document], peers: str, output: str) -> int:
+    """Show what the experiments would do, and return the exit code that says whether all would be accepted."""
+    from raftchaos.cli.dry_run import look_at_searches, preview_parts
+    from raftchaos.cli.waiting import until_signal
+
+    previews, warnings = ask(peers, lambda client: _preview(client, experiments, documents))
+    observations: dict[str, TaskView] = {}
+    if any(experiment.data["spec"].get("explore") for experiment in experiments):
+        observations = ask(peers, lambda client: until_signal(look_at_searches(client, experiments, previews)))
+    parts = [part for preview in previews for part in preview_parts(preview, observations.get(preview.name))]
+    data: dict[str, object] = {"previews": previews}
+    if observations:
+        data["looks"] = list(observations.values())
+    show(output, data, *parts, *(f"[yellow]{plain(warning)}[/]" for warning in warnings))
+    return 0 if all(preview.accepted for preview in previews) else Refused.spec.exit_code
 
 
 def _say_prices(documents: Sequence[Document]) -> None:
-    """Of the searches that hit all customers, before anything is submitted."""
+    """Print the cost of each exploration that affects all requests, before anything is submitted."""
     if not any(document.data["spec"].get("explore") for document in documents):
         return
     from raftchaos.model.loading import resolve
     from raftchaos.model.one_by_one import price
 
-    for told in filter(None, map(price, resolve(documents))):
-        say(f"note: {told}")
+    for cost in filter(None, map(price, resolve(documents))):
+        say(f"note: {cost}")
 
 
-async def _schedule(client: Client, chosen: Sequence[Document], documents: Sequence[Document]) -> list[ScheduleView]:
-    return [await client.save_schedule(one.written, scenarios=scenarios_of(one, documents)) for one in chosen]
+async def _schedule(
+    client: Client, experiments: Sequence[Document], documents: Sequence[Document]
+) -> list[ScheduleView]:
+    return [
+        await client.save_schedule(experiment.written, scenarios=scenarios_of(experiment, documents))
+        for experiment in experiments
+    ]
 
 
-async def _begin(client: Client, chosen: Sequence[Document], documents: Sequence[Document]) -> list[TaskView]:
-    """Submits all, and stays longer only if nobody uses their proxies: their probes may soon let the service do it.
-    Until the command has named them, they end with it."""
+async def _begin(client: Client, experiments: Sequence[Document], documents: Sequence[Document]) -> list[TaskView]:
+    """Submit the experiments without waiting for their end, and warn about proxies that no client uses.
+
+    If a proxy is unused, this waits briefly, because the probes may soon make the service use it. An interruption
+    cancels the tasks, since the user has not seen their IDs yet.
+    """
     from raftchaos.cli.unused import tell_unused
     from raftchaos.cli.waiting import owning
 
-    async with owning(client, submit(client, chosen, documents, end_all=False), []) as views:
+    async with owning(client, submit(client, experiments, documents, cancel_on_error=False), []) as views:
         await tell_unused(client, views)
     return views
 
 
 async def _preview(
-    client: Client, chosen: Sequence[Document], documents: Sequence[Document]
+    client: Client, experiments: Sequence[Document], documents: Sequence[Document]
 ) -> tuple[list[PreviewAnswer], list[str]]:
-    """What they would do, and which of their proxies nobody uses."""
+    """Return a preview of each experiment, and warnings about its proxies that no client uses."""
     from raftchaos.cli.unused import unused
 
-    previews = [await client.preview(one.written, scenarios=scenarios_of(one, documents)) for one in chosen]
-    idle = [line for one in previews if one.accepted and not one.load for line in await unused(client, one)]
-    return previews, list(dict.fromkeys(idle))
+    previews = [
+        await client.preview(experiment.written, scenarios=scenarios_of(experiment, documents))
+        for experiment in experiments
+    ]
+    warnings = [
+        line for preview in previews if preview.accepted and not preview.load for line in await unused(client, preview)
+    ]
+    return previews, list(dict.fromkeys(warnings))

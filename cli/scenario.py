@@ -25,7 +25,7 @@ def list_scenarios(output: str) -> None:
       raftchaos scenario list
     """
     questions = scenarios.questions()
-    rows = table("scenario", "question", firm=["scenario"])
+    rows = table("scenario", "question", no_wrap=["scenario"])
     for name, question in questions.items():
         rows.add_row(name, plain(question))
     show(output, {"builtIn": questions}, rows)
@@ -55,4 +55,4 @@ def show_scenario(name: str, output: str) -> None:
 
         show(output, [document.data for document in load_documents(text, name)])
     else:
-        emit(text)  # the file itself, so that its comments are preserved
+        emit(text)  # The file is printed as it is, to preserve its comments.

@@ -1,4 +1,4 @@
-"""`raftchaos schedule`: experiments that the cluster runs by itself."""
+"""`raftchaos schedule`: manage the experiments that the cluster starts at scheduled times."""
 
 from __future__ import annotations
 
@@ -43,19 +43,19 @@ def list_(peers: str, output: str) -> None:
     Example:
       raftchaos schedule list
     """
-    found = ask(peers, lambda client: client.schedules())
-    rows = table("schedule", "when", "next", "last", "started", "verdict", firm=["schedule", "next"])
-    for one in found:
-        last = one.firings[-1] if one.firings else None
+    schedules = ask(peers, lambda client: client.schedules())
+    rows = table("schedule", "when", "next", "last", "started", "verdict", no_wrap=["schedule", "next"])
+    for schedule in schedules:
+        last_firing = schedule.firings[-1] if schedule.firings else None
         rows.add_row(
-            plain(one.name),
-            plain(f"{one.when} ({one.time_zone})"),
-            _next(one),
-            local(last.at_ms) if last else "-",
-            plain(last.task or last.reason) if last else "-",
-            word(last.outcome) if last else "-",
+            plain(schedule.name),
+            plain(f"{schedule.when} ({schedule.time_zone})"),
+            _next(schedule),
+            local(last_firing.at_ms) if last_firing else "-",
+            plain(last_firing.task or last_firing.reason) if last_firing else "-",
+            word(last_firing.outcome) if last_firing else "-",
         )
-    show(output, {"schedules": found}, rows)
+    show(output, {"schedules": schedules}, rows)
 
 
 @command.command("show")
@@ -68,8 +68,8 @@ def show_(name: str, peers: str, output: str) -> None:
     Example:
       raftchaos schedule show nightly
     """
-    one = ask(peers, lambda client: client.schedule(name))
-    show(output, one, *schedule_parts(one))
+    schedule = ask(peers, lambda client: client.schedule(name))
+    show(output, schedule, *schedule_parts(schedule))
 
 
 @command.command("suspend")
@@ -82,8 +82,8 @@ def suspend(name: str, peers: str, output: str) -> None:
     Example:
       raftchaos schedule suspend nightly
     """
-    one = ask(peers, lambda client: client.suspend_schedule(name))
-    show(output, one, *schedule_parts(one))
+    schedule = ask(peers, lambda client: client.suspend_schedule(name))
+    show(output, schedule, *schedule_parts(schedule))
 
 
 @command.command("resume")
@@ -96,8 +96,8 @@ def resume(name: str, peers: str, output: str) -> None:
     Example:
       raftchaos schedule resume nightly
     """
-    one = ask(peers, lambda client: client.resume_schedule(name))
-    show(output, one, *schedule_parts(one))
+    schedule = ask(peers, lambda client: client.resume_schedule(name))
+    show(output, schedule, *schedule_parts(schedule))
 
 
 @command.command("trigger")
@@ -128,21 +128,21 @@ def delete(name: str, peers: str, output: str) -> None:
     show(output, {"deleted": name}, f"deleted {plain(name)}")
 
 
-def schedule_parts(one: ScheduleView) -> list[RenderableType]:
-    """A schedule for people; times are those of this machine's time zone."""
-    rows = table("was due", "task", "verdict", "reason", firm=["was due", "task"])
-    for firing in one.firings:
+def schedule_parts(schedule: ScheduleView) -> list[RenderableType]:
+    """Return the lines and the table that describe a schedule, with times in the local time zone."""
+    rows = table("was due", "task", "verdict", "reason", no_wrap=["was due", "task"])
+    for firing in schedule.firings:
         rows.add_row(local(firing.at_ms), plain(firing.task), word(firing.outcome), plain(firing.reason))
-    upcoming = [local(at_ms) for at_ms in one.upcoming_ms[1:]]
+    upcoming = [local(at_ms) for at_ms in schedule.upcoming_ms[1:]]
     return [
-        f"{plain(one.name)}: {plain(one.when)} ({plain(one.time_zone)}), {_MEANWHILE[one.policy]}"
-        + (f", saved by {plain(one.saved_by)}" if one.saved_by else ""),
-        f"next: {_next(one)}" + (f", then {', '.join(upcoming)}" if upcoming else ""),
-        *([rows] if one.firings else []),
+        f"{plain(schedule.name)}: {plain(schedule.when)} ({plain(schedule.time_zone)}), {_MEANWHILE[schedule.policy]}"
+        + (f", saved by {plain(schedule.saved_by)}" if schedule.saved_by else ""),
+        f"next: {_next(schedule)}" + (f", then {', '.join(upcoming)}" if upcoming else ""),
+        *([rows] if schedule.firings else []),
     ]
 
 
-def _next(one: ScheduleView) -> str:
-    if one.upcoming_ms:
-        return local(one.upcoming_ms[0])
-    return "suspended" if one.suspended else "never again"
+def _next(schedule: ScheduleView) -> str:
+    if schedule.upcoming_ms:
+        return local(schedule.upcoming_ms[0])
+    return "suspended" if schedule.suspended else "never again"

@@ -1,4 +1,4 @@
-"""`raftchaos status`: the cluster at a glance."""
+"""`raftchaos status`: an overview of the cluster."""
 
 from __future__ import annotations
 
@@ -34,27 +34,27 @@ def command(strong: bool, wait: bool, peers: str, output: str) -> None:
       raftchaos status --wait
     """
 
-    async def question(client: Client) -> tuple[Status, tuple[NodeView, ...]]:
+    async def request(client: Client) -> tuple[Status, tuple[NodeView, ...]]:
         return await client.status(strong=strong), await client.nodes()
 
-    end = time.monotonic() + (_STARTING if wait else 0)
+    deadline = time.monotonic() + (_STARTING if wait else 0)
     while True:
         try:
-            status, nodes = ask(peers, question, tell_stale=False)
+            status, nodes = ask(peers, request, warn_if_stale=False)
             break
         except Unreachable:
-            if time.monotonic() > end:
+            if time.monotonic() > deadline:
                 raise
         time.sleep(_POLL)
     show(output, {**builtins(status), "nodeList": nodes}, *summary(status), nodes_table(nodes))
 
 
 def summary(status: Status) -> list[Any]:
-    """What a peer says of the cluster, as parts for `render`; the voters that it does not reach by their names."""
+    """Return the table and the notes that describe the cluster as one peer sees it."""
     quorum = status.quorum
     reachable = f"{len(quorum.reachable)} of {len(quorum.voters)} voters reachable"
-    away = sorted(set(quorum.voters) - set(quorum.reachable))
-    reachable += f", not [yellow]{plain(', '.join(away))}[/]" if away else ""
+    unreachable = sorted(set(quorum.voters) - set(quorum.reachable))
+    reachable += f", not [yellow]{plain(', '.join(unreachable))}[/]" if unreachable else ""
     rows = table("", "")
     rows.show_header = False
     rows.add_row("cluster", plain(status.cluster))
@@ -80,10 +80,11 @@ def summary(status: Status) -> list[Any]:
 
 
 def notes(status: Status) -> list[Any]:
-    """What somebody should know now: halts, problems, and the faults that are active at this peer."""
+    """Return a line for each halt, each problem, and each fault that is active at this peer."""
     parts: list[Any] = []
     parts += [f"[red]halt[/] {plain(halt.id)} by {plain(halt.origin)}: {plain(halt.reason)}" for halt in status.halts]
-    parts += ["`raftchaos resume` lifts the halt"] if status.halts else []
+    if status.halts:
+        parts.append("`raftchaos resume` lifts the halt")
     parts += [f"[yellow]note[/] {plain(reason)}" for reason in status.reasons]
     parts += [
         f"active here: {plain(fault.fault)} on {plain(fault.target)} (run {plain(fault.run)})"

@@ -1,4 +1,4 @@
-"""`raftchaos node force-new-cluster`: a new cluster where the majority is lost."""
+"""`force-new-cluster` recovers from the loss of a majority by creating a new cluster from one surviving node."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ if TYPE_CHECKING:
     help="Data directory of the survivor; optional if this machine has only one.",
 )
 @click.option("--name", metavar="NAME", help="Name of the survivor, for the default of --data-dir.")
-@click.option("--yes-i-understand", "sure", is_flag=True, help="Do not ask.")
+@click.option("--yes-i-understand", "confirmed", is_flag=True, help="Do not ask.")
 @output_option
-def command(data_dir: Path | None, name: str | None, sure: bool, output: str) -> None:
+def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed: bool, output: str) -> None:
     """Create a new cluster from one survivor, when the majority of the voters is lost for good.
 
     Runs on the survivor's machine with its peer stopped, on the data directory. Choose the survivor with the highest
@@ -43,46 +43,46 @@ def command(data_dir: Path | None, name: str | None, sure: bool, output: str) ->
 
     folder = absolute(data_dir or (default_data_dir(name) if name else data_dir_here()))
     candidate = look(folder)
-    if not sure:
+    if not confirmed:
         _ask_twice(candidate)
     cluster = force_new_cluster(folder)
-    has = candidate.has
-    told: dict[str, Any] = {
+    state = candidate.has
+    data: dict[str, Any] = {
         "name": candidate.name,
         "dataDir": str(folder),
         "cluster": cluster,
-        "was": {"cluster": has.cluster_id, "members": sorted(has.members)},
-        "commitIndex": has.commit_index,
-        "lastTerm": has.last_term,
-        "lastIndex": has.last_index,
+        "was": {"cluster": state.cluster_id, "members": sorted(state.members)},
+        "commitIndex": state.commit_index,
+        "lastTerm": state.last_term,
+        "lastIndex": state.last_index,
     }
     show(
         output,
-        told,
+        data,
         f"{plain(candidate.name)} is the only voter of the new cluster {cluster}, which begins with entry "
-        f"{has.last_index + 1}",
+        f"{state.last_index + 1}",
         f"start it: raftchaos peer --name {plain(candidate.name)} --data-dir {plain(folder)}",
         "then remove the lost nodes, and let new peers join with empty data directories",
     )
 
 
 def _ask_twice(candidate: Candidate) -> None:
-    """Says what may be lost. Raises Refused unless a person agrees twice."""
-    has = candidate.has
+    """Explain what may be lost, and raise `Refused` unless the user confirms twice."""
+    state = candidate.has
     name = candidate.name
-    others = ", ".join(sorted(set(has.members) - {name})) or "nobody else"
-    click.echo(f"{name} is a member of the cluster {has.cluster_id} with {others}.", err=True)
+    other_members = ", ".join(sorted(set(state.members) - {name})) or "nobody else"
+    click.echo(f"{name} is a member of the cluster {state.cluster_id} with {other_members}.", err=True)
     click.echo(
-        f"Its log ends with entry {has.last_index} of term {has.last_term}; it knows that those up to "
-        f"{has.commit_index} are committed. Later ones are kept, although it is unknown whether they were. Whatever "
+        f"Its log ends with entry {state.last_index} of term {state.last_term}; it knows that those up to "
+        f"{state.commit_index} are committed. Later ones are kept, although it is unknown whether they were. Whatever "
         "the others committed and this log lacks is lost for good, even if it was confirmed.",
         err=True,
     )
     try:
-        sure = click.confirm("Are the others lost for good?", err=True) and name == click.prompt(
+        confirmed = click.confirm("Are the others lost for good?", err=True) and name == click.prompt(
             f"Type the name of the survivor, {name}, to continue alone with it", err=True
         )
-    except click.Abort:  # nobody is there to answer
-        sure = False
-    if not sure:
+    except click.Abort:  # There is no user to answer.
+        confirmed = False
+    if not confirmed:
         raise Refused("nothing was changed", hint="--yes-i-understand does not ask")

@@ -1,4 +1,4 @@
-"""`raftchaos task`: the experiments that the cluster has accepted."""
+"""`raftchaos task`: inspect and control the experiments that the cluster has accepted."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from raftchaos.model.api.tasks import TaskView
 
 TASK = click.argument("task", metavar="TASK", shell_complete=TASKS)
-"""Its id, an unambiguous beginning of it, or the name of an experiment, for its newest task."""
+"""A task's ID, a unique prefix of it, or the name of an experiment, which selects its newest task."""
 
 
 @click.group("task", cls=Noun)
@@ -49,8 +49,8 @@ def list_(limit: int, after: str, peers: str, output: str) -> None:
     """
     page = ask(peers, lambda client: client.tasks(limit=limit, after=after))
     rows = tasks_table(page.tasks)
-    more = [f"more: raftchaos task list --after {plain(page.next)}"] if page.next else []
-    show(output, page, rows, *more)
+    next_page_hint = [f"more: raftchaos task list --after {plain(page.next)}"] if page.next else []
+    show(output, page, rows, *next_page_hint)
 
 
 @command.command("show")
@@ -65,10 +65,10 @@ def show_(task: str, verbose: bool, peers: str, output: str) -> None:
       raftchaos task show checkout-resilience-1a2b3c4d
     """
 
-    async def whole(client: Client) -> TaskView:
+    async def fetch_with_findings(client: Client) -> TaskView:
         return await client.with_findings(await by_id(client, task, client.task))
 
-    view = ask(peers, whole)
+    view = ask(peers, fetch_with_findings)
     show(output, view, *task_parts(view, verbose=verbose))
 
 
@@ -89,13 +89,13 @@ def watch(task: str, timeout: float | None, peers: str, output: str) -> int:
 
     if output == "json":
         return task_exit_code(ask(peers, lambda client: by_id(client, task, partial(_events, client, timeout))))
-    view = ask(peers, lambda client: by_id(client, task, lambda found: wait_for(client, found, timeout)))
+    view = ask(peers, lambda client: by_id(client, task, lambda task_id: wait_for(client, task_id, timeout)))
     show(output, view, *task_parts(view))
     return task_exit_code(view)
 
 
 async def _events(client: Client, timeout: float | None, task: str) -> TaskView:
-    """Writes the events of the task as they come; returns the task once it has ended."""
+    """Print the task's events as JSON lines while they arrive, and return the task once it has ended."""
     from contextlib import aclosing
 
     from raftchaos.cli.waiting import waited_too_long
@@ -122,7 +122,7 @@ def cancel(task: str, reason: str, peers: str, output: str) -> None:
     Example:
       raftchaos task cancel checkout-resilience-1a2b3c4d --reason "wrong service"
     """
-    _change(peers, output, task, lambda client, found: client.cancel(found, reason=reason))
+    _change(peers, output, task, lambda client, task_id: client.cancel(task_id, reason=reason))
 
 
 @command.command("rerun")
@@ -142,7 +142,7 @@ def rerun(task: str, seed: str, peers: str, output: str) -> None:
     Example:
       raftchaos task rerun checkout-resilience-1a2b3c4d --seed new
     """
-    _change(peers, output, task, lambda client, found: client.rerun(found, new_seed=seed == "new"))
+    _change(peers, output, task, lambda client, task_id: client.rerun(task_id, new_seed=seed == "new"))
 
 
 @command.command("pause")
@@ -155,7 +155,7 @@ def pause(task: str, peers: str, output: str) -> None:
     Example:
       raftchaos task pause checkout-resilience-1a2b3c4d
     """
-    _change(peers, output, task, lambda client, found: client.pause(found))
+    _change(peers, output, task, lambda client, task_id: client.pause(task_id))
 
 
 @command.command("resume")
@@ -170,7 +170,7 @@ def resume(task: str, peers: str, output: str) -> None:
     Example:
       raftchaos task resume checkout-resilience-1a2b3c4d
     """
-    _change(peers, output, task, lambda client, found: client.resume_task(found))
+    _change(peers, output, task, lambda client, task_id: client.resume_task(task_id))
 
 
 @command.command("approve")
@@ -185,9 +185,10 @@ def approve(task: str, peers: str, output: str) -> None:
     Example:
       raftchaos task approve checkout-resilience-1a2b3c4d
     """
-    _change(peers, output, task, lambda client, found: client.approve(found))
+    _change(peers, output, task, lambda client, task_id: client.approve(task_id))
 
 
 def _change(peers: str, output: str, task: str, change: Callable[[Client, str], Awaitable[Any]]) -> None:
+    """Call `change` with the task's full ID, and show the task that it returns."""
     view = ask(peers, lambda client: by_id(client, task, partial(change, client)))
     show(output, view, *task_parts(view))

@@ -1,4 +1,7 @@
-"""How a task is shown: its steps, its runs, and what each of them did."""
+"""The formatting of tasks: their steps, runs, probe results and verdicts.
+
+A *part* is a line of markup or a table. A function that returns parts returns an empty list if it has nothing to show.
+"""
 
 from __future__ import annotations
 
@@ -27,8 +30,10 @@ if TYPE_CHECKING:
         TaskView,
     )
 
-LATE = 5.0  # seconds: who tells the end of a run so long after its time was cut off
-UNSEEN = frozenset({InterruptReason.NODE_FAILED, InterruptReason.RESTART})  # nobody saw these runs end
+LATE = 5.0
+"""If a run's end is reported this long after it was due, its node is assumed to have been cut off."""
+UNSEEN = frozenset({InterruptReason.NODE_FAILED, InterruptReason.RESTART})
+"""The reasons for which the real end of a run is unknown."""
 ASK = "add `steadyState` to the experiment to get a verdict"
 _HELD = {True: Verdict.PASSED, False: Verdict.FAILED, None: Verdict.INCONCLUSIVE}
 _WAITS = {
@@ -39,17 +44,17 @@ _PHASES = {"before": "before the faults", "faults": "during the faults", "after"
 
 
 def task_exit_code(view: TaskView) -> int:
-    """The exit code of a command that waited for this task."""
+    """Return the exit code of a command that waited for this task."""
     return exit_code(view.status, view.verdict)
 
 
 def under_way(view: TaskRow) -> str:
-    """Why a task that has not ended is ending, and what it waits for."""
+    """Describe what an unfinished task is waiting for, and why it is ending if it is."""
     return "; ".join(filter(None, (explain_task(view), _WAITS.get(view.status))))
 
 
 def tasks_table(tasks: Sequence[TaskRow]) -> TableContent:
-    """A table of tasks, one row each."""
+    """Return a table with one row for each task."""
     rows = table(
         "task",
         "mode",
@@ -59,9 +64,9 @@ def tasks_table(tasks: Sequence[TaskRow]) -> TableContent:
         "targets",
         "submitted",
         right=["step"],
-        firm=["task", "status", "submitted"],
+        no_wrap=["task", "status", "submitted"],
     )
-    now = time.time() * 1000
+    now_ms = time.time() * 1000
     for task in tasks:
         rows.add_row(
             plain(task.id),
@@ -70,49 +75,51 @@ def tasks_table(tasks: Sequence[TaskRow]) -> TableContent:
             word(task.verdict),
             f"{task.current_step}/{task.step_count}" if task.step_count else "-",
             plain(", ".join(task.targets)),
-            f"{ago(task.submitted_ms, now)} ago",
+            f"{ago(task.submitted_ms, now_ms)} ago",
         )
     return rows
 
 
 def task_parts(view: TaskView, *, verbose: bool = False) -> list[RenderableType]:
-    """A task for people: one line about it, a table of its runs, what was seen of the service, and at last the verdict
-    in a sentence. `verbose`: with all counts of its faults."""
-    head = f"[bold]{plain(view.id)}[/]{mode_of(view)}: {word(view.status)}"
-    if waits := "" if view.status in FINAL else under_way(view):
-        head += f" ({plain(waits)})"
-    numbers = ["iteration", "attempt", "seconds", "touched"]
-    iterated = any(run.iteration > 1 for _, run in runs_of(view))
-    repeated = any(run.attempt > 1 for _, run in runs_of(view))
-    told = any(run.reason for _, run in runs_of(view))
+    """Return the parts that describe a task: a heading, its runs, the probes' results, and the verdict.
+
+    With `verbose`, the table of runs includes all counters of each fault.
+    """
+    heading = f"[bold]{plain(view.id)}[/]{mode_of(view)}: {word(view.status)}"
+    if view.status not in FINAL and (activity := under_way(view)):
+        heading += f" ({plain(activity)})"
+    numeric_columns = ["iteration", "attempt", "seconds", "touched"]
+    has_iterations = any(run.iteration > 1 for _, run in runs_of(view))
+    has_retries = any(run.attempt > 1 for _, run in runs_of(view))
+    has_reasons = any(run.reason for _, run in runs_of(view))
     columns = [
-        *(["iteration"] if iterated else []),
+        *(["iteration"] if has_iterations else []),
         "step",
         "fault",
         "node",
-        *(["attempt"] if repeated else []),
+        *(["attempt"] if has_retries else []),
         "status",
         "seconds",
         "touched",
         *(["effect"] if verbose else []),
-        *(["reason"] if told else []),
+        *(["reason"] if has_reasons else []),
     ]
-    rows = table(*columns, right=numbers, firm=["node", "status"])
+    rows = table(*columns, right=numeric_columns, no_wrap=["node", "status"])
     for step, run in sorted(runs_of(view), key=lambda pair: pair[1].iteration):
         rows.add_row(
-            *([str(run.iteration)] if iterated else []),
+            *([str(run.iteration)] if has_iterations else []),
             plain(step.name),
             plain(faults_of(step)),
             plain(run.node),
-            *([str(run.attempt)] if repeated else []),
+            *([str(run.attempt)] if has_retries else []),
             word(run.status),
             seconds_active(run, step.duration_seconds),
             touched(run) or "-",
             *([plain(effect_words(run))] if verbose else []),
-            *([plain(explained(run.reason))] if told else []),
+            *([plain(explained(run.reason))] if has_reasons else []),
         )
     parts: list[RenderableType] = [
-        head,
+        heading,
         *_approval_part(view),
         *disarmed_part(view),
         *([rows] if rows.row_count and (verbose or not searched_quietly(view)) else []),
@@ -124,31 +131,39 @@ def task_parts(view: TaskView, *, verbose: bool = False) -> list[RenderableType]
 
 
 def searched_quietly(view: TaskView) -> bool:
-    """Whether it is a search for weak spots whose runs say nothing: none has ended before the search did."""
-    one_step = view.exploration is not None and not view.exploration.one_by_one
-    return one_step and all(run.reason in ("", SEARCHED) for _, run in runs_of(view))
+    """Return whether the task is an exploration whose runs are not worth showing, because none ended early."""
+    is_single_step = view.exploration is not None and not view.exploration.one_by_one
+    return is_single_step and all(run.reason in ("", SEARCHED) for _, run in runs_of(view))
 
 
 def mode_of(view: TaskView | PreviewAnswer) -> str:
-    """How its nodes share the steps, in brackets; a single one shares nothing."""
+    """Return the task's mode in parentheses, or nothing for a single node, where the mode has no effect."""
     return f" ({plain(view.mode)})" if len(view.targets) > 1 else ""
 
 
 def _service_parts(view: TaskView) -> list[RenderableType]:
-    """What each probe of the steady state saw, and the clients; where nobody asked, the verdict says the latter."""
+    """Return the results of the probes and assertions, and the traffic through the proxies.
+
+    An observed task has no probes, and its verdict already describes the traffic.
+    """
     if view.service is None or view.verdict == Verdict.OBSERVED:
         return []
-    numbers = ["answers", "wrong", *["not asked"] * any(probe.unknown for probe in view.service.probes)]
-    rows = table("probe", *numbers, right=numbers)
+    numeric_columns = ["answers", "wrong"]
+    if any(probe.unknown for probe in view.service.probes):
+        numeric_columns.append("not asked")
+    rows = table("probe", *numeric_columns, right=numeric_columns)
     for probe in view.service.probes:
-        rows.add_row(plain(probe.name), *map(str, (probe.asked, probe.bad, probe.unknown)[: len(numbers)]))
-    clients = [f"requests through the proxies: {plain(view.service.clients)}"] if view.service.clients else []
-    asserted = (f"assertion {word(_HELD[one.held])}: {plain(one.told)}" for one in view.service.assertions)
-    return [*([rows] if rows.row_count else []), *times_part(view.service.probes), *clients, *asserted]
+        counts = (probe.asked, probe.bad, probe.unknown)
+        rows.add_row(plain(probe.name), *map(str, counts[: len(numeric_columns)]))
+    traffic_lines = [f"requests through the proxies: {plain(view.service.clients)}"] if view.service.clients else []
+    assertion_lines = (
+        f"assertion {word(_HELD[assertion.held])}: {plain(assertion.told)}" for assertion in view.service.assertions
+    )
+    return [*([rows] if rows.row_count else []), *times_part(view.service.probes), *traffic_lines, *assertion_lines]
 
 
 def search_parts(view: TaskView) -> list[RenderableType]:
-    """What a search for weak spots has found so far."""
+    """Return the findings of an exploration so far."""
     if view.exploration is None:
         return []
     from raftchaos.report.weak_spots import in_a_line, summary_of
@@ -169,81 +184,83 @@ def search_parts(view: TaskView) -> list[RenderableType]:
 
 
 def times_part(probes: Sequence[ProbeOutcome]) -> list[RenderableType]:
-    """How long the service took to answer, beside what was promised."""
-    numbers = ["p50", "p95", "p99", "promised"]
-    rows = table("response time", "", *numbers, right=numbers)
+    """Return a table of each probe's latency percentiles in each window, beside its objective."""
+    numeric_columns = ["p50", "p95", "p99", "promised"]
+    rows = table("response time", "", *numeric_columns, right=numeric_columns)
     for probe in probes:
-        for phase, told in _PHASES.items():
-            if found := getattr(probe, phase):
-                promised = f"< {probe.below_ms} ms" if probe.below_ms else ""
-                times = (f"{one} ms" for one in (found.p50, found.p95, found.p99))
-                rows.add_row(plain(probe.name), told, *times, promised)
+        for phase, label in _PHASES.items():
+            if latency := getattr(probe, phase):
+                objective = f"< {probe.below_ms} ms" if probe.below_ms else ""
+                percentiles = (f"{milliseconds} ms" for milliseconds in (latency.p50, latency.p95, latency.p99))
+                rows.add_row(plain(probe.name), label, *percentiles, objective)
     return [rows] if rows.row_count else []
 
 
 def _approval_part(view: TaskView) -> list[RenderableType]:
-    """Who has let it begin, or who may."""
+    """Return a line that names the task's approver, or says that it needs one."""
     if view.status == TaskStatus.AWAITING_APPROVAL:
         return [f"[yellow]someone other than its submitter must approve it: `raftchaos task approve {view.id}`[/]"]
     return [f"approved by {plain(view.approved_by)}"] if view.approved_by else []
 
 
 def _verdict_part(view: TaskView) -> list[RenderableType]:
-    """The verdict in a sentence."""
+    """Return the verdict with its explanation, preceded by the weakness to look for, if any."""
     if not view.verdict:
         return []
-    why = verdict_words(view)
-    told = f"verdict {word(view.verdict)}" + (f": {plain(why)}" if why else "")
+    explanation = verdict_words(view)
+    verdict_line = f"verdict {word(view.verdict)}" + (f": {plain(explanation)}" if explanation else "")
     weakness = look_for(view)
     parts = [f"look for {weakness}"] if weakness else []
-    return [*parts, f"{told}; {ASK}" if view.verdict == Verdict.OBSERVED else told]
+    return [*parts, f"{verdict_line}; {ASK}" if view.verdict == Verdict.OBSERVED else verdict_line]
 
 
 def disarmed_part(view: TaskView | PreviewAnswer) -> list[RenderableType]:
-    """A line that says which safety nets a task, or a preview of one, does without."""
+    """Return a line that names the safety nets that a task or preview has disabled."""
     return [f"[yellow]without the safety net {plain(', '.join(view.disarmed))}[/]"] if view.disarmed else []
 
 
 def pods_part(steps: Sequence[StepView | PlannedStep]) -> list[RenderableType]:
-    """A line for each step that is done to pods."""
+    """Return a line for each step that targets pods."""
     return [f"{plain(step.name)}: pods {plain(', '.join(step.pods))}" for step in steps if step.pods]
 
 
 def conditions_part(steps: Sequence[StepView | PlannedStep]) -> list[RenderableType]:
-    """A line for each step that has a condition."""
+    """Return a line for each step that has a condition."""
     return [f"{plain(step.name)}: only if {plain(step.when)}" for step in steps if step.when]
 
 
 def runs_of(view: TaskView) -> Iterator[tuple[StepView, RunView]]:
-    """Every run of a task with its step, in order."""
+    """Yield every run of a task with its step, in order."""
     for step in view.steps:
         for run in step.runs:
             yield step, run
 
 
 def faults_of(step: StepPart) -> str:
-    """The types of a step's faults."""
+    """Return the types of a step's faults, or else the name of its scenario."""
     return ", ".join(fault.type for fault in step.faults) or step.scenario
 
 
 def touched(run: RunView) -> str:
-    """What each fault of a run really changed, in its own unit: `120, 65536` of a latency and a bandwidth."""
+    """Format how much each fault of a run affected, in its own unit, such as `120, 65536` for two faults."""
     return ", ".join(str(int(effect.get(TOUCHED, 0))) for effect in run.effects)
 
 
 def effect_words(run: RunView) -> str:
-    """The other counts of each fault of a run: `requests 120, bytes 4096; bytes 4096`."""
-    told = (
+    """Format the other counters of each fault of a run, such as `requests 120, bytes 4096; bytes 4096`."""
+    per_fault = (
         ", ".join(f"{key} {int(value)}" for key, value in effect.items() if key != TOUCHED) for effect in run.effects
     )
-    return "; ".join(words for words in told if words)
+    return "; ".join(counters for counters in per_fault if counters)
 
 
-def seconds_active(run: RunView, planned: float) -> str:
-    """How long the fault was active. With `≤` if the cluster only knows by when it was reverted: its
-    node failed, or was cut off and reported it later."""
+def seconds_active(run: RunView, planned_seconds: float) -> str:
+    """Format the seconds for which a run's faults were active.
+
+    The prefix `≤` marks an upper bound: the node failed, or it was cut off and reported the end later.
+    """
     if not run.active_ms or not run.ended_ms:
         return "-"
     seconds = max(0, run.ended_ms - run.active_ms) / 1000
-    unseen = run.reason in UNSEEN or 0 < planned < seconds - LATE
-    return f"{'≤ ' if unseen else ''}{seconds:.1f}"
+    is_upper_bound = run.reason in UNSEEN or 0 < planned_seconds < seconds - LATE
+    return f"{'≤ ' if is_upper_bound else ''}{seconds:.1f}"

@@ -1,4 +1,4 @@
-"""`raftchaos template`: prints an example document to start from."""
+"""`raftchaos template`: print an example document to start from."""
 
 from __future__ import annotations
 
@@ -38,4 +38,4 @@ def command(name: str | None, list_: bool, output: str) -> None:
         documents = load_documents(text, "template")
         show(output, [document.data for document in documents] if len(documents) > 1 else documents[0].data)
     else:
-        emit(text)  # with its comments
+        emit(text)  # The text is printed as it is, to preserve its comments.

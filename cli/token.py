@@ -42,7 +42,7 @@ def command() -> None:
 @click.option("--single", is_flag=True, help="With --join: valid for one peer only.")
 @click.option(
     "--for",
-    "life",
+    "lifetime",
     type=span,
     metavar="TIME",
     help="How long it is valid, such as 30m, 12h or 90d; default 90d, for a join token 1h.",
@@ -59,7 +59,7 @@ def create(
     role: Role,
     join: bool,
     single: bool,
-    life: float | None,
+    lifetime: float | None,
     certificate: Path | None,
     peers: str,
     output: str,
@@ -76,41 +76,42 @@ def create(
     if certificate is not None:
         if name is None:
             raise UsageError("found --certificate and --join, expected one of them")
-        _certificate(name, role, life, certificate, peers, output)
+        _certificate(name, role, lifetime, certificate, peers, output)
         return
 
-    async def question(client: Client) -> tuple[IssuedToken, str]:
+    async def request(client: Client) -> tuple[IssuedToken, str]:
         if name is not None:
-            return await client.create_token(name, role, life), ""
-        made = await client.create_join_token(seconds=life, single=single)
-        return made, (await client.status()).api_address
+            return await client.create_token(name, role, lifetime), ""
+        issued = await client.create_join_token(seconds=lifetime, single=single)
+        return issued, (await client.status()).api_address
 
     from raftchaos.config import join_command
 
-    made, address = ask(peers, question)
+    issued, address = ask(peers, request)
     if name is not None:
         lines = [
-            plain(made.token),
+            plain(issued.token),
             "",
             f"This token for the {role} {plain(name)} is shown only once: "
             "store it where only its owner can read it, or use it with `raftchaos login HOST:PORT`.",
         ]
     else:
-        lines = [plain(join_command(made.token, address))]
-    show(output, made, *lines)
+        lines = [plain(join_command(issued.token, address))]
+    show(output, issued, *lines)
 
 
-def _certificate(name: str, role: Role, seconds: float | None, file: Path, peers: str, output: str) -> None:
+def _certificate(name: str, role: Role, lifetime: float | None, file: Path, peers: str, output: str) -> None:
+    """Generate a key, have the cluster certify it, and write the key and the certificate to `file`."""
     from raftchaos.identity.certificates import key_bytes, new_key, request_for
 
     if file.exists():
         raise Conflict(f"{file} exists already", hint="name another file")
     key = new_key()
 
-    made = ask(peers, lambda client: client.create_certificate(name, role, request_for(key, name).decode(), seconds))
-    write_atomically(file, key_bytes(key) + made.certificate.encode())
-    told = {"name": name, "role": role, "file": str(file)}
-    show(output, told, f"wrote {plain(file)}: a certificate for the {role} {plain(name)}, with its key")
+    issued = ask(peers, lambda client: client.create_certificate(name, role, request_for(key, name).decode(), lifetime))
+    write_atomically(file, key_bytes(key) + issued.certificate.encode())
+    data = {"name": name, "role": role, "file": str(file)}
+    show(output, data, f"wrote {plain(file)}: a certificate for the {role} {plain(name)}, with its key")
 
 
 @command.command("list")
@@ -122,14 +123,16 @@ def list_tokens(peers: str, output: str) -> None:
     Example:
       raftchaos token list
     """
-    found = ask(peers, lambda client: client.tokens())
+    response = ask(peers, lambda client: client.tokens())
     rows = table("id", "name", "role", "ends", "made by", "used by")
-    for token in found.tokens:
+    for token in response.tokens:
         rows.add_row(token.id, plain(token.name), token.role, _ends(token), plain(token.created_by), "")
-    for join in found.join_tokens:
-        kind = "join once" if join.single else "join"
-        rows.add_row(join.id, "", kind, _ends(join), plain(join.created_by), plain(join.used_by))
-    show(output, found, rows)
+    for join_token in response.join_tokens:
+        kind = "join once" if join_token.single else "join"
+        rows.add_row(
+            join_token.id, "", kind, _ends(join_token), plain(join_token.created_by), plain(join_token.used_by)
+        )
+    show(output, response, rows)
 
 
 @command.command("revoke")

@@ -1,4 +1,4 @@
-"""`raftchaos validate`: checks files without a cluster."""
+"""`raftchaos validate`: check experiment files without a cluster."""
 
 from __future__ import annotations
 
@@ -29,8 +29,11 @@ def command(files: tuple[Path, ...], settings: tuple[str, ...], output: str) -> 
     from raftchaos.model.one_by_one import price
 
     documents = read_documents(files, settings, environment=False)
-    prices = [plain(told) for told in map(price, resolve(documents)) if told]
-    found = [{"file": d.origin.file, "kind": d.kind, "name": d.name, "valid": True} for d in documents]
-    lines = (plain(f"{one['file']}: {one['kind']} {one['name']}") for one in found)
-    count = "1 document is valid" if len(found) == 1 else f"{len(found)} documents are valid"
-    show(output, {"documents": found}, *lines, *prices, count)
+    exploration_costs = [plain(cost) for cost in map(price, resolve(documents)) if cost]
+    summaries = [
+        {"file": document.origin.file, "kind": document.kind, "name": document.name, "valid": True}
+        for document in documents
+    ]
+    lines = (plain(f"{summary['file']}: {summary['kind']} {summary['name']}") for summary in summaries)
+    conclusion = "1 document is valid" if len(summaries) == 1 else f"{len(summaries)} documents are valid"
+    show(output, {"documents": summaries}, *lines, *exploration_costs, conclusion)

@@ -1,4 +1,4 @@
-"""`raftchaos version`: as `raftchaos --version`."""
+"""`raftchaos version`: print the version, like `raftchaos --version`."""
 
 from __future__ import annotations
 

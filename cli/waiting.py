@@ -1,4 +1,6 @@
-"""Waits for tasks. A watcher may leave; what a command has begun and waits for ends with it."""
+"""A command that merely watches a task leaves it running when it exits, whereas a command that submitted the task and
+waits for it cancels it.
+"""
 
 from __future__ import annotations
 
@@ -17,25 +19,27 @@ if TYPE_CHECKING:
     from raftchaos.client import Client
     from raftchaos.model.api.tasks import TaskView
 
-    Submitting = Coroutine[Any, Any, list[TaskView]]
+    TaskSubmission = Coroutine[Any, Any, list[TaskView]]
 
 T = TypeVar("T")
 
 
 class WaitedTooLong(RaftchaosError):
-    """The task had not ended within the time to wait; it continues."""
+    """A task did not end within the time that the command was willing to wait."""
 
     spec = ErrorSpec("waited-too-long", 504, 4, False, "the task continues; `raftchaos task watch TASK` waits again")
 
 
-_OFF_WITHIN: Final = 60.0  # seconds for the end of cancelled tasks: reverting has its own limits, and is far faster
-_LAST: Final = 2.0  # seconds after a second Ctrl-C; to submit and to cancel take less
+_OFF_WITHIN: Final = 60.0
+"""The time to wait for a canceled task to end. Reverting has its own timeouts and is much faster."""
+_LAST: Final = 2.0
+"""The time that cleanup may still take after a second Ctrl-C. TaskSubmission and canceling take less."""
 _SIGNALLED: Final = 128
-"""Added to the number of the signal that ended a command, this is its exit code, as shells have it."""
+"""By shell convention, a command that a signal ended exits with this plus the signal's number."""
 
 
 def waited_too_long(task: str, timeout: float | None, others: Sequence[str] = ()) -> WaitedTooLong:
-    """The error for a task that had not ended after `timeout` seconds, and for `others` that were not waited for."""
+    """Return the error for a task that outlasted `timeout` seconds. `others` are the tasks not yet waited for."""
     return WaitedTooLong(
         f"the task {task} had not ended after {timeout:g} s",
         hint=_goes_on(task, others),
@@ -44,15 +48,18 @@ def waited_too_long(task: str, timeout: float | None, others: Sequence[str] = ()
 
 
 def _goes_on(task: str, others: Sequence[str]) -> str:
-    told = f"it continues: `raftchaos task watch {task}` waits again, `raftchaos task cancel {task}` ends it"
-    return f"{told}; so do {', '.join(others)}, which were not waited for" if others else told
+    hint = f"it continues: `raftchaos task watch {task}` waits again, `raftchaos task cancel {task}` ends it"
+    return f"{hint}; so do {', '.join(others)}, which were not waited for" if others else hint
 
 
 async def wait_for(client: Client, task: str, timeout: float | None, others: Sequence[str] = ()) -> TaskView:
-    """Shows the task while it continues and returns it once it has ended.
+    """Show a task's progress until it ends, and return it.
 
-    Raises `WaitedTooLong` after `timeout` seconds. The task continues when the wait is broken off, and the person is
-    told so; `others` are tasks that would have been waited for next.
+    If the wait is interrupted, the task keeps running and the user is informed. `others` are the tasks that would have
+    been waited for next.
+
+    Raises:
+        WaitTimeoutError: The task did not end within `timeout` seconds.
     """
     from raftchaos.cli.display import task_display
 
@@ -66,110 +73,115 @@ async def wait_for(client: Client, task: str, timeout: float | None, others: Seq
             error.message, hint=_goes_on(task, others), details={**error.details, "task": task}
         ) from error
     except asyncio.CancelledError:
-        for one in (task, *others):
-            say(f"the task continues; to end it: `raftchaos task cancel {one}`")
+        for task_id in (task, *others):
+            say(f"the task continues; to end it: `raftchaos task cancel {task_id}`")
         raise
 
 
 async def until_signal(work: Awaitable[T]) -> T:
-    """What `work` returns. Ctrl-C, SIGTERM or SIGHUP cancel it, and SystemExit is raised once it has cleaned up.
+    """Await `work`. On SIGINT, SIGTERM or SIGHUP, cancel it and raise `SystemExit` once it has cleaned up.
 
-    A second Ctrl-C limits that to `_LAST` seconds. It does not leave at once: many press it twice, and the cluster
-    would not hear that a task is to end.
+    A second Ctrl-C limits the cleanup to `_CLEANUP_GRACE_SECONDS`. It does not exit immediately, because many users
+    press it twice, and the cluster would then never receive the request to cancel the task.
     """
-    myself = asyncio.current_task()
+    current_task = asyncio.current_task()
     loop = asyncio.get_running_loop()
-    received: list[int] = []
+    received_signals: list[int] = []
 
-    def cancel(*, again: bool) -> None:
-        if myself is not None:
-            myself.cancel()
-            if again:
-                loop.call_later(_LAST, lambda: cancel(again=True))
+    def cancel(*, repeat: bool) -> None:
+        if current_task is not None:
+            current_task.cancel()
+            if repeat:
+                loop.call_later(_LAST, lambda: cancel(repeat=True))
 
-    def leave(number: int) -> None:
-        if not received:
-            cancel(again=False)
-        elif number == signal.SIGINT:  # `timeout` sends SIGTERM to this process and to its group: no second wish
-            loop.call_later(_LAST, lambda: cancel(again=True))
-        received.append(number)
+    def on_signal(signal_number: int) -> None:
+        if not received_signals:
+            cancel(repeat=False)
+        elif signal_number == signal.SIGINT:  # The `timeout` program sends SIGTERM twice, so only SIGINT counts.
+            loop.call_later(_LAST, lambda: cancel(repeat=True))
+        received_signals.append(signal_number)
 
-    for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
-        ignored = signal.getsignal(number) is signal.SIG_IGN  # as nohup has it
-        if not ignored and threading.current_thread() is threading.main_thread():
-            loop.add_signal_handler(number, leave, number)
+    for signal_number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
+        is_ignored = signal.getsignal(signal_number) is signal.SIG_IGN  # This is the case under nohup.
+        if not is_ignored and threading.current_thread() is threading.main_thread():
+            loop.add_signal_handler(signal_number, on_signal, signal_number)
     try:
         return await work
     except asyncio.CancelledError:
-        if not received:
+        if not received_signals:
             raise
-        raise SystemExit(_SIGNALLED + received[0]) from None
+        raise SystemExit(_SIGNALLED + received_signals[0]) from None
     finally:
-        myself = None  # the command ends anyway
+        current_task = None  # The command is ending, so later signals have nothing to cancel.
 
 
 @contextlib.asynccontextmanager
-async def owning(client: Client, submitting: Submitting, tasks: list[str]) -> AsyncIterator[list[TaskView]]:
-    """Submits tasks, adds their ids to `tasks`, and yields them. If it is cancelled meanwhile, or the block is, it ends
-    those that are still in the yielded list, and raises only when their faults are reverted."""
-    myself = asyncio.current_task()
-    assert myself is not None
-    submitted = asyncio.ensure_future(submitting)
+async def owning(client: Client, submission: TaskSubmission, task_ids: list[str]) -> AsyncIterator[list[TaskView]]:
+    """Submit tasks, append their IDs to `task_ids`, and yield them as a list.
+
+    If the submission or the block is canceled, the tasks that are still in the list are canceled too. The exception
+    propagates only after their faults have been reverted.
+    """
+    current_task = asyncio.current_task()
+    assert current_task is not None
+    submission_task = asyncio.ensure_future(submission)
     views: list[TaskView] = []
     try:
-        views += await asyncio.shield(submitted)
-        tasks += [view.id for view in views]
+        views += await asyncio.shield(submission_task)
+        task_ids += [view.id for view in views]
         yield views
     except asyncio.CancelledError:
-        myself.uncancel()
-        if not tasks:
-            views += await _begun(submitted)
-            tasks += [view.id for view in views]
-        if not await end(client, [view.id for view in views], then=f"; to run it again: {typed()}"):
+        current_task.uncancel()
+        if not task_ids:
+            views += await _begun(submission_task)
+            task_ids += [view.id for view in views]
+        if not await end(client, [view.id for view in views], success_suffix=f"; to run it again: {typed()}"):
             raise SystemExit(RevertFailed.spec.exit_code) from None
         raise
 
 
 async def see_through(
-    client: Client, submitting: Submitting, timeout: float | None, tasks: list[str]
+    client: Client, submission: TaskSubmission, timeout: float | None, task_ids: list[str]
 ) -> list[TaskView]:
-    """Submits tasks, shows them until each has ended, and returns them. Their ids are added to `tasks`.
+    """Submit tasks, show their progress until all have ended, and return them. Their IDs go into `task_ids`.
 
-    They do not outlive the wait: if it ends before they do (after `timeout` seconds for one of them, by being
-    cancelled, or as the reader of its output is gone) they are cancelled, and this raises only when their faults are
+    The tasks do not outlive the wait. They are canceled if one of them exceeds `timeout` seconds, if this coroutine is
+    canceled, or if the progress can no longer be written. The exception propagates only after their faults have been
     reverted.
     """
     from raftchaos.cli.display import task_display
 
-    views: list[TaskView] = []
+    finished: list[TaskView] = []
     try:
-        async with owning(client, submitting, tasks) as left:
-            while left:
+        async with owning(client, submission, task_ids) as pending:
+            while pending:
                 with task_display() as display:
-                    views.append(await client.wait(left[0].id, timeout=timeout, on_update=display.update))
-                del left[0]
+                    finished.append(await client.wait(pending[0].id, timeout=timeout, on_update=display.update))
+                del pending[0]
     except TimeoutError:
-        late = tasks[len(views)]
-        await end(client, tasks[len(views) :])
+        overdue_id = task_ids[len(finished)]
+        await end(client, task_ids[len(finished) :])
         raise WaitedTooLong(
-            f"the task {late} had not ended after {timeout:g} s, and was cancelled",
+            f"the task {overdue_id} had not ended after {timeout:g} s, and was cancelled",
             hint="give it more time with --timeout, or let it continue with --keep-running",
-            details={"task": late},
+            details={"task": overdue_id},
         ) from None
     except Unreachable as error:
-        if not tasks:
+        if not task_ids:
             raise
-        raise Unreachable(error.message, hint=_goes_on(tasks[len(views)], tasks[len(views) + 1 :])) from error
-    except OSError:  # the progress goes nowhere any more
-        await end(client, tasks[len(views) :])
+        raise Unreachable(
+            error.message, hint=_goes_on(task_ids[len(finished)], task_ids[len(finished) + 1 :])
+        ) from error
+    except OSError:  # The progress can no longer be written.
+        await end(client, task_ids[len(finished) :])
         raise
-    return views
+    return finished
 
 
-async def _begun(submitted: Awaitable[list[TaskView]]) -> list[TaskView]:
-    """The tasks whose submit is under way: it may begin them, so its answer is awaited."""
+async def _begun(submission: Awaitable[list[TaskView]]) -> list[TaskView]:
+    """Wait for a submission that is in flight, because it may still start tasks, and return those tasks."""
     try:
-        return await submitted
+        return await submission
     except RaftchaosError:
         return []
     except asyncio.CancelledError:
@@ -177,30 +189,39 @@ async def _begun(submitted: Awaitable[list[TaskView]]) -> list[TaskView]:
         raise
 
 
-async def end(client: Client, tasks: Sequence[str], *, then: str = "") -> bool:
-    """Cancels tasks and waits until they have ended; says which continue if that fails, or if the person will not wait.
-    Returns False if a node was lost meanwhile, so that nobody can say whether its faults are off. `then` ends the
-    sentence that says that all went well."""
+async def end(client: Client, tasks: Sequence[str], *, success_suffix: str = "") -> bool:
+    """Cancel tasks and wait until they have ended.
+
+    If that fails or is interrupted, print which tasks are still running. `success_suffix` is appended to the message
+    that all faults are reverted.
+
+    Returns:
+        False if a node was lost, so that its faults may still be active.
+    """
     if not tasks:
         return True
-    left = list(tasks)
-    silent = set[str]()
+    pending = list(tasks)
+    lost_nodes = set[str]()
     try:
         say(f"cancelling {', '.join(tasks)} and reverting all faults (Ctrl-C again leaves within {_LAST:g} s)")
         for task in tasks:
             await client.cancel(task, reason="the command that started it has ended")
         for task in tasks:
-            ended = await client.wait(task, timeout=_OFF_WITHIN)
-            left.remove(task)
-            silent |= {node for node, one in (ended.nodes or {}).items() if one.reason == InterruptReason.NODE_FAILED}
-        if silent:
-            say(f"lost: {', '.join(sorted(silent))}. Faults may be active there until its peer starts again, or")
+            view = await client.wait(task, timeout=_OFF_WITHIN)
+            pending.remove(task)
+            lost_nodes |= {
+                node
+                for node, node_outcome in (view.nodes or {}).items()
+                if node_outcome.reason == InterruptReason.NODE_FAILED
+            }
+        if lost_nodes:
+            say(f"lost: {', '.join(sorted(lost_nodes))}. Faults may be active there until its peer starts again, or")
             say("`raftchaos fault revert --all` there reverts them; all others are reverted")
         else:
-            say(f"all faults are reverted{then}")
+            say(f"all faults are reverted{success_suffix}")
     except (RaftchaosError, TimeoutError) as error:
         say(f"error: {error}")
     finally:
-        if left:
-            say(f"{left[0]} had not ended yet; {_goes_on(left[0], left[1:])}")
-    return not silent
+        if pending:
+            say(f"{pending[0]} had not ended yet; {_goes_on(pending[0], pending[1:])}")
+    return not lost_nodes

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from raftchaos import limits
-from raftchaos.cli.main import main, with_peer
+from raftchaos.cli.main import cli, main
+from raftchaos.cli.output import text_with_peer
 from raftchaos.core import commands
 from raftchaos.model.api.faults import SeenFault
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
@@ -26,9 +27,11 @@ async def test_a_hint_leads_to_the_peer_that_was_asked(served: Served, ask: Asyn
 
 
 def test_a_hint_names_the_peer_before_it_redirects() -> None:
-    told = with_peer("`raftchaos report t --experiment 1 > a.yaml`", "b:1")
+    told = text_with_peer(cli, "`raftchaos report t --experiment 1 > a.yaml`", "b:1")
     assert told == "`raftchaos report t --experiment 1 --peer b:1 > a.yaml`"
-    assert with_peer("\\`raftchaos halt\\`", "b:1") == "\\`raftchaos halt\\`", "in Markdown that is no command"
+    assert text_with_peer(cli, "\\`raftchaos halt\\`", "b:1") == "\\`raftchaos halt\\`", (
+        "in Markdown that is no command"
+    )
 
 
 async def test_a_fault_is_put_on_as_a_task_and_taken_back(served: Served, ask: AsyncCliRunner) -> None:

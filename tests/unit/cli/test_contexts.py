@@ -38,7 +38,7 @@ def test_the_peer_here_goes_before_a_login_elsewhere(own_peer: socket.socket) ->
     peers, credentials = credentials_for(HERE)
     assert peers == [THERE]
     assert credentials is not None
-    assert credentials_for(HERE, other=False) == ([HERE], None), "who names a peer means that one"
+    assert credentials_for(HERE, allow_fallback=False) == ([HERE], None), "who names a peer means that one"
 
 
 def test_no_other_cluster_says_where_a_program_finds_its_services(own_peer: socket.socket) -> None:
@@ -67,7 +67,7 @@ def test_every_command_says_that_the_peer_was_killed(own_peer: socket.socket) ->
 def test_a_login_says_which_cluster_is_meant_at_its_address(*, other: bool) -> None:
     """Another cluster may have the address by now: its CA is another one, so nothing is said to it."""
     write_context("default", Login([HERE], "rct_token", "its CA"))
-    peers, credentials = credentials_for(HERE, other=other)
+    peers, credentials = credentials_for(HERE, allow_fallback=other)
     assert peers == [HERE]
     assert credentials is not None
     assert credentials.authorities == "its CA"

@@ -6,8 +6,8 @@ import os
 
 import pytest
 
-from raftchaos.cli.main import with_peer
-from raftchaos.cli.output import as_yaml, redraws
+from raftchaos.cli.main import cli
+from raftchaos.cli.output import as_yaml, redraws, text_with_peer
 from raftchaos.model.problems import Problems
 from raftchaos.model.yaml_text import read_yaml
 
@@ -22,8 +22,8 @@ def test_a_text_stays_a_text(text: str) -> None:
 
 def test_commands_that_ask_no_peer_name_none() -> None:
     text = "`raftchaos validate FILE`, then `raftchaos fault revert --all` or `raftchaos halt --peer a:1`"
-    assert with_peer(text, "b:1") == text
-    assert with_peer("`raftchaos halt`", "b:1") == "`raftchaos halt --peer b:1`"
+    assert text_with_peer(cli, text, "b:1") == text
+    assert text_with_peer(cli, "`raftchaos halt`", "b:1") == "`raftchaos halt --peer b:1`"
 
 
 @pytest.mark.parametrize(("terminal", "changes"), [("xterm", True), ("dumb", False), ("unknown", False)])

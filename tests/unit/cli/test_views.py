@@ -48,7 +48,7 @@ def test_a_task_with_its_runs(capsys: pytest.CaptureFixture[str]) -> None:
     ],
 )
 def test_a_time_that_nobody_saw_is_a_bound(ended: int, reason: str, seconds: str) -> None:
-    assert seconds_active(run(endedMs=ended, reason=reason), planned=10.0) == seconds
+    assert seconds_active(run(endedMs=ended, reason=reason), planned_seconds=10.0) == seconds
 
 
 def because(text: str, category: str | None = None) -> dict[str, Any]:
@@ -321,7 +321,7 @@ def test_a_list_without_entries_says_so(capsys: pytest.CaptureFixture[str]) -> N
 
 
 def test_a_narrow_terminal_folds_no_status(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftchaos.cli.output.room", lambda: 80)
+    monkeypatch.setattr("raftchaos.cli.output.output_width", lambda: 80)
     done = run(status="revertFailed", endedMs=11_200, effects=[{"touched": 7, "requests": 9}], reason="long " * 20)
     render(*task_parts(task(done)))
     shown = capsys.readouterr().out
