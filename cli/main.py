@@ -6,13 +6,13 @@ Commands are imported on first use, so that `raftchaos --help` imports little mo
 from __future__ import annotations
 
 import contextlib
+import gc
 import os
 import sys
 
-from raftchaos.cli import INTERRUPTED, collect_rarely
-
 if __name__ == "__main__":
-    collect_rarely()
+    # `python -m` bypasses `raftchaos.cli.start`, which speeds up the imports in the same way.
+    gc.set_threshold(100_000)
 # The current folder may be untrusted, yet Python searches it for modules first under `python -m`, and also if
 # PYTHONPATH has an empty entry.
 if __name__ == "__main__" and not sys.flags.safe_path:
@@ -35,6 +35,7 @@ from raftchaos.cli.error_text import complete_hint, format_error, usage_error
 from raftchaos.errors import InvalidDocument, MachineUnusable, RaftchaosError, UsageError
 from raftchaos.hints import DidYouMean, Hint, RunCommand
 
+EXIT_INTERRUPTED = 130  # Shells report 128 + SIGINT after Ctrl-C.
 OUTPUT_CLOSED = 141  # Shells report 128 + SIGPIPE when the reader of a program's output has exited.
 
 FIRST: dict[str, str] = {
@@ -221,7 +222,7 @@ def _run(args: list[str]) -> int:
     except click.ClickException as error:
         raise usage_error(error) from None
     except (click.Abort, KeyboardInterrupt):
-        return INTERRUPTED
+        return EXIT_INTERRUPTED
     except OSError as error:
         if error.errno == errno.ENOSPC and _raised_by_writing(error):  # Click writes its help directly.
             raise OutputFailed(f"the answer could not be written to stdout: {error.strerror}") from error

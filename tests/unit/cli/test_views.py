@@ -341,7 +341,7 @@ def test_no_address_is_broken_in_a_narrow_terminal(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, width: int
 ) -> None:
     """It would be copied."""
-    monkeypatch.setattr(output, "room", lambda: width)
+    monkeypatch.setattr(output, "output_width", lambda: width)
     rows = table("proxy", "listens on", "upstream", "labels", "connections")
     address = "[2001:db8:1234:5678::1]:9001"  # `:1234:` is an emoji for some
     rows.add_row("payments", "127.0.0.1:9101", address, "zone=eu-1, rack=b, floor=2, room=17", "12")
