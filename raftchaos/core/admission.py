@@ -220,7 +220,8 @@ def _pods_at_once(orchestration: ResolvedOrchestration) -> int:
 
 
 def _never_fits(task: Task, active: int) -> list[Answer]:
-    mode, count = task.orchestration.mode, len(task.targets)
+    mode = task.orchestration.mode
+    count = len(task.targets)
     rule = task.orchestration.limits
     if rule.max_pods is not None and _pods_at_once(task.orchestration) > rule.max_pods:
         shown = f"the limit is {rule.max_pods} at once (maxPods)"

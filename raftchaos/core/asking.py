@@ -22,7 +22,8 @@ class Asking:
     def of(self, task: Task, nodes: Mapping[str, Node]) -> list[list[str]]:
         """The names of the nodes that ask each probe of a task."""
         if nodes is not self._nodes or len(self._known) > limits.TASKS_UNFINISHED:
-            self._nodes, self._known = nodes, {}
+            self._nodes = nodes
+            self._known = {}
         known = self._known.get(task.id)
         if known is None or known[0] is not task.targets:
             found = [askers(probe.asked_by, task, nodes) for probe in task.orchestration.steady_state]

@@ -167,7 +167,8 @@ def summarize(progress: Progress, end: Conclusion, judged: Judged, ended_ms: int
 
 def whole(progress: Progress, end: Conclusion, judged: Judged, ended_ms: int) -> FinishedTask:
     """A finished task with all details, whatever their size."""
-    task, wanted = progress.task, progress.task.orchestration
+    task = progress.task
+    wanted = progress.task.orchestration
     nodes = _nodes(progress)
     return FinishedTask(
         id=task.id,

@@ -48,7 +48,8 @@ def _keys(state: ClusterState) -> Iterator[str]:
 
 def _references(state: ClusterState) -> Iterator[str]:
     for key in sorted(state.runs):
-        run, task = state.runs[key], state.tasks.get(key.task)
+        run = state.runs[key]
+        task = state.tasks.get(key.task)
         if task is None:
             yield f"the run {key} belongs to no unfinished task"
         elif not 0 <= key.step < len(task.orchestration.steps):
@@ -85,7 +86,8 @@ def _limits(state: ClusterState) -> Iterator[str]:
     A limit is judged for the tasks that have faults of their own: the others only wait.
     """
     runs = counted(state)
-    under, pods = nodes_of(runs), pods_of(state, runs)
+    under = nodes_of(runs)
+    pods = pods_of(state, runs)
     for key in sorted(state.tasks):
         task = state.tasks[key]
         mine = [run for run in runs if run.id.task == key]

@@ -20,14 +20,16 @@ class LogClock:
     """
 
     def __init__(self, clock: Clock, machine: ReplicatedState) -> None:
-        self._machine, self._wall = machine, clock.wall
+        self._machine = machine
+        self._wall = clock.wall
         self.boot = clock.boot
         self._expected: float | None = None
         """The wall clock in the log minus the boot clock here."""
 
     def wall(self) -> float:
         """Seconds since 1970-01-01 UTC, as the leader stamps them."""
-        now, boot = self._wall(), self.boot()
+        now = self._wall()
+        boot = self.boot()
         if self._machine.state.tasks:
             if self._expected is not None and abs(now - boot - self._expected) > STEP:
                 now = boot + self._expected

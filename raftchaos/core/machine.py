@@ -149,7 +149,8 @@ class ReplicatedState:
         return self._take(entry, command, applied)
 
     def _take(self, entry: Entry, command: Command, applied: Applied) -> Answer:
-        self.before, self.state = self.state, applied.state
+        self.before = self.state
+        self.state = applied.state
         self.applied_index = entry.index
         result: dict[str, Any] = applied.result
         if isinstance(command, RemoveNode) and result["ok"]:

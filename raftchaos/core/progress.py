@@ -260,7 +260,8 @@ def _of_set(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotStat
     state = _of_step(task, step, attempts)
     if state in (SlotState.EMPTY, SlotState.OPEN, SlotState.FAILED, SlotState.OMITTED):
         return state
-    last, over = attempts[-1], task.searched.over
+    last = attempts[-1]
+    over = task.searched.over
     if last.survival is not None and last.id.step == task.searched.again and not over:
         return SlotState.AGAIN
     ends = state is SlotState.LOST or (state is SlotState.AGAIN and (over or last.survival is not None))

@@ -46,7 +46,9 @@ class RequestWindow:
             return
         data = pack(result)
         if len(self._younger) >= _GENERATION or self._size + len(request_id) + len(data) > _GENERATION_BYTES:
-            self._older, self._younger, self._size = self._younger, {}, 0
+            self._older = self._younger
+            self._younger = {}
+            self._size = 0
         self._younger[request_id] = data
         self._size += len(request_id) + len(data)
 

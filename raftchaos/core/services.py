@@ -344,7 +344,8 @@ def raise_for_result(result: Mapping[str, Any]) -> Mapping[str, Any]:
 def no_quorum_message(status: ReplicaStatus) -> str:
     """The error of a write without a quorum: which peers are missing."""
     quorum = status.quorum
-    voters, reachable = len(quorum.voters), len(quorum.reachable)
+    voters = len(quorum.voters)
+    reachable = len(quorum.reachable)
     if quorum.has_quorum and status.leader is not None:
         return f"the leader {status.leader} is known but did not answer in time: a disk or a peer may be slow"
     if quorum.has_quorum:

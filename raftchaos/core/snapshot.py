@@ -96,7 +96,8 @@ class _Written(Record, frozen=True, array_like=True):
 
 def pack(snapshot: Snapshot) -> bytes:
     """The canonical bytes of a snapshot."""
-    state, access = snapshot.state, snapshot.state.access
+    state = snapshot.state
+    access = snapshot.state.access
     older, younger = snapshot.requests.generations()
     return pack_record(
         _Written(

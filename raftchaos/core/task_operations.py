@@ -39,7 +39,8 @@ class TaskOperations:
 
     def add(self, operations: Sequence[Operation], at_ms: int, runs: Iterable[Run]) -> None:
         """Those of the second that began at this time. The time between two faults belongs to the faults."""
-        sums, begun = self._sums, [run for run in runs if 0 < run.active_ms < at_ms + 1000]
+        sums = self._sums
+        begun = [run for run in runs if 0 < run.active_ms < at_ms + 1000]
         if any(not run.ended_ms or run.ended_ms > at_ms for run in begun):
             sums["faults"], sums["after"] = together(sums["faults"], sums["after"], operations), []
         else:

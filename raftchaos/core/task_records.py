@@ -157,7 +157,8 @@ def record(
     searched = replace(asked.task.searched, findings=findings_for_people(asked.task.searched.findings))
     wanted = experiment_for_people(asked.task.orchestration)
     asked = replace(asked, task=replace(asked.task, orchestration=wanted, searched=searched))
-    spans, own = Spans.of(asked.task, ended_ms, longest), [one for one in readings if one.task == asked.task.id]
+    spans = Spans.of(asked.task, ended_ms, longest)
+    own = [one for one in readings if one.task == asked.task.id]
     on_ms = min((run.active_ms for run in asked.runs if run.active_ms), default=ended_ms)
     seen = tuple(
         _seen(spans, probe, [sent.reading for sent in own if sent.source == ProbeSource(place)], on_ms)
@@ -216,7 +217,8 @@ def clients(
     """What clients saw on all nodes together; faults were active from `on_ms` to `off_ms`, 0 if they still are. `live`:
     the task has not ended."""
     requests: list[int | None] = [None] * spans.count
-    failed, latencies = requests.copy(), [LogHistogram() for _ in range(spans.count)]
+    failed = requests.copy()
+    latencies = [LogHistogram() for _ in range(spans.count)]
     waited = [False] * spans.count
     for one in (one for found in records for one in found.traffic if one.place < spans.count):
         requests[one.place] = (requests[one.place] or 0) + one.requests
@@ -308,7 +310,8 @@ def _probe(spans: Spans, probe: ResolvedProbe, seen: dict[str, SeenProbe]) -> Re
         if state is not None:
             wait = int(probe.interval_seconds * 1000) // spans.step_ms
         elif wait:
-            wait, state = wait - 1, states[-1]
+            wait = wait - 1
+            state = states[-1]
         states.append(state)
     failures = [
         Told(at_ms, node, describe_failure(failure), failure)

@@ -73,7 +73,8 @@ def create_join_token(draft: Draft, command: commands.CreateJoinToken) -> Answer
 def revoke_token(draft: Draft, command: commands.RevokeToken) -> Answer:
     """Revoke a token, named by its id or an API token's name, with all others of that name, and end what they have
     begun. (What an expired one has begun continues: a clock may be ahead for a while.)"""
-    access, wanted = draft.access, command.id
+    access = draft.access
+    wanted = command.id
     named = [token for token in access.tokens.values() if wanted in (token.id, token.name)]
     if named:
         named.sort(key=lambda token: (token.expires_ms, token.id))
@@ -124,7 +125,8 @@ def trust_authority(draft: Draft, command: commands.TrustAuthority) -> Answer:
         return answers.refuse(answers.USAGE, "found no fingerprint of a CA")
     if not 0 < len(command.certificate) <= limits.AUTHORITY or not command.certificate.isascii():
         return answers.refuse(answers.USAGE, "found no certificate of a CA")
-    access, added = draft.access, TrustedAuthority(command.fingerprint, command.certificate)
+    access = draft.access
+    added = TrustedAuthority(command.fingerprint, command.certificate)
     told = {"fingerprint": command.fingerprint, "change": "trusted"}
     if command.only or not access.authorities:
         draft.access = replace(access, authorities={added.fingerprint: added}, signer=added.fingerprint)

@@ -36,7 +36,8 @@ def save(draft: Draft, command: commands.SaveSchedule) -> Answer:
     if known is None and not wanted.next_ms:  # a known one has had its time
         told = f"the schedule {wanted.name} would never run: its only time is over"
         return answers.refuse(answers.REFUSED, told, hint="choose a time to come")
-    orchestration, nodes = wanted.orchestration, draft.base.nodes
+    orchestration = wanted.orchestration
+    nodes = draft.base.nodes
     others = admission.for_others(nodes, targeting.choose(nodes, orchestration).names, orchestration)
     if others:
         return others[0]

@@ -20,10 +20,12 @@ from raftchaos.records.record import pack
 
 def record_findings(draft: Draft, command: commands.RecordFindings) -> Answer:
     """Keep what a search knows. The last findings may come after its runs were ended."""
-    task, findings = draft.tasks.get(command.id), command.findings
+    task = draft.tasks.get(command.id)
+    findings = command.findings
     if task is None:
         return answers.no_task(command.id)
-    exploration, searched = task.orchestration.explore, task.searched
+    exploration = task.orchestration.explore
+    searched = task.searched
     if exploration is None or any(place >= len(exploration.candidates) for place in _places(findings)):
         return answers.refuse(answers.REFUSED, f"the task {task.id} does not search among these faults")
     if (size := len(pack(findings))) > limits.EXPLORE_FINDINGS:

@@ -80,7 +80,8 @@ def approve_task(draft: Draft, command: commands.ApproveTask) -> Answer:
         return answers.ok(task=task.id, status=str(task.status), existing=True)
     if task.status is not TaskStatus.AWAITING_APPROVAL:
         return answers.refuse(answers.REFUSED, f"the task {task.id} is {task.status} and waits for no approval")
-    name, mandate = draft.context.caller.name if draft.context.caller else "", task.orchestration.mandate
+    name = draft.context.caller.name if draft.context.caller else ""
+    mandate = task.orchestration.mandate
     if name in ("", task.submitted_by, mandate and mandate.user):
         return answers.refuse(
             answers.REFUSED,

@@ -20,7 +20,8 @@ _PATIENCE: Final = 300.0
 
 def after_hooks(round_: Round, progress: Progress, found: list[Command]) -> list[Command]:
     """These next commands of a task, or what comes before them: its hooks."""
-    task, term = progress.task, round_.state.term
+    task = progress.task
+    term = round_.state.term
     begun = task.started_ms or task.hooks_at is not None  # a hook of the start may have silenced alerts
     end = next((command for command in found if isinstance(command, FinishTask)), None)
     untouched = all(run.reason == reasons.NOT_WANTED for run in progress.runs)

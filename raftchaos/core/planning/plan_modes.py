@@ -67,7 +67,8 @@ def next_commands(round_: Round, progress: Progress) -> list[Command]:
 
 def _searching(round_: Round, progress: Progress) -> list[Command]:
     """Each target takes part in a search for weak spots whenever it can, until the search is over."""
-    task, nodes = progress.task, round_.state.nodes
+    task = progress.task
+    nodes = round_.state.nodes
     if task.searched.over:
         return finish(round_, progress)
     if task.searched.findings.ending or (task.touched and round_.now_ms >= task.deadline_ms):
@@ -84,7 +85,8 @@ def _searching(round_: Round, progress: Progress) -> list[Command]:
 
 def _one_by_one(round_: Round, progress: Progress) -> list[Command]:
     """All requests get one set of a search after another, while time and the failures that are allowed last."""
-    task, exploration = progress.task, progress.task.orchestration.explore
+    task = progress.task
+    exploration = progress.task.orchestration.explore
     assert exploration is not None
     if task.searched.over or next(one_by_one.order(progress), None) is None:
         return finish(round_, progress)
@@ -99,7 +101,8 @@ def _one_by_one(round_: Round, progress: Progress) -> list[Command]:
 def _held(round_: Round, progress: Progress) -> bool:
     """Whether a rollout may continue: the last fault is off for long enough, and no probe is in doubt. Nobody looked
     while the task was paused."""
-    rollout, judge = progress.task.orchestration.rollout, round_.judge
+    rollout = progress.task.orchestration.rollout
+    judge = round_.judge
     if rollout is None:
         return True
     since_ms = max(progress.off_ms, progress.task.resting_ms)
@@ -228,7 +231,8 @@ def _stop(
 def finish(round_: Round, progress: Progress) -> list[Command]:
     """What ends a task that starts nothing more, once its runs have ended. If faults were active and the service was to
     be well, the task first waits until it is again."""
-    task, term = progress.task, round_.state.term
+    task = progress.task
+    term = round_.state.term
     if not progress.all_ended:
         return []
     if task.status is TaskStatus.RECOVERING:
@@ -248,7 +252,8 @@ def finish(round_: Round, progress: Progress) -> list[Command]:
 def _waits_for_health(round_: Round, progress: Progress, step: int) -> bool:
     """Whether the service has to be seen healthy first. Not so amid a step whose fault follows its target, nor beside
     a fault that this one is to meet: a one-shot fault is felt for some time."""
-    task, steps = progress.task, progress.task.orchestration.steps
+    task = progress.task
+    steps = progress.task.orchestration.steps
     here = [run for run in progress.runs if run.id.iteration == progress.iteration]
     felt = (
         not steps[run.id.step].lasts and round_.now_ms - run.ended_ms < 1000 * WATCHED
@@ -266,7 +271,8 @@ def _plan(round_: Round, progress: Progress, due: list[tuple[int, str, str]]) ->
     """Plan the next attempts of slots, each a step, a slot and a node. A run that its node certainly cannot take is
     still planned, and skipped at once, so that the report has every node. Nothing is planned for a service that is not
     known to be healthy, before replaced pods are found, or if it is unknown yet whether the step is to take place."""
-    term, task = round_.state.term, progress.task
+    term = round_.state.term
+    task = progress.task
     if _waits_for_health(round_, progress, due[0][0]):
         return []
     if progress.seeks_pods:
@@ -307,7 +313,8 @@ def _has_no_part(step: ResolvedStep, node: Node | None) -> bool:
 
 def _may_still_hold(round_: Round, progress: Progress, step: int) -> bool:
     """Whether a step still waits for its condition, which does not hold yet."""
-    task, wanted = progress.task, progress.task.orchestration.steps[step]
+    task = progress.task
+    wanted = progress.task.orchestration.steps[step]
     if wanted.when is None or not wanted.when.holds or progress.takes_place(wanted.when.of) is not None:
         return False
     since_ms = progress.off_ms or task.approved_ms or task.submitted_ms
@@ -325,7 +332,8 @@ def _least_loaded(round_: Round, progress: Progress, step: int, slot: str) -> st
     """The node that gets a step: none that found no target, now or in an earlier iteration, and not the one that has
     just lost it if there is another, then the fewest runs, then the name. If no target can take it now, the first one
     that could: it may come back before the run is skipped."""
-    task, nodes = progress.task, round_.state.nodes
+    task = progress.task
+    nodes = round_.state.nodes
     wanted = [task.orchestration.steps[step]]
     able = [name for name in task.targets if name in nodes and not capability.why_not(nodes[name], wanted)]
     candidates = [name for name in able if nodes[name].schedulable] or able or list(task.targets)

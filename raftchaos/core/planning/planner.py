@@ -84,7 +84,8 @@ def _plan_task(round_: Round, progress: Progress) -> list[Command]:
 def _outcomes(round_: Round, progress: Progress) -> list[Command] | None:
     """What came of the steps that are over, or have broken the service already; None if there is nothing new. Empty:
     what comes next waits for it."""
-    task, term = progress.task, round_.state.term
+    task = progress.task
+    term = round_.state.term
     if not any(Phase.CHAOS in probe.during for probe in task.orchestration.steady_state):
         return None
     found: list[Command] = []
@@ -112,7 +113,8 @@ def _outcomes(round_: Round, progress: Progress) -> list[Command] | None:
 
 def _more_beside(progress: Progress) -> bool:
     """Whether steps are still to begin beside those that have. They keep their time, and wait for no judgement."""
-    wanted, begun = progress.task.orchestration, {slot for _, slot in progress.begun}
+    wanted = progress.task.orchestration
+    begun = {slot for _, slot in progress.begun}
     states = (progress.states(step) for step in range(len(wanted.steps)) if wanted.steps_in_parallel)
     return any(state is SlotState.EMPTY and slot in begun for some in states for slot, state in some.items())
 
