@@ -1,1 +1,17 @@
-"""The decisions of the cluster, pure: no clock, no randomness, no input or output."""
+"""The cluster's decision logic, free of I/O: nothing here reads a clock or draws on system randomness.
+
+The core is a replicated state machine. A peer proposes *commands*, Raft orders them, and every peer applies them to its
+copy of the *state*. The leader's *planner* reads that state and proposes the next commands. Because all of this is
+deterministic, replicas stay identical, a new leader continues where the old one stopped, and tests need no cluster.
+
+- `fsm` defines the commands, the state and its snapshots, and the state machine that Raft drives.
+- `apply` has the handler of each command.
+- `planning` admits experiments, enforces the blast radius, and decides what each task does next.
+- `evaluation` decides from probe samples whether a service kept its steady state, and gives the verdict.
+- `explore` searches for weak spots.
+- `leases` ensures that a node's faults are reverted before the cluster declares it failed.
+- `stats` has the histograms and counters in which traffic is measured.
+- `ports` defines the interfaces through which the other components of a peer use one another.
+
+`DESIGN.md` gives the reasons for the design, and `docs/style.md` defines the terms.
+"""

@@ -1,6 +1,6 @@
-"""The replicated part of identity: who may call, who may join, which CAs are trusted, whose certificates are refused.
+"""The replicated access control state: API tokens, join tokens, trusted CAs and revoked peers.
 
-No secret is in it: hashes of API tokens, public keys of join tokens, certificates.
+The state holds no secrets, only hashes of API tokens, public keys of join tokens, and certificates.
 """
 
 from __future__ import annotations
@@ -17,24 +17,24 @@ class ApiToken(Record, frozen=True):
     name: str
     role: str
     digest: bytes
-    """SHA-256 of its secret."""
+    """The SHA-256 hash of the token's secret."""
     created_ms: Count
     expires_ms: Count
     created_by: str
 
 
 class JoinToken(Record, frozen=True):
-    """A token that lets peers join."""
+    """A token that allows peers to join the cluster."""
 
     id: str
     key: bytes
-    """Ed25519 public key."""
+    """The token's Ed25519 public key."""
     created_ms: Count
     expires_ms: Count
     single: bool
-    """Good for one data directory only."""
+    """Whether only one data directory may use the token."""
     spent_by: str
-    """Name of the peer that used it last; empty before."""
+    """The name of the last peer that used the token, or empty if it is unused."""
     spent_directory: str
     created_by: str
 
@@ -44,31 +44,33 @@ class TrustedAuthority(Record, frozen=True):
 
     fingerprint: str
     certificate: str
-    """PEM."""
+    """The CA's certificate in PEM format."""
 
 
 class NodeIdentity(Record, frozen=True):
-    """What is known about a node's certificates: its key from its admission, the rest from its own reports."""
+    """A node's certificate status. The key is recorded at admission, and the node reports the rest."""
 
     name: str
     trusts: tuple[str, ...]
-    """Fingerprints of the CAs that it trusts and, if it votes, whose keys it has, sorted."""
+    """The sorted fingerprints of the CAs that the node trusts. A voter lists only CAs whose keys it has."""
     issuer: str
-    """Fingerprint of the CA of its own certificate."""
+    """The fingerprint of the CA that issued the node's certificate."""
     key: str = ""
-    """SHA-256 of the public key with which it was admitted; empty if the cluster has signed nothing for it."""
+    """The SHA-256 hash of the node's public key, or empty if the cluster has signed no certificate for it."""
 
 
 class Access(Record, frozen=True):
-    """The whole of it. Dicts are copied on write, as in `ClusterState`; `core.snapshot` writes it."""
+    """All access control state. The dicts are copied on write, as in `ClusterState`."""
 
     tokens: dict[str, ApiToken] = field(default_factory=dict)
     joins: dict[str, JoinToken] = field(default_factory=dict)
     authorities: dict[str, TrustedAuthority] = field(default_factory=dict)
-    """By fingerprint, the oldest first."""
+    """The trusted CAs by fingerprint, oldest first."""
     signer: str = ""
-    """Fingerprint of the CA that signs."""
+    """The fingerprint of the CA that signs new certificates."""
     identities: dict[str, NodeIdentity] = field(default_factory=dict)
     revoked: dict[str, int] = field(default_factory=dict)
-    """Ids of data directories of removed nodes, with the index in the log of their removal: their certificates count
-    no more, whatever their dates are."""
+    """The log index at which each removed node was removed, by the ID of its data directory.
+
+    Certificates for these directories are rejected regardless of their validity period.
+    """

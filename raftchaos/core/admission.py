@@ -1,5 +1,9 @@
-"""Whether a submitted orchestration becomes a task. Everything that can be known beforehand is checked here, so that
-a task that can never run is refused at once, with the reason, instead of waiting for its deadline."""
+"""Admission control: decides whether a submitted experiment becomes a task.
+
+Everything that can be known in advance is checked here, so that a task that can never run is refused immediately
+instead of waiting for its deadline. Admission also reserves the most space that the task can take in a snapshot, which
+keeps the replicated state bounded.
+"""
 
 from __future__ import annotations
 
@@ -26,35 +30,38 @@ from raftchaos.model.statuses import CoordinationMode
 from raftchaos.model.tasks import Task
 from raftchaos.records.record import pack
 
-_RUN_ENCODED: Final = 320  # a run in a snapshot, its effects and targets not counted
-
 _TASK_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
+
+# Upper bounds on the size of each part of a snapshot.
+_RUN_ENCODED: Final = 320
+"""A run, without its effects and targets."""
 _FIXED = 512
-"""Bytes of a task or a node beside what is counted: keys, numbers, statuses."""
-_HOOK_CALLED = MAX_FAILURE_BYTES + 16  # what came of a hook
-_PROBE_SEEN = 96  # what a probe has seen, without its name
+"""The keys, numbers and statuses of a task or schedule."""
+_HOOK_CALLED = MAX_FAILURE_BYTES + 16
+_PROBE_SEEN = 96
+"""The results of a probe, without its name."""
 _SEARCHED = limits.EXPLORE_FINDINGS + limits.RUN_REASON + (limits.EXPLORE_PROXIES + 1) * (limits.PROXY_NAME + 2)
 _SERVICES = limits.TASK_SERVICES * (limits.PROXY_NAME + 2)
 
 
 @dataclass(frozen=True, slots=True)
 class Admission:
-    """The task that an orchestration would become, and the reasons to refuse it: it is accepted if there are none."""
+    """The admission decision: the task that an experiment would become, and any reasons to refuse it."""
 
     task: Task | None = None
-    """None if its targets were not looked at."""
+    """The task, or None if the experiment was refused before its targets were chosen."""
     refusals: tuple[Answer, ...] = ()
     unable: bool = False
-    """Whether all that speaks against it is what targets cannot do; why they cannot, only they know."""
+    """Whether missing capabilities are the only reason for the refusal. Only the targets know why they lack them."""
 
     @property
     def accepted(self) -> Task | None:
-        """The task, unless it is refused."""
+        """The task, or None if it is refused."""
         return None if self.refusals else self.task
 
 
 def bad_task_id(task_id: str) -> str:
-    """What is wrong with the id of a task; empty if nothing is."""
+    """Return why a task ID is invalid, or an empty string if it is valid."""
     if len(task_id) <= limits.TASK_ID and _TASK_ID.fullmatch(task_id):
         return ""
     return (
@@ -64,12 +71,12 @@ def bad_task_id(task_id: str) -> str:
 
 
 def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestration, wall_ms: int) -> Admission:
-    """Decide about a task. The answer has all reasons for a refusal, not only the first."""
+    """Decide whether to accept an experiment. A refusal lists all reasons, not only the first."""
     if state.halted:
         reasons = "; ".join(state.halts[key].reason or key for key in sorted(state.halts))
         return _refused(answers.HALTED, f"the cluster is halted: {reasons}")
-    if refused := frozen(state, wall_ms):
-        return Admission(refusals=(refused,))
+    if freeze_refusal := frozen(state, wall_ms):
+        return Admission(refusals=(freeze_refusal,))
     if len(state.tasks) >= limits.TASKS_UNFINISHED:
         return _refused(
             answers.REFUSED,
@@ -77,9 +84,9 @@ def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestratio
             hint="wait until some have ended, or cancel some",
         )
     targets = targeting.choose(state.nodes, orchestration)
-    problems = _unavailable(targets)
-    if not targets.names and not problems and orchestration.on_no_targets is OnNoTargets.FAIL:
-        problems.append(
+    refusals = _unavailable(targets)
+    if not targets.names and not refusals and orchestration.on_no_targets is OnNoTargets.FAIL:
+        refusals.append(
             answers.refuse(
                 answers.REFUSED,
                 f"no node matches: {_rule_text(state.nodes, orchestration)}",
@@ -89,88 +96,90 @@ def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestratio
             )
         )
     if orchestration.explore is not None and targets.names:
-        problems += searching.refusals(state.nodes, targets.names, orchestration.explore)
+        refusals += searching.refusals(state.nodes, targets.names, orchestration.explore)
         targets = targeting.Targets(searching.taking_part(state.nodes, targets.names, orchestration.explore))
-    problems += for_others(state.nodes, targets.names, orchestration)
-    problems += _no_proxy(state.nodes, orchestration)
-    names, incapable = _capable(state.nodes, targets.names, orchestration)
-    unable = bool(incapable) and not problems
-    problems += incapable
-    problems += _no_label(state.nodes, names, orchestration)
-    joins = targeting.joining(state.nodes, names, orchestration)
-    active = len(targeting.available(state.nodes))
+    refusals += for_others(state.nodes, targets.names, orchestration)
+    refusals += _no_proxy(state.nodes, orchestration)
+    names, capability_refusals = _capable(state.nodes, targets.names, orchestration)
+    only_lacks_capabilities = bool(capability_refusals) and not refusals
+    refusals += capability_refusals
+    refusals += _no_label(state.nodes, names, orchestration)
+    rollout_stages = targeting.joining(state.nodes, names, orchestration)
+    active_nodes = len(targeting.available(state.nodes))
     task = Task(
         id=task_id,
         orchestration=orchestration,
-        targets=tuple(joins) or names,
-        max_nodes=targeting.max_nodes(orchestration.limits, active),
+        targets=tuple(rollout_stages) or names,
+        max_nodes=targeting.max_nodes(orchestration.limits, active_nodes),
         submitted_ms=wall_ms,
         deadline_ms=wall_ms + int(orchestration.deadline_seconds * 1000),
-        joins=tuple(joins.values()),
+        joins=tuple(rollout_stages.values()),
     )
-    problems += _never_fits(task, active)
-    reserved = reserve(task, state.nodes)
-    problems += _no_room(state, reserved)
-    unable = unable and problems == incapable
-    return Admission(replace(task, reserved=reserved), tuple(problems), unable)
+    refusals += _never_fits(task, active_nodes)
+    reserved_bytes = reserve(task, state.nodes)
+    refusals += _no_room(state, reserved_bytes)
+    only_lacks_capabilities = only_lacks_capabilities and refusals == capability_refusals
+    return Admission(replace(task, reserved=reserved_bytes), tuple(refusals), only_lacks_capabilities)
 
 
 def frozen(state: ClusterState, wall_ms: int) -> Answer | None:
-    """The refusal of what would begin in a freeze; None outside of them."""
+    """Return a refusal if a freeze is in effect at this time, and None otherwise."""
     for key in sorted(state.freezes):
         freeze = state.freezes[key]
         if freeze.from_ms <= wall_ms < freeze.to_ms:
-            why = f"no experiment may start now: {freeze.reason or freeze.id}"
-            return answers.refuse(answers.REFUSED, why, hint=InspectWith("raftchaos freeze list", "until when"))
+            message = f"no experiment may start now: {freeze.reason or freeze.id}"
+            return answers.refuse(answers.REFUSED, message, hint=InspectWith("raftchaos freeze list", "until when"))
     return None
 
 
 def reserve(task: Task, nodes: dict[str, Node]) -> int:
-    """The most bytes that a task and all runs it may ever have take in a snapshot, apart from pauses."""
-    searches = task.orchestration.explore is not None
-    again = searches or task.orchestration.mode in ASSIGNED
-    runs = sum(
-        len(slots(task, index, task.iterations))
-        * (1 + step.retries if again or step.backoff_seconds is not None else 1)
-        * (1 + limits.REPLACEMENTS if step.retarget else 1)
-        * run_size(task, index)
-        for index, step in enumerate(task.orchestration.steps)
+    """Return the most bytes that a task and all its possible runs take in a snapshot if it is never paused."""
+    orchestration = task.orchestration
+    is_exploration = orchestration.explore is not None
+    always_retries = is_exploration or orchestration.mode in ASSIGNED
+    iteration_bytes = 0
+    for index, step in enumerate(orchestration.steps):
+        attempts = 1
+        if always_retries or step.backoff_seconds is not None:
+            attempts += step.retries
+        if step.retarget:
+            attempts *= 1 + limits.REPLACEMENTS
+        iteration_bytes += len(slots(task, index, task.iterations)) * attempts * run_size(task, index)
+    proxy_bytes = sum(len(proxy) + 10 for name in task.targets if name in nodes for proxy in nodes[name].proxies)
+    evaluation_bytes = 3 * limits.JUDGED_REASON
+    evaluation_bytes += sum(len(probe.name.encode()) + _PROBE_SEEN for probe in orchestration.steady_state)
+    evaluation_bytes += len(orchestration.hooks) * len(HookAt) * _HOOK_CALLED
+    evaluation_bytes += sum(
+        len(assertion.name.encode()) + limits.JUDGED_REASON + _PROBE_SEEN for assertion in orchestration.assertions
     )
-    runs *= task.iterations
-    proxies = sum(len(proxy) + 10 for name in task.targets if name in nodes for proxy in nodes[name].proxies)
-    document = len(task.orchestration.packed)
-    judged = 3 * limits.JUDGED_REASON + sum(
-        len(probe.name.encode()) + _PROBE_SEEN for probe in task.orchestration.steady_state
-    )
-    judged += len(task.orchestration.hooks) * len(HookAt) * _HOOK_CALLED
-    judged += sum(len(one.name.encode()) + limits.JUDGED_REASON + _PROBE_SEEN for one in task.orchestration.assertions)
-    judged += _SEARCHED if searches else 0
+    if is_exploration:
+        evaluation_bytes += _SEARCHED
     return (
         _FIXED
         + limits.EXPLANATION
         + _SERVICES
-        + judged
-        + document
+        + evaluation_bytes
+        + len(orchestration.packed)
         + sum(len(name) + 3 for name in task.targets)
-        + runs
-        + proxies
+        + iteration_bytes * task.iterations
+        + proxy_bytes
     )
 
 
 def run_size(task: Task, step: int) -> int:
-    """The most bytes that a run of a step takes in a snapshot, apart from its targets."""
-    faults = len(task.orchestration.steps[step].faults)
-    names = 2 * max((len(name) for name in task.targets), default=0)
-    return _RUN_ENCODED + names + faults * limits.EFFECT_COUNTS * (limits.EFFECT_NAME + 10)
+    """Return the most bytes that a run of this step takes in a snapshot, excluding its targets."""
+    fault_count = len(task.orchestration.steps[step].faults)
+    name_bytes = 2 * max((len(name) for name in task.targets), default=0)
+    return _RUN_ENCODED + name_bytes + fault_count * limits.EFFECT_COUNTS * (limits.EFFECT_NAME + 10)
 
 
 def pause_growth(task: Task, open_runs: Iterable[Run]) -> int:
-    """Bytes that the new attempts of paused runs take on top of what is reserved."""
+    """Return the additional bytes to reserve for the attempts that will continue these runs after a pause."""
     return sum(run_size(task, run.id.step) for run in open_runs)
 
 
 def node_size(node: Node) -> int:
-    """The most bytes that a node takes in a snapshot."""
+    """Return the most bytes that a node takes in a snapshot."""
     return (
         len(pack(replace(node, troubles=(), called=node.proxies)))
         + 2 * limits.REASON
@@ -179,13 +188,13 @@ def node_size(node: Node) -> int:
 
 
 def schedule_size(schedule: Schedule) -> int:
-    """The most bytes that a schedule takes in a snapshot."""
-    firings = schedule.history_limit * (limits.TASK_ID + limits.REASON)
-    return _FIXED + len(schedule.orchestration.packed) + firings + len(schedule.saved_by.encode())
+    """Return the most bytes that a schedule takes in a snapshot."""
+    firing_bytes = schedule.history_limit * (limits.TASK_ID + limits.REASON)
+    return _FIXED + len(schedule.orchestration.packed) + firing_bytes + len(schedule.saved_by.encode())
 
 
 def used(state: ClusterState) -> int:
-    """Bytes of `limits.SNAPSHOT_WORKING` that are used or reserved."""
+    """Return how many bytes of `limits.SNAPSHOT_WORKING` are used or reserved."""
     nodes = sum(node_size(node) for node in state.nodes.values())
     tasks = sum(task.reserved for task in state.tasks.values())
     unreverted = sum(_RUN_ENCODED + sum(len(target) + 2 for target in run.targets) for run in state.unreverted.values())
@@ -195,18 +204,18 @@ def used(state: ClusterState) -> int:
 
 
 def free(state: ClusterState) -> int:
-    """Bytes of `limits.SNAPSHOT_WORKING` that are neither used nor reserved."""
+    """Return how many bytes of `limits.SNAPSHOT_WORKING` are neither used nor reserved."""
     return max(limits.SNAPSHOT_WORKING - used(state), 0)
 
 
-def _no_room(state: ClusterState, wanted: int) -> list[Answer]:
-    left = free(state)
-    if wanted <= left:
+def _no_room(state: ClusterState, needed_bytes: int) -> list[Answer]:
+    available_bytes = free(state)
+    if needed_bytes <= available_bytes:
         return []
     return [
         answers.refuse(
             answers.REFUSED,
-            f"the task and its runs may need {wanted} bytes of the replicated state, {left} are free",
+            f"the task and its runs may need {needed_bytes} bytes of the replicated state, {available_bytes} are free",
             hint="wait until other tasks have ended, or use fewer targets, steps or iterations",
         )
     ]
@@ -219,118 +228,130 @@ def _pods_at_once(orchestration: ResolvedOrchestration) -> int:
     return max(len(step.pods) for step in steps)
 
 
-def _never_fits(task: Task, active: int) -> list[Answer]:
+def _never_fits(task: Task, active_nodes: int) -> list[Answer]:
+    """Refuse a task that could never run within its safety limits, or that has too few targets."""
     mode = task.orchestration.mode
-    count = len(task.targets)
-    rule = task.orchestration.limits
-    if rule.max_pods is not None and _pods_at_once(task.orchestration) > rule.max_pods:
-        shown = f"the limit is {rule.max_pods} at once (maxPods)"
-        return [answers.refuse(answers.REFUSED, f"a step would inject faults into more pods: {shown}")]
-    shown = f"the limits allow {task.max_nodes} at once (maxNodes {_none(rule.max_nodes)}, maxPercent "
-    shown += f"{_none(rule.max_percent)} of {active} active)"
+    target_count = len(task.targets)
+    safety_limits = task.orchestration.limits
+    if safety_limits.max_pods is not None and _pods_at_once(task.orchestration) > safety_limits.max_pods:
+        limit_text = f"the limit is {safety_limits.max_pods} at once (maxPods)"
+        return [answers.refuse(answers.REFUSED, f"a step would inject faults into more pods: {limit_text}")]
+    limit_text = f"the limits allow {task.max_nodes} at once (maxNodes {_none(safety_limits.max_nodes)}, maxPercent "
+    limit_text += f"{_none(safety_limits.max_percent)} of {active_nodes} active)"
     if mode is CoordinationMode.PARALLEL and width(task) > task.max_nodes:
         return [
             answers.refuse(
                 answers.REFUSED,
-                f"a parallel task would inject faults on {width(task)} nodes, {shown}",
+                f"a parallel task would inject faults on {width(task)} nodes, {limit_text}",
                 hint="choose fewer nodes, raise the limits, or use another coordinationMode",
             )
         ]
-    if count and task.max_nodes < 1:
-        return [answers.refuse(answers.REFUSED, f"no node may have faults: {shown}")]
-    if mode is CoordinationMode.PEER_TO_PEER and count and takers(task) > count:
+    if target_count and task.max_nodes < 1:
+        return [answers.refuse(answers.REFUSED, f"no node may have faults: {limit_text}")]
+    if mode is CoordinationMode.PEER_TO_PEER and target_count and takers(task) > target_count:
         return [
-            answers.refuse(answers.REFUSED, f"each step needs {takers(task)} nodes, only {count} match and can run it")
+            answers.refuse(
+                answers.REFUSED, f"each step needs {takers(task)} nodes, only {target_count} match and can run it"
+            )
         ]
     return []
 
 
 def _unavailable(targets: targeting.Targets) -> list[Answer]:
-    problems: list[Answer] = []
+    refusals: list[Answer] = []
     if targets.unknown:
         names = answers.listing(list(targets.unknown))
-        problems.append(
+        refusals.append(
             answers.refuse(answers.REFUSED, f"no such node: {names}", hint=InspectWith("raftchaos node list", "all"))
         )
     if targets.unavailable:
-        shown = answers.listing([f"{name} is {reason}" for name, reason in targets.unavailable])
-        problems.append(answers.refuse(answers.REFUSED, f"not every named node is active: {shown}"))
-    return problems
+        statuses = answers.listing([f"{name} is {reason}" for name, reason in targets.unavailable])
+        refusals.append(answers.refuse(answers.REFUSED, f"not every named node is active: {statuses}"))
+    return refusals
 
 
 def for_others(nodes: dict[str, Node], names: tuple[str, ...], orchestration: ResolvedOrchestration) -> list[Answer]:
-    """Refuses an experiment that is not meant for the environment of one of these nodes."""
-    meant = orchestration.environment
-    wrong = next((nodes[name] for name in names if nodes[name].environment not in ("", meant)), None)
-    if wrong is None:
+    """Refuse an experiment if one of the named nodes accepts only experiments for another environment."""
+    intended = orchestration.environment
+    mismatched_node = next((nodes[name] for name in names if nodes[name].environment not in ("", intended)), None)
+    if mismatched_node is None:
         return []
-    own = wrong.environment
-    found = f"the experiment is for {meant}" if meant else "the experiment names no environment"
-    hint = f"if it is meant for {own}, write `environment: {own}` into its spec (`fault inject`: --environment {own})"
-    return [answers.refuse(answers.REFUSED, f"{found}, and {wrong.name} takes only those for {own}", hint=hint)]
+    actual = mismatched_node.environment
+    declaration = f"the experiment is for {intended}" if intended else "the experiment names no environment"
+    message = f"{declaration}, and {mismatched_node.name} takes only those for {actual}"
+    hint = (
+        f"if it is meant for {actual}, write `environment: {actual}` into its spec "
+        f"(`fault inject`: --environment {actual})"
+    )
+    return [answers.refuse(answers.REFUSED, message, hint=hint)]
 
 
 def _no_proxy(nodes: dict[str, Node], orchestration: ResolvedOrchestration) -> list[Answer]:
-    """Refuses an assertion about a proxy that no node has: nobody could ever decide it."""
-    there = sorted({proxy for node in nodes.values() for proxy in node.proxies})
-    named = {one.of for one in orchestration.assertions if one.claim in (Claim.AMPLIFICATION, Claim.BREAKER)}
-    missing = sorted(named.difference(there))
+    """Refuse an assertion about a proxy that no node has, because it could never be evaluated."""
+    known_proxies = sorted({proxy for node in nodes.values() for proxy in node.proxies})
+    asserted_proxies = {
+        assertion.of
+        for assertion in orchestration.assertions
+        if assertion.claim in (Claim.AMPLIFICATION, Claim.BREAKER)
+    }
+    missing = sorted(asserted_proxies.difference(known_proxies))
     if not missing:
         return []
-    hint = f"there are {answers.listing(there)}" if there else "`raftchaos proxy add` makes one"
+    hint = f"there are {answers.listing(known_proxies)}" if known_proxies else "`raftchaos proxy add` makes one"
     return [answers.refuse(answers.REFUSED, f"an assertion is about {missing[0]}, which is no proxy", hint=hint)]
 
 
 def _no_label(nodes: dict[str, Node], names: tuple[str, ...], orchestration: ResolvedOrchestration) -> list[Answer]:
-    """Refuses a rollout by a label that not every target has."""
+    """Refuse a rollout that groups by a label that some targets lack."""
     label = "" if orchestration.rollout is None else orchestration.rollout.group_by
-    lacking = [name for name in names if label and label not in nodes[name].labels]
-    if not lacking:
+    unlabeled = [name for name in names if label and label not in nodes[name].labels]
+    if not unlabeled:
         return []
-    told = f"a rollout by {answers.quoted(label)}, and no such label on {answers.listing(lacking)}"
-    return [answers.refuse(answers.REFUSED, told, hint="start these peers with --label, or choose other targets")]
+    message = f"a rollout by {answers.quoted(label)}, and no such label on {answers.listing(unlabeled)}"
+    return [answers.refuse(answers.REFUSED, message, hint="start these peers with --label, or choose other targets")]
 
 
 def _capable(
     nodes: dict[str, Node], names: tuple[str, ...], orchestration: ResolvedOrchestration
 ) -> tuple[tuple[str, ...], list[Answer]]:
-    """The capable targets, and the refusals: if every target runs every step all must be capable, otherwise one.
+    """Return the targets that can run the experiment, and the refusals for missing capabilities.
 
-    An assigned step needs one node that can do it; nodes that can do no step at all are not targets.
+    If every target runs every step, all targets must be capable. In the assigned modes each step needs only one capable
+    node, and nodes that can run no step are removed from the targets.
     """
     steps = orchestration.steps
     if orchestration.mode not in ASSIGNED:
-        lacking = capability.refusals(nodes, names, steps)
-        return names, [_lacks("not every target can run it", lacking)] if lacking else []
-    problems = []
+        reasons_by_node = capability.refusals(nodes, names, steps)
+        return names, [_lacks("not every target can run it", reasons_by_node)] if reasons_by_node else []
+    refusals = []
     for step in steps:
-        lacking = capability.refusals(nodes, names, [step])
-        if names and len(lacking) == len(names):
-            problems.append(_lacks(f"no target can run the step {answers.quoted(step.name)}", lacking))
-    able = tuple(name for name in names if any(not capability.why_not(nodes[name], [step]) for step in steps))
-    return able or names, problems
+        reasons_by_node = capability.refusals(nodes, names, [step])
+        if names and len(reasons_by_node) == len(names):
+            refusals.append(_lacks(f"no target can run the step {answers.quoted(step.name)}", reasons_by_node))
+    capable_names = tuple(name for name in names if any(not capability.why_not(nodes[name], [step]) for step in steps))
+    return capable_names or names, refusals
 
 
-def _lacks(what: str, lacking: dict[str, list[str]]) -> Answer:
-    shown = answers.listing([f"{name}: {', '.join(lacking[name][:5])}" for name in sorted(lacking)])
+def _lacks(summary: str, reasons_by_node: dict[str, list[str]]) -> Answer:
+    details = answers.listing([f"{name}: {', '.join(reasons_by_node[name][:5])}" for name in sorted(reasons_by_node)])
     return answers.refuse(
-        answers.REFUSED, f"{what}: {shown}", hint="choose other targets, or add what is missing on those nodes"
+        answers.REFUSED, f"{summary}: {details}", hint="choose other targets, or add what is missing on those nodes"
     )
 
 
 def _rule_text(nodes: dict[str, Node], orchestration: ResolvedOrchestration) -> str:
-    """Why a rule chose no node."""
+    """Explain why the experiment's target rule selected no node."""
     rule = orchestration.targets
     if matching := sorted(name for name, node in nodes.items() if targeting.matches(node, rule)):
         return answers.listing([f"{name} is {targeting.why_unavailable(nodes[name])}" for name in matching])
     if rule.selector:
-        wanted = ", ".join(f"{key}={rule.selector[key]}" for key in sorted(rule.selector))
-        return f"the selector {answers.clip(wanted, 200)} matches no node"
+        selector_text = ", ".join(f"{key}={rule.selector[key]}" for key in sorted(rule.selector))
+        return f"the selector {answers.clip(selector_text, 200)} matches no node"
     return "no node is registered"
 
 
-def _none(value: int | None) -> str:
-    return "not set" if value is None else str(value)
+def _none(limit: int | None) -> str:
+    return "not set" if limit is None else str(limit)
 
 
 def _refused(code: str, error: str, *, hint: Hint = "") -> Admission:

@@ -1,7 +1,8 @@
-"""What `apply` answers to a proposer: plain dicts, the same on every peer.
+"""The results of commands, which the state machine returns to the proposer.
 
-`{"ok": True, ...}` or `{"ok": False, "code", "error", "hint"?, ...}`. The codes are those of `raftchaos.errors`, and
-`STALE_TERM`, which only a deposed leader gets.
+A result is a plain dict that is identical on every peer: `{"ok": True, ...}`, or a refusal `{"ok": False, "code": ...,
+"error": ...}` with an optional hint. The codes are those of `raftchaos.errors`, plus `STALE_TERM`, which only a deposed
+leader receives.
 """
 
 from __future__ import annotations
@@ -33,43 +34,44 @@ INTERNAL: Final = RaftchaosError.spec.code
 OUTCOME_UNKNOWN: Final = OutcomeUnknown.spec.code
 STALE_TERM: Final = "stale-term"
 _CONTROLS: Final = dict.fromkeys([*range(32), *range(127, 160)], "?")
+_MAX_QUOTED_BYTES: Final = 120
+_ELLIPSIS: Final = "…"
 
 
 def ok(**data: Any) -> Answer:
-    """The command took effect."""
+    """Return the result of a command that took effect."""
     return {"ok": True, **data}
 
 
 def refuse(code: str, error: str, *, hint: Hint = "", **data: Any) -> Answer:
-    """The command changed nothing; `error` says what was found and what was expected."""
-    answer: Answer = {"ok": False, "code": code, "error": clip(error, limits.ANSWER_TEXT), **data}
+    """Return the result of a refused command. `error` says what was found and what was expected."""
+    refusal: Answer = {"ok": False, "code": code, "error": clip(error, limits.ANSWER_TEXT), **data}
     if hint:
-        answer |= encode_hint(clip(hint, limits.ANSWER_TEXT) if isinstance(hint, str) else hint)
-    return answer
+        refusal |= encode_hint(clip(hint, limits.ANSWER_TEXT) if isinstance(hint, str) else hint)
+    return refusal
 
 
 def no_task(task: str) -> Answer:
-    """The answer to a command about a task that does not exist, or has ended."""
+    """Return the refusal of a command about a task that does not exist or has ended."""
     return refuse(
         NOT_FOUND, f"there is no unfinished task {quoted(task)}", hint=InspectWith("raftchaos task list", "the tasks")
     )
 
 
-def clip(text: str, size: int) -> str:
-    """The text in at most `size` bytes of UTF-8, with an ellipsis where something was cut off."""
-    data = text.encode("utf-8", "replace")
-    if len(data) <= size:
-        return text if len(data) == len(text) else data.decode()
-    return data[: max(size - 3, 0)].decode("utf-8", "ignore") + "…"
+def clip(text: str, max_bytes: int) -> str:
+    """Truncate text to `max_bytes` of UTF-8, ending it with an ellipsis if anything was removed."""
+    encoded = text.encode("utf-8", "replace")
+    if len(encoded) <= max_bytes:
+        return text if len(encoded) == len(text) else encoded.decode()
+    return encoded[: max(max_bytes - len(_ELLIPSIS.encode()), 0)].decode("utf-8", "ignore") + _ELLIPSIS
 
 
 def quoted(text: str) -> str:
-    """At most 120 bytes of a text between quotes. Not `repr`: which characters it prints depends on the release of
-    Python."""
-    return f"'{clip(text, 120).translate(_CONTROLS)}'"
+    """Truncate and quote text for a message. Unlike `repr`, the output is the same in every Python version."""
+    return f"'{clip(text, _MAX_QUOTED_BYTES).translate(_CONTROLS)}'"
 
 
-def listing(names: list[str], most: int = 10) -> str:
-    """Names for a message: the first `most` of them and how many more there are."""
-    shown = ", ".join(names[:most])
-    return shown if len(names) <= most else f"{shown} and {len(names) - most} more"
+def listing(names: list[str], limit: int = 10) -> str:
+    """Join the first `limit` names for a message, and say how many were left out."""
+    joined = ", ".join(names[:limit])
+    return joined if len(names) <= limit else f"{joined} and {len(names) - limit} more"

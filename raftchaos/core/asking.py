@@ -1,4 +1,7 @@
-"""Which nodes ask a probe or send a load: it follows from the replicated state, so all peers know it without a word."""
+"""Assigns each probe and load to the nodes that run it.
+
+The assignment is a function of the replicated state, so all peers agree on it without exchanging messages.
+"""
 
 from __future__ import annotations
 
@@ -12,41 +15,46 @@ from raftchaos.model.tasks import Task
 
 
 class Asking:
-    """Who asks the probes of all tasks; worked out anew only when the registry has changed, or the targets of a task,
-    since it is asked often."""
+    """A cache of probe assignments, which are recomputed when the registry or a task's targets change."""
 
     def __init__(self) -> None:
         self._nodes: Mapping[str, Node] = {}
         self._known: dict[str, tuple[tuple[str, ...], list[list[str]]]] = {}
 
     def of(self, task: Task, nodes: Mapping[str, Node]) -> list[list[str]]:
-        """The names of the nodes that ask each probe of a task."""
+        """Return the names of the assigned nodes for each probe of a task."""
         if nodes is not self._nodes or len(self._known) > limits.TASKS_UNFINISHED:
             self._nodes = nodes
             self._known = {}
-        known = self._known.get(task.id)
-        if known is None or known[0] is not task.targets:
-            found = [askers(probe.asked_by, task, nodes) for probe in task.orchestration.steady_state]
-            known = self._known[task.id] = task.targets, found
-        return known[1]
+        if task.id in self._known:
+            cached_targets, assignments = self._known[task.id]
+            if cached_targets is task.targets:
+                return assignments
+        assignments = [askers(probe.asked_by, task, nodes) for probe in task.orchestration.steady_state]
+        self._known[task.id] = (task.targets, assignments)
+        return assignments
 
 
-def askers(wanted: Askers | TargetRule, task: Task, nodes: Mapping[str, Node]) -> list[str]:
-    """The names of the nodes that ask a probe now, or send a load, sorted; `wanted` is what it says about them.
+def askers(placement: Askers | TargetRule, task: Task, nodes: Mapping[str, Node]) -> list[str]:
+    """Return the sorted names of the nodes that currently run a probe or send a load.
 
-    One node asks for all: the first that is no target, since faults on its own machine would falsify what it sees; else
-    the first target. Failed nodes ask nothing, so the next one takes over; nor do those of another environment. Who led
-    when the task came asks only if nobody else can: if the leader is lost, somebody still sees the service.
+    Failed nodes and nodes of another environment are never assigned, so the next node takes over from a failed one. If
+    a single node is needed, one that is not a target is preferred, because faults on its own machine would distort the
+    results. The node that led when the task was submitted comes last among equals, so that the service is still
+    observed if the leader is lost.
+
+    Args:
+        placement: Where the probe or load is configured to run.
     """
-    there = sorted(
+    eligible = sorted(
         name
         for name, node in nodes.items()
         if node.incarnation
         and node.status is not NodeStatus.FAILED
         and node.environment in ("", task.orchestration.environment)
     )
-    if isinstance(wanted, Askers):
-        if wanted is Askers.TARGETS:
-            return [name for name in there if name in task.targets]
-        return sorted(there, key=lambda name: (name in task.targets, name == task.led_by))[:1]
-    return [name for name in there if matches(nodes[name], wanted)]
+    if isinstance(placement, Askers):
+        if placement is Askers.TARGETS:
+            return [name for name in eligible if name in task.targets]
+        return sorted(eligible, key=lambda name: (name in task.targets, name == task.led_by))[:1]
+    return [name for name in eligible if matches(nodes[name], placement)]

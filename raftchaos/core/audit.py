@@ -1,7 +1,7 @@
-"""The audit trail: what callers commanded, from where, with which outcome.
+"""The audit trail: which caller sent which command, from where, and with what result.
 
-The replicated state has only the index of the newest record; the records are stored elsewhere (`Sink`), by each peer. A
-repeated request or halt changes nothing and makes no record. Records contain no secret, hash of a secret, or key.
+The replicated state holds only the index of the newest record. Each peer stores the records through an `AuditSink`. A
+repeated request or halt changes nothing and produces no record. Records contain no secrets, hashes of secrets, or keys.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from raftchaos.model.api.access import AuditBy, AuditLine, AuditOutcome
 from raftchaos.records.record import to_plain
 
 ACCEPTED: Final = "ok"
-_TEXT: Final = 256  # characters of one text of a record
-_ITEMS: Final = 10  # items of one list or map; the number of others is added
+_TEXT: Final = 256
+_ITEMS: Final = 10  # Further items of a list or dict are only counted.
 _DEPTH: Final = 3
 _LEFT_OUT: Final[dict[type[Command], frozenset[str]]] = {
     commands.AdmitNode: frozenset({"key"}),
@@ -28,34 +28,41 @@ _LEFT_OUT: Final[dict[type[Command], frozenset[str]]] = {
     commands.CreateJoinToken: frozenset({"key"}),
     commands.TrustAuthority: frozenset({"certificate"}),
 }
-"""What is a secret's trace, or long and of no use to a reader."""
+"""The fields that are derived from a secret, or that are long and of no use to a reader."""
 
 
 Sink = Callable[[int, AuditLine], None]
-"""Takes each record after the index of the one before it, on the thread that applies; it must return at once and never
-raise."""
+"""Receives the log index of the previous record, and the new record.
+
+The sink is called on the thread that applies commands, so it must not block or raise.
+"""
 
 
 def told(entry: Entry, command: Command, caller: Caller, result: Answer) -> AuditLine:
-    """The record of a decided command."""
-    by = AuditBy(caller.name, caller.role, caller.address, caller.way)
+    """Return the audit record of an applied command."""
+    actor = AuditBy(caller.name, caller.role, caller.address, caller.way)
     outcome = AuditOutcome(ACCEPTED, "") if result["ok"] else AuditOutcome(result["code"], _short(result["error"]))
-    return AuditLine(entry.index, entry.wall_ms, by, command.kind, essential(command), outcome)
+    return AuditLine(entry.index, entry.wall_ms, actor, command.kind, essential(command), outcome)
 
 
 def essential(command: Command) -> dict[str, Any]:
-    """What a record says about a command, with the names of the API: short, and only values that JSON keeps exactly."""
+    """Return the fields of a command for its audit record: truncated, JSON-safe, and named as in the API."""
     if isinstance(command, commands.SubmitTask):
-        # It may be long, and readers of the trail need not see the parameters of its faults.
-        wanted = command.orchestration
-        told = {"name": wanted.name, "mode": wanted.mode, "steps": len(wanted.steps), "sha256": wanted.digest}
-        return {"id": _short(command.id), "orchestration": told}
-    left_out = _LEFT_OUT.get(type(command), ())
-    return {name: _short(value) for name, value in to_plain(command).items() if name not in left_out}
+        # The experiment may be long, and readers of the trail need not see the parameters of its faults.
+        experiment = command.orchestration
+        summary = {
+            "name": experiment.name,
+            "mode": experiment.mode,
+            "steps": len(experiment.steps),
+            "sha256": experiment.digest,
+        }
+        return {"id": _short(command.id), "orchestration": summary}
+    omitted = _LEFT_OUT.get(type(command), ())
+    return {name: _short(value) for name, value in to_plain(command).items() if name not in omitted}
 
 
 def _short(value: Any, depth: int = _DEPTH) -> Any:
-    """A value, shortened for a record."""
+    """Truncate long strings, long collections and deep nesting in a value."""
     if isinstance(value, str):
         return value if len(value) <= _TEXT else value[: _TEXT - 1] + "…"
     if not isinstance(value, list | tuple | dict):
@@ -63,7 +70,7 @@ def _short(value: Any, depth: int = _DEPTH) -> Any:
     if not depth:
         return f"{len(value)} more"
     if isinstance(value, dict):
-        kept = {_short(key): _short(value[key], depth - 1) for key in sorted(value)[:_ITEMS]}
-        return {**kept, "…": f"{len(value) - _ITEMS} more"} if len(value) > _ITEMS else kept
-    more = [f"… {len(value) - _ITEMS} more"] if len(value) > _ITEMS else []
-    return [_short(item, depth - 1) for item in value[:_ITEMS]] + more
+        truncated = {_short(key): _short(value[key], depth - 1) for key in sorted(value)[:_ITEMS]}
+        return {**truncated, "…": f"{len(value) - _ITEMS} more"} if len(value) > _ITEMS else truncated
+    overflow_marker = [f"… {len(value) - _ITEMS} more"] if len(value) > _ITEMS else []
+    return [_short(item, depth - 1) for item in value[:_ITEMS]] + overflow_marker

@@ -1,4 +1,4 @@
-"""A backup: the cluster's state in one file, which is used only after every check."""
+"""The backup file format: a snapshot of the cluster's state with a version header and a checksum."""
 
 from __future__ import annotations
 
@@ -9,28 +9,28 @@ from raftchaos.records import formats, sealed
 from raftchaos.records.record import Count, Record, pack, unpack
 
 LARGEST: Final = limits.SNAPSHOT + 4 * 1024
-"""Bytes of a backup, at most: the state, and the fields around it."""
+"""The largest snapshot, plus space for the other fields."""
 
 
 class Backup(Record, frozen=True):
     """A consistent snapshot of the state, and where it came from."""
 
     cluster: str
-    """Id of the cluster."""
+    """The ID of the cluster."""
     peer: str
-    """Name of the peer that made it."""
+    """The name of the peer that made the backup."""
     release: str
-    """Version of raftchaos that the peer ran."""
+    """The version of raftchaos that the peer ran."""
     index: Count
-    """Everything up to this entry of the Raft log is in it."""
+    """The index of the last Raft entry that the snapshot includes."""
     wall_ms: Count
-    """When it was made, by the peer's clock."""
+    """The time of the backup, by the peer's clock."""
     state: bytes
-    """What `ReplicatedState.snapshot` gave."""
+    """The output of `ReplicatedState.snapshot`."""
 
 
 def encode(backup: Backup) -> bytes:
-    """The bytes of the file."""
+    """Return the contents of the backup file."""
     return sealed.seal(formats.BACKUP.header, pack(backup))
 
 

@@ -1,7 +1,8 @@
-"""What the toxiproxy API needs of its peer: the node's proxies, and faults on them that are the caller's own.
+"""The interfaces through which the toxiproxy-compatible API manages a node's proxies and their faults.
 
-Such a fault belongs to no task and no run of the cluster. It is in the undo journal and ends with this start of the
-peer's main, with a halt, or when the caller removes it. Called from the loop's thread, one change at a time.
+A fault that is injected through this API is *unmanaged*: it belongs to no task or run. It is recorded in the undo
+journal, and ends when the caller removes it, on a halt, or when the peer's main process exits. All methods are called
+from the event loop's thread, one change at a time.
 """
 
 from __future__ import annotations
@@ -13,72 +14,99 @@ from raftchaos.core.service_records import ProxyRecord
 
 
 class WantedFault(NamedTuple):
-    """A fault of the catalogue, without the proxy that it is done to."""
+    """The type and parameters of a fault to inject into a proxy."""
 
     type: str
     parameters: Mapping[str, Any]
 
 
 class CallerProxies(Protocol):
-    """Methods raise `RaftchaosError` with the reason if they fail; then nothing was changed."""
+    """The node's proxies. A method that fails raises `RaftchaosError` and changes nothing."""
 
     def proxies(self) -> Sequence[ProxyRecord]:
-        """The proxies of the node by name, without their counters, which only the proxy process knows."""
+        """Return the proxies sorted by name, without the statistics that only the data plane has."""
         ...
 
     def proxy(self, name: str) -> ProxyRecord | None:
-        """One of them."""
+        """Return the proxy with this name, or None if there is none."""
         ...
 
     def count(self) -> int:
-        """How many there are."""
+        """Return the number of proxies."""
         ...
 
     async def counted(self) -> Sequence[ProxyRecord]:
-        """The same with their counters."""
+        """Return the proxies sorted by name, with their statistics."""
         ...
 
     async def add(self, name: str, listen: str, upstream: str, *, called: str, keep: bool) -> ProxyRecord:
-        """Start a proxy and keep it; `called` is the caller's name for it. Raises `Conflict` for
-        a name that is there with other values, `MachineUnusable` if it cannot listen there. Without `keep` it
-        outlasts the peer only after the next call of `keep`."""
+        """Start a proxy.
+
+        Args:
+            called: The caller's name for the proxy.
+            keep: Whether to write the proxy to disk now. Otherwise it survives a restart only after `persist`.
+
+        Raises:
+            Conflict: If a proxy with this name has other settings.
+            HostEnvironmentError: If the address cannot be bound.
+        """
         ...
 
     async def keep(self) -> None:
-        """Write all proxies to the disk."""
+        """Write all proxies to disk."""
         ...
 
     async def moves(self, name: str, listen: str, upstream: str) -> bool:
-        """Whether these addresses differ from those of the proxy, however they are written. Raises `NotFound`."""
+        """Return whether these addresses, once normalized, differ from the proxy's.
+
+        Raises:
+            NotFound: If there is no such proxy.
+        """
         ...
 
     async def change(self, name: str, listen: str, upstream: str) -> ProxyRecord:
-        """Let a proxy listen or relay elsewhere: its connections are closed, its faults stay. Raises `NotFound`,
-        `Refused` while a task uses it, `MachineUnusable` if it cannot listen there."""
+        """Change a proxy's addresses. Its connections are closed, but its faults stay active.
+
+        Raises:
+            NotFound: If there is no such proxy.
+            Refused: If a task is using the proxy.
+            HostEnvironmentError: If the address cannot be bound.
+        """
         ...
 
     async def remove(self, name: str) -> None:
-        """Stop a proxy, revert the caller's faults on it, and forget it. Raises `NotFound`, and `Refused` while a task
-        uses it."""
+        """Stop and delete a proxy, and revert its unmanaged faults.
+
+        Raises:
+            NotFound: If there is no such proxy.
+            Refused: If a task is using the proxy.
+        """
         ...
 
 
 class CallerFaults(Protocol):
-    """Faults on the proxies that callers have set. Methods raise as those of `CallerProxies`."""
+    """The unmanaged faults. A method that fails raises `RaftchaosError` and changes nothing."""
 
     def active(self) -> Set[str]:
-        """The keys of the active faults. They also end by themselves: by a halt, or if main stalls for too long."""
+        """Return the keys of the active faults. Faults also end on a halt, or if the main process stalls."""
         ...
 
     async def inject(self, label: str, proxy: str, faults: Sequence[WantedFault]) -> str:
-        """Inject faults into a proxy; returns their key, which contains `label`. Raises `Halted` during a halt."""
+        """Inject faults into a proxy and return their key, which contains `label`.
+
+        Raises:
+            Halted: If a halt is in effect.
+        """
         ...
 
     async def replace(self, key: str, faults: Sequence[WantedFault]) -> None:
-        """Replace the faults with this key by as many others, without a moment between. Raises `Halted` during a
-        halt."""
+        """Atomically replace the faults under this key with the same number of new ones.
+
+        Raises:
+            Halted: If a halt is in effect.
+        """
         ...
 
     async def revert(self, key: str) -> None:
-        """Revert the faults with this key. Idempotent."""
+        """Revert the faults under this key. The call is idempotent."""
         ...

@@ -1,4 +1,4 @@
-"""Who made a request: part of the command that it became, and so of the log of every peer."""
+"""The identity of an API caller, which is stored in the log with each command that the caller sends."""
 
 from __future__ import annotations
 
@@ -21,58 +21,63 @@ _Text = Annotated[str, Meta(max_length=limits.CALLER_TEXT)]
 
 
 class Caller(Record, frozen=True):
-    """A caller of the API, as identified by the peer that got the request."""
+    """A caller of the API, as authenticated by the peer that received the request."""
 
     name: _Text
-    """Of the user, the token or the certificate."""
+    """The name of the user, token or certificate."""
     role: _Text
-    """See `model.roles`."""
+    """The caller's role; see `raftchaos.model.roles`."""
     address: _Text
-    """The address from which it came; empty for this machine's socket."""
+    """The caller's network address, or empty for the local Unix socket."""
     way: _Text
-    """`socket`, `token:ID`, `certificate:ID` (of a token, too), `certificate` of a peer, or `insecure`: by no way at
-    all."""
+    """The authentication method: `socket`, `token:ID`, `certificate:ID`, `certificate` or `insecure`.
+
+    `ID` identifies an API token, `certificate` alone denotes a peer, and `insecure` means no authentication.
+    """
 
     @property
     def token(self) -> str:
-        """Id of the API token that it used, or that lists its certificate; empty if it has none."""
-        way, _, found = self.way.partition(":")
-        return found if way in (TOKEN, CERTIFICATE) else ""
+        """The ID of the API token that the caller used or that lists its certificate, or an empty string."""
+        method, _, token_id = self.way.partition(":")
+        return token_id if method in (TOKEN, CERTIFICATE) else ""
 
     @property
     def key(self) -> str:
-        """Tells callers apart that share a peer."""
+        """A string that distinguishes this caller from the peer's other callers."""
         return f"{self.way} {self.name}"
 
-    def allows(self, wanted: Role) -> bool:
-        """Whether it may do what requires this role."""
-        return Role(self.role).allows(wanted)
+    def allows(self, required: Role) -> bool:
+        """Return whether the caller has at least the required role."""
+        return Role(self.role).allows(required)
 
 
-def known_caller(told: Any) -> Caller | None:
-    """The caller that another peer names in a message.
+def known_caller(fields: Any) -> Caller | None:
+    """Parse the caller in a message from another peer.
 
-    None if it names none, or one unknown to this release: a command with such a caller would stop every peer.
+    Returns None if the caller is missing, or is invalid in this release. A command with such a caller would stop every
+    peer.
     """
     try:
-        caller = from_plain(told, Caller)
+        caller = from_plain(fields, Caller)
     except ValueError:
         return None
     return caller if caller.role in GIVEN else None
 
 
 CALLER: ContextVar[Caller | None] = ContextVar("CALLER", default=None)
-"""Who made the request that is being answered; None for what a peer does by itself. The API sets it around each
-request; whatever proposes a command on a caller's behalf reads it."""
+"""The caller of the current request, or None if the peer acts on its own.
+
+The API sets it for each request, and code that proposes a command on the caller's behalf reads it.
+"""
 
 
 def caller_share() -> tuple[bool, str]:
-    """Whether who is being answered may do more than read, and the `key`: for `http_server.shares.Places`."""
+    """Return whether the current caller may write, and its key, for fair queuing in `raftchaos.http_server.shares`."""
     caller = CALLER.get()
     return caller is None or caller.allows(Role.OPERATOR), caller_key()
 
 
 def caller_key() -> str:
-    """The `key` of who is being answered; all strangers have the same."""
+    """Return the key of the current caller. All unauthenticated callers share the empty key."""
     caller = CALLER.get()
     return "" if caller is None else caller.key

@@ -1,7 +1,7 @@
-"""Whether a node can run a step, judged only by its record in the registry.
+"""Decides from a node's registry record alone whether the node can run a step.
 
-The registry carries the fault types that a node's machine can do and the names of its proxies. No catalogue of faults
-is read here: two peers of different releases must come to the same answer.
+The record lists the fault types that the node supports and the names of its proxies. The catalog of faults is not
+consulted, because peers of different releases must reach the same decision.
 """
 
 from __future__ import annotations
@@ -14,32 +14,34 @@ from raftchaos.model.nodes import Node
 from raftchaos.model.resolved import ResolvedFault, ResolvedStep
 
 ON_PROXIES: Final = frozenset({"latency", "http_error", "reset_peer"})
-"""Faults that a node's proxies do: without the parameter `proxy` they mean all of them, at least one. Those of the
-first release, for ever: another list would be another answer. Of a later type the node itself says what it lacks,
-before the task is accepted."""
+"""The faults that apply to all of a node's proxies if `proxy` is not set, and so need at least one.
+
+This set is frozen at the first release, because replicas with different sets would diverge. For newer fault types, the
+node itself reports what it lacks before the task is accepted.
+"""
 
 
 def why_not(node: Node, steps: Sequence[ResolvedStep]) -> list[str]:
-    """What the node lacks for these steps, as text; empty if it can do them all."""
+    """Return the reasons why the node cannot run these steps, or an empty list if it can."""
     reasons = (reason for step in steps for fault in step.faults for reason in _lacks(node, fault, step))
     return list(dict.fromkeys(reasons))
 
 
 def refusals(nodes: Mapping[str, Node], names: Sequence[str], steps: Sequence[ResolvedStep]) -> dict[str, list[str]]:
-    """The nodes of `names` that lack something, each with what it lacks."""
-    found = {name: why_not(nodes[name], steps) for name in names}
-    return {name: reasons for name, reasons in found.items() if reasons}
+    """Return `unsupported_reasons` for each of the named nodes that has any."""
+    reasons_by_node = {name: why_not(nodes[name], steps) for name in names}
+    return {name: reasons for name, reasons in reasons_by_node.items() if reasons}
 
 
 def _lacks(node: Node, fault: ResolvedFault, step: ResolvedStep) -> list[str]:
     if step.is_elsewhere(fault, node.proxies):
         return []
     if fault.type not in node.capabilities:
-        can = listing(sorted(node.capabilities)) or "none"
-        return [f"it does not support {fault.type} (it supports: {can})"]
+        supported = listing(sorted(node.capabilities)) or "none"
+        return [f"it does not support {fault.type} (it supports: {supported})"]
     if fault.common.proxies:
-        there = f" (it has: {listing(sorted(node.proxies), 3)})" if node.proxies else ""
-        return [f"it has no proxy {name}{there}" for name in fault.common.proxies if name not in node.proxies]
+        proxies_note = f" (it has: {listing(sorted(node.proxies), 3)})" if node.proxies else ""
+        return [f"it has no proxy {name}{proxies_note}" for name in fault.common.proxies if name not in node.proxies]
     if fault.type in ON_PROXIES and not node.proxies and not step.pod_rules:
         return [f"it has no proxy, and {fault.type} needs one"]
     return []

@@ -1,12 +1,12 @@
-"""The language of the cluster: every change of the replicated state is one of these commands.
+"""The commands of the replicated log, which are the only way to change the replicated state.
 
-A command is data. Its proposer evaluates everything that could differ between peers (clocks, templates, cron,
-schemas); `apply` only compares and copies. On the wire and in the Raft log a command is msgpack
-`[version, kind, fields, caller]`; the caller is nil if nobody asked for it.
+A command is plain data. Its proposer evaluates everything that could differ between peers (clocks, templates, cron
+expressions, schemas), and `apply` only compares and copies. On the wire and in the Raft log, a command is the msgpack
+array `[version, kind, fields, caller]`. The caller is nil if a peer issued the command on its own.
 
-The meaning and the fields of a kind never change once released: another field or meaning needs a new kind, with its
-first release as `since`. What a peer sends before its release is known (`RegisterNode`, `AdmitNode`), and `Halt`, stay
-as they are for ever.
+The meaning and the fields of a kind never change once it is released. A change needs a new kind, whose `since` names
+its first release. `Halt`, and the commands that a peer sends before its release is known (`RegisterNode` and
+`AdmitNode`), can never be replaced.
 """
 
 from __future__ import annotations
@@ -34,45 +34,45 @@ from raftchaos.records.record import Count, Finite, Integer, Record
 VERSION = 2
 """The format version of commands; see `raftchaos.records.formats` for when to raise it."""
 FIRST = "0.1.0"
-"""The first release: every other one knows its commands."""
+"""The first release, whose commands every release knows."""
 
 
 class Command(Record, frozen=True):
-    """Base of all commands. The name of a class is the kind of its commands, on the wire too."""
+    """The base class of all commands. The class name determines the `kind`, which tags it on the wire."""
 
     kind: ClassVar[str]
     since: ClassVar[str] = FIRST
-    """The release that brought this kind: it is proposed once all nodes run that one or a later one."""
+    """The release that introduced this kind. It is proposed only once all nodes run at least that release."""
 
     def __init_subclass__(cls, **options: Any) -> None:
         cls.kind = cls.__name__[0].lower() + cls.__name__[1:]
 
 
 class LeaderCommand(Command, frozen=True):
-    """Base of those that only a leader proposes, in its own term. They are refused once a later one was announced."""
+    """The base class of commands that only the leader proposes. They are refused once a later term has begun."""
 
     term: Count
 
 
 class LeaderStarted(LeaderCommand, frozen=True):
-    """A leader's first command: announces its term."""
+    """Announce a new leader and its term. This is every leader's first command."""
 
     leader: str
 
 
 class AdmitNode(Command, frozen=True):
-    """A new peer is about to become a member: its name belongs to this data directory and this key from now on."""
+    """Bind a node name to the data directory and key of a peer that is about to become a member."""
 
     name: str
     directory: str
     raft_address: str
     api_address: str
     key: str = ""
-    """SHA-256 of the public key of its certificate request; empty if it asks for no certificate."""
+    """The SHA-256 hash of the public key in the peer's certificate request, or empty if it made none."""
 
 
 class RegisterNode(Command, frozen=True):
-    """A peer started: this is its new incarnation. It has reverted what an earlier one left."""
+    """Register a new incarnation (start) of a peer, which has reverted all faults of earlier ones."""
 
     name: str
     incarnation: Count
@@ -84,12 +84,12 @@ class RegisterNode(Command, frozen=True):
     proxies: list[str] = field(default_factory=list)
     version: str = ""
     notifiers: list[str] = field(default_factory=list)
-    """Names of the receivers that it hands notices to while it leads."""
+    """The names of the receivers to which the peer delivers notices while it leads."""
     environment: str = ""
 
 
 class UpdateProxies(Command, frozen=True):
-    """The names of a node's proxies have changed."""
+    """Update the names of a node's proxies."""
 
     name: str
     incarnation: Count
@@ -98,21 +98,21 @@ class UpdateProxies(Command, frozen=True):
 
 
 class NodeFailed(LeaderCommand, frozen=True):
-    """The leader has not been able to answer this incarnation for longer than its lease and its time to revert."""
+    """Mark a node as failed: its lease and its time to revert have passed without a renewal."""
 
     name: str
     incarnation: Count
 
 
 class NodeActive(LeaderCommand, frozen=True):
-    """A failed incarnation answers again and has applied its own NodeFailed."""
+    """Mark a failed node as active: it responds again and has applied its own `NodeFailed`."""
 
     name: str
     incarnation: Count
 
 
 class NodeDegraded(LeaderCommand, frozen=True):
-    """A node answers but is degraded (`reasons`), or is healthy again (no reasons)."""
+    """Mark a responsive node as degraded, or as healthy again if `reasons` is empty."""
 
     name: str
     incarnation: Count
@@ -120,17 +120,17 @@ class NodeDegraded(LeaderCommand, frozen=True):
 
 
 class DrainNode(Command, frozen=True):
-    """Gives a node no new runs (`drained`), or gives it runs again."""
+    """Stop giving a node new runs, or start again if `drained` is false."""
 
     name: str
     drained: bool
 
 
 class RemoveNode(Command, frozen=True):
-    """Takes a node out of the registry. Refused while it is not failed and has live runs.
+    """Remove a node from the registry. The command is refused while the node has live runs.
 
-    With a data directory, that one only: a removal that is repeated after the loss of a leader must not remove a new
-    peer that has taken the name meanwhile.
+    If `directory` is set, it must match the node's. A removal that is retried after a leader change then cannot remove
+    a new peer that has taken the name in the meantime.
     """
 
     name: str
@@ -138,69 +138,72 @@ class RemoveNode(Command, frozen=True):
 
 
 class SubmitTask(Command, frozen=True):
-    """Accepts an orchestration as a task. `id` is chosen by the submitter and is its request id for ever."""
+    """Accept an experiment as a task. The submitter chooses `id`, which also deduplicates the request."""
 
     id: str
     orchestration: ResolvedOrchestration
 
 
 class ApproveTask(Command, frozen=True):
-    """Lets a task begin that waits for approval. Its caller is somebody else than the submitter."""
+    """Approve a task that is awaiting approval. The caller must not be the submitter."""
 
     id: str
 
 
 class CancelTask(Command, frozen=True):
-    """Reverts what is active and ends the task as cancelled."""
+    """Revert a task's active faults and end it as cancelled."""
 
     id: str
     reason: str = ""
 
 
 class PauseTask(Command, frozen=True):
-    """Reverts what is active; `ResumeTask` plans new attempts for the time that is left."""
+    """Revert a task's active faults and suspend it until `ResumeTask`."""
 
     id: str
 
 
 class ResumeTask(Command, frozen=True):
-    """Takes up a paused task."""
+    """Resume a paused task, whose runs get new attempts for their remaining time."""
 
     id: str
 
 
 class PlanRuns(LeaderCommand, frozen=True):
-    """The planner's next runs of a task: pairs of a run id and its duration in seconds."""
+    """Add planned runs to a task. Each run is given as its ID and its duration in seconds."""
 
     task: str
     runs: list[tuple[str, Finite]]
 
 
 class OmitRuns(LeaderCommand, frozen=True):
-    """As `PlanRuns`, but none of them takes place: the condition of their step does not hold."""
+    """Add runs like `PlanRuns`, but skip them immediately because their step's condition does not hold."""
 
     task: str
     runs: list[tuple[str, Finite]]
 
 
 class ReplacePods(LeaderCommand, frozen=True):
-    """The pods that the steps of a task are done to from now on, step by step: some have been replaced."""
+    """Update the pods that each step of a task targets, because some have been replaced."""
 
     id: str
     pods: list[tuple[Pod, ...]]
     ended_ms: Count
-    """When its last run had ended before they were looked up. What has ended since then may have been replaced, too."""
+    """The time at which the task's last run had ended when the pods were looked up.
+
+    The pods of a run that ended later may have been replaced as well.
+    """
 
 
 class SkipRun(LeaderCommand, frozen=True):
-    """A planned run that will not take place."""
+    """Skip a planned run."""
 
     run: str
     reason: str
 
 
 class WindDownTask(LeaderCommand, frozen=True):
-    """The planner ends a task: `final` is what it becomes once everything is reverted."""
+    """Begin to end a task. `final` is the status that it gets once all faults are reverted."""
 
     id: str
     final: str
@@ -208,57 +211,57 @@ class WindDownTask(LeaderCommand, frozen=True):
 
 
 class JudgeStep(LeaderCommand, frozen=True):
-    """What came of the service under a step. A stage of a search that broke it ends with that, if it continues."""
+    """Record how the service fared under a step. If a stage of a bisection broke it, that stage ends."""
 
     id: str
     iteration: Count
     step: Count
     survival: Survival
     node: str = ""
-    """The node that it is about; empty: all of them."""
+    """The node that the result is about, or empty for all nodes."""
     doubt: SteadyStateReason | None = None
     """Why the result is unclear."""
     under: tuple[Under, ...] = ()
-    """What each probe saw."""
+    """The counts of each probe during the step."""
     rest: bool = False
     """Whether the service has to recover before the next fault."""
     broke_in: BrokeIn | None = None
-    """Set if the task ends with that."""
+    """The place of the breach, which is set only if the breach ends the task."""
 
 
 class RecordFindings(LeaderCommand, frozen=True):
-    """All that the search of a task knows now; it replaces what the log had."""
+    """Replace the recorded findings of an exploration."""
 
     id: str
     findings: Findings
 
 
 class EndSearch(LeaderCommand, frozen=True):
-    """A search for weak spots is over: its runs are reverted, and the task continues to its end."""
+    """End an exploration and revert its runs. The task then finishes as usual."""
 
     id: str
     reason: str
 
 
 class WatchRecovery(LeaderCommand, frozen=True):
-    """Every run of the task has ended: from now on it waits for the service to recover."""
+    """Begin to wait for the service to recover, after all runs of a task have ended."""
 
     id: str
     judged: Judged = Judged()
-    """What was seen while the faults were active."""
+    """The evaluation of the time during which faults were active."""
 
 
 class CallHooks(LeaderCommand, frozen=True):
-    """The hooks of a task for this moment are due; nothing else happens to it until they were called."""
+    """Mark a task's start or end hooks as due. The task waits until they have been called."""
 
     id: str
     at: HookAt
     judged: Judged = Judged()
-    """What was seen of the service until the end: a hook may take it down."""
+    """The final evaluation, which is recorded first because a hook may take the service down."""
 
 
 class HookCalled(Command, frozen=True):
-    """A node has called a hook of a task. `failure` is None if it succeeded."""
+    """Record that a node has called a hook. `failure` is None if the call succeeded."""
 
     id: str
     hook: Count
@@ -267,14 +270,14 @@ class HookCalled(Command, frozen=True):
 
 
 class FinishTask(LeaderCommand, frozen=True):
-    """Every run of the task has ended: gives it its final status and its verdict, from what the leader has `judged`."""
+    """Give a task whose runs have all ended its final status, and a verdict from the leader's evaluation."""
 
     id: str
     judged: Judged = Judged()
 
 
 class StartRun(Command, frozen=True):
-    """A node asks to be granted a run, with the targets that it resolved. The answer is `granted` or a refusal."""
+    """Request a run for a node, with the targets that the node has resolved. The run is granted or refused."""
 
     run: str
     node: str
@@ -284,7 +287,7 @@ class StartRun(Command, frozen=True):
 
 
 class RunActive(Command, frozen=True):
-    """The fault of a granted run is active."""
+    """Report that the faults of a granted run are active."""
 
     run: str
     node: str
@@ -292,7 +295,7 @@ class RunActive(Command, frozen=True):
 
 
 class RunFinished(Command, frozen=True):
-    """A run has ended and its fault is off (but for `revertFailed`). Sent after the revert."""
+    """Report that a run has ended. Its faults are reverted, unless the status is `revertFailed`."""
 
     run: str
     node: str
@@ -303,13 +306,13 @@ class RunFinished(Command, frozen=True):
 
 
 class SaveSchedule(Command, frozen=True):
-    """Adds a schedule, or replaces the one of the same name; what it has started stays known."""
+    """Add a schedule, or replace the one with the same name and keep its history."""
 
     schedule: Schedule
 
 
 class SuspendSchedule(Command, frozen=True):
-    """Lets a schedule rest (`suspended`), or continue at `next_ms`."""
+    """Suspend a schedule, or resume it at `next_ms` if `suspended` is false."""
 
     name: str
     suspended: bool
@@ -317,40 +320,41 @@ class SuspendSchedule(Command, frozen=True):
 
 
 class DropSchedule(Command, frozen=True):
-    """Forgets a schedule. A task that it has started continues."""
+    """Delete a schedule. Tasks that it has started continue."""
 
     name: str
 
 
 class FireSchedule(LeaderCommand, frozen=True):
-    """A schedule is due since `at_ms`, and next at `next_ms`: accepts its orchestration as a task, or notes why not.
+    """Start the task of a schedule that was due at `at_ms`, and make it due again at `next_ms`.
 
-    With `reason` nothing starts. With neither a clock that was ahead had planned it, and it is due at `next_ms`
-    instead. A second command with the same `at_ms` is refused.
+    If `reason` is set, it is recorded and no task starts. If neither `reason` nor `orchestration` is set, the command
+    only corrects a due time that was computed by a clock that was ahead. A second command with the same `at_ms` is
+    refused.
     """
 
     name: str
     at_ms: Moment
     next_ms: Moment
     orchestration: ResolvedOrchestration | None = None
-    """With its pods, which were looked up just now."""
+    """The experiment, with freshly resolved pods."""
     reason: str = ""
 
 
 class AddFreeze(Command, frozen=True):
-    """Accepts no task in a span of time."""
+    """Add a freeze: a period during which no task is accepted."""
 
     freeze: Freeze
 
 
 class DropFreeze(Command, frozen=True):
-    """Ends a freeze before its time."""
+    """Delete a freeze, ending it early."""
 
     id: str
 
 
 class Halt(Command, frozen=True):
-    """Stops everything until it is lifted. `id` is remembered, so that a late copy halts nothing again."""
+    """Stop all faults until the halt is lifted. `id` is remembered, so that a late duplicate has no effect."""
 
     id: str
     reason: str
@@ -358,13 +362,13 @@ class Halt(Command, frozen=True):
 
 
 class Resume(Command, frozen=True):
-    """Lifts the named halts; halts that it does not name stay."""
+    """Lift the named halts. Other halts stay in effect."""
 
     halts: list[str]
 
 
 class CreateToken(Command, frozen=True):
-    """Gives a caller an API token for `seconds`. `digest` is the SHA-256 of its secret."""
+    """Issue an API token that is valid for `seconds`. `digest` is the SHA-256 hash of its secret."""
 
     id: str
     name: str
@@ -374,7 +378,7 @@ class CreateToken(Command, frozen=True):
 
 
 class CreateJoinToken(Command, frozen=True):
-    """Lets peers join with a token for `seconds`: any number of them, or one (`single`). `key` is its public key."""
+    """Issue a join token that is valid for `seconds`, for one peer if `single`. `key` is its public key."""
 
     id: str
     key: bytes
@@ -383,13 +387,13 @@ class CreateJoinToken(Command, frozen=True):
 
 
 class RevokeToken(Command, frozen=True):
-    """Ends a token, which is named by its id or its name."""
+    """Revoke a token, given its ID or its name."""
 
     id: str
 
 
 class SpendJoinToken(Command, frozen=True):
-    """A peer has proved that it has this join token; the answer says whether the token is valid for it."""
+    """Use a join token that a peer has proved to hold. The result says whether it is valid for that peer."""
 
     id: str
     name: str
@@ -397,7 +401,7 @@ class SpendJoinToken(Command, frozen=True):
 
 
 class TrustAuthority(Command, frozen=True):
-    """Trust one more CA, or from now on this one alone (`only`)."""
+    """Trust an additional CA, or replace all trusted CAs with it if `only` is set."""
 
     fingerprint: str
     certificate: str
@@ -405,19 +409,19 @@ class TrustAuthority(Command, frozen=True):
 
 
 class SignWith(Command, frozen=True):
-    """Have this trusted CA sign from now on."""
+    """Make a trusted CA the one that signs new certificates."""
 
     fingerprint: str
 
 
 class DropAuthority(Command, frozen=True):
-    """Trust this CA no longer."""
+    """Stop trusting a CA."""
 
     fingerprint: str
 
 
 class ReportIdentity(Command, frozen=True):
-    """A node reports which CAs it trusts (a voter: and has the keys of), and which has signed its certificate."""
+    """Report the CAs that a node trusts and the issuer of its certificate. A voter lists only CAs whose keys it has."""
 
     name: str
     incarnation: Count
@@ -426,7 +430,7 @@ class ReportIdentity(Command, frozen=True):
 
 
 class NoticesDelivered(Command, frozen=True):
-    """The leader has delivered these notices to the receiver of that name."""
+    """Record that the leader has delivered these notices to a receiver."""
 
     notifier: str
     ids: list[str]
@@ -438,14 +442,14 @@ KINDS: dict[str, type[Command]] = {
 
 
 class UnknownCommand(RaftchaosError):
-    """A command of a newer version: a peer that does not know it must stop, or it would diverge."""
+    """A command is from another release. The peer must stop, because skipping it would make the replica diverge."""
 
 
 _NOBODY: Final = Raw(record.pack(None))
 
 
 class _Wire(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """A command as it is written: its fields are read once its kind is known."""
+    """An encoded command. Its fields stay undecoded until its kind is known."""
 
     version: int
     kind: str
@@ -454,54 +458,65 @@ class _Wire(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
 
 
 def encode(command: Command, caller: Caller | None = None) -> bytes:
-    """The bytes of a command, the same for equal commands on every peer. `caller` is who asked for it."""
+    """Encode a command and its caller. Equal commands give equal bytes on every peer."""
     return record.pack((VERSION, command.kind, command, caller))
 
 
 def kind_of(data: bytes) -> type[Command]:
-    """The class of an encoded command, without decoding its fields. Raises KeyError for a kind that is not known."""
+    """Return the class of an encoded command without decoding its fields.
+
+    Raises:
+        KeyError: If the kind is unknown.
+    """
     return KINDS[record.unpack(data, _Wire).kind]
 
 
 def decode(data: bytes) -> Command:
-    """The command in `data`. Raises as `read`."""
+    """Decode a command and discard its caller. See `decode_with_caller` for the errors."""
     return read(data)[0]
 
 
 def read(data: bytes) -> tuple[Command, Caller | None]:
-    """The command in `data`, and who asked for it; each field has the type that its class declares.
+    """Decode and type-check a command and its caller.
 
-    Raises `UnknownCommand` for a kind, a version, a field or a role of another release, `UsageError` for anything that
-    is not a command. Which of the two is the same on every peer; what the error says need not be.
+    Every peer raises the same class of error for the same bytes, but the messages may differ.
+
+    Raises:
+        UnknownCommandError: If the kind, the version, a field or the caller's role is from another release.
+        UsageError: If the bytes are not a valid command.
     """
     try:
-        wire = record.unpack(data, _Wire)
+        envelope = record.unpack(data, _Wire)
     except ValueError as error:
         raise UsageError(f"the {len(data)} bytes are not a valid command ({error})") from None
-    known = KINDS.get(wire.kind)
-    if wire.version != VERSION or known is None:
-        found = f"the command {wire.kind!r} of version {wire.version}, this release knows version {VERSION}"
-        raise _unknown(found, EARLIER_BUILD_HINT if wire.version < VERSION else UPGRADE_HINT)
+    command_type = KINDS.get(envelope.kind)
+    if envelope.version != VERSION or command_type is None:
+        description = (
+            f"the command {envelope.kind!r} of version {envelope.version}, this release knows version {VERSION}"
+        )
+        raise _unknown(description, EARLIER_BUILD_HINT if envelope.version < VERSION else UPGRADE_HINT)
     try:
-        command = record.unpack(wire.fields, known)
-        caller = None if wire.caller == _NOBODY else record.unpack(wire.caller, Caller)
+        command = record.unpack(envelope.fields, command_type)
+        caller = None if envelope.caller == _NOBODY else record.unpack(envelope.caller, Caller)
     except ValueError as error:
-        strange = _strange(wire.fields, known)
-        if strange:
-            shown = ", ".join(sorted(strange))
-            raise _unknown(f"the command {wire.kind!r} with fields that this release does not know: {shown}") from None
-        raise UsageError(f"found wrong fields for the command {wire.kind!r}: {error}") from None
+        unknown_fields = _strange(envelope.fields, command_type)
+        if unknown_fields:
+            names = ", ".join(sorted(unknown_fields))
+            raise _unknown(
+                f"the command {envelope.kind!r} with fields that this release does not know: {names}"
+            ) from None
+        raise UsageError(f"found wrong fields for the command {envelope.kind!r}: {error}") from None
     if caller is not None and caller.role not in GIVEN:
-        raise _unknown(f"the command {wire.kind!r} of a caller with the role {caller.role!r}")
+        raise _unknown(f"the command {envelope.kind!r} of a caller with the role {caller.role!r}")
     return command, caller
 
 
-def _strange(fields: Raw, known: type[Command]) -> set[str]:
+def _strange(fields: Raw, command_type: type[Command]) -> set[str]:
     try:
-        return record.unpack(fields, dict[str, Raw]).keys() - set(known.__struct_encode_fields__)
+        return record.unpack(fields, dict[str, Raw]).keys() - set(command_type.__struct_encode_fields__)
     except ValueError:
         return set()
 
 
-def _unknown(what: str, hint: str = UPGRADE_HINT) -> UnknownCommand:
-    return UnknownCommand(f"found {what}", hint=hint)
+def _unknown(description: str, hint: str = UPGRADE_HINT) -> UnknownCommand:
+    return UnknownCommand(f"found {description}", hint=hint)

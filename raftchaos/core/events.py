@@ -1,4 +1,7 @@
-"""The last events, for event streams, metrics and the agent's log."""
+"""A buffer of recent events, which feeds event streams, metrics and the agent's log.
+
+An event's *position* is the log index of the command that caused it, and its number within that command.
+"""
 
 from __future__ import annotations
 
@@ -8,43 +11,48 @@ from typing import Final
 
 from raftchaos.model.events import Event
 
-_EVENTS_KEPT: Final = 10_000  # events a stream can be resumed from
+_EVENTS_KEPT: Final = 10_000
+"""How far back an event stream can be resumed."""
+_LAST_EVENT_NUMBER: Final = 2**31 - 1
 
 Subscriber = Callable[[Event], None]
 
 
 class EventLog:
-    """Keeps the last `_EVENTS_KEPT` events and passes each new one on. Not part of the replicated state."""
+    """A ring buffer of events with subscribers. It is not part of the replicated state."""
 
-    def __init__(self, kept: int = _EVENTS_KEPT) -> None:
-        self._events: deque[Event] = deque(maxlen=kept)
+    def __init__(self, capacity: int = _EVENTS_KEPT) -> None:
+        self._events: deque[Event] = deque(maxlen=capacity)
         self._subscribers: list[Subscriber] = []
         self._floor = (0, 0)
 
     @property
     def floor(self) -> tuple[int, int]:
-        """Index and number of the last event that is no longer kept; (0, 0) if none is missing."""
+        """The position of the newest event that is no longer buffered, or (0, 0) if none is missing."""
         return self._floor
 
     @property
     def last(self) -> tuple[int, int]:
-        """Index and number of the newest event; the floor if there is none."""
+        """The position of the newest event, or `last_dropped_position` if the buffer is empty."""
         return (self._events[-1].index, self._events[-1].number) if self._events else self._floor
 
     def after(self, index: int, number: int) -> list[Event]:
-        """The kept events that came after this place, oldest first. If the place is below `floor`, some are missing."""
-        found: list[Event] = []
+        """Return the buffered events after this position, oldest first.
+
+        Some events are missing if the position precedes `last_dropped_position`.
+        """
+        newer_events: list[Event] = []
         for event in reversed(self._events):
             if (event.index, event.number) <= (index, number):
                 break
-            found.append(event)
-        found.reverse()
-        return found
+            newer_events.append(event)
+        newer_events.reverse()
+        return newer_events
 
     def subscribe(self, subscriber: Subscriber) -> Callable[[], None]:
-        """Call `subscriber` with each new event, on the thread that applies; it must return at once and not raise.
+        """Call `subscriber` with each new event, and return a function that cancels the subscription.
 
-        Returns a function that ends the subscription.
+        The subscriber is called on the thread that applies commands, so it must not block or raise.
         """
         self._subscribers.append(subscriber)
 
@@ -55,8 +63,8 @@ class EventLog:
         return cancel
 
     def add(self, events: Iterable[Event]) -> list[str]:
-        """Keep new events and pass them on. A subscriber that raises is ended; returns what they raised."""
-        raised: list[str] = []
+        """Buffer and publish new events. Remove any subscribers that raise, and return their error messages."""
+        errors: list[str] = []
         for event in events:
             if len(self._events) == self._events.maxlen:
                 self._floor = (self._events[0].index, self._events[0].number)
@@ -64,12 +72,12 @@ class EventLog:
             for subscriber in tuple(self._subscribers):
                 try:
                     subscriber(event)
-                except Exception as error:  # noqa: BLE001 - what listens must never stop what is agreed on
+                except Exception as error:  # noqa: BLE001 - a subscriber must never stop the state machine
                     self._subscribers.remove(subscriber)
-                    raised.append(f"{subscriber!r} raised {type(error).__name__}: {error}")
-        return raised
+                    errors.append(f"{subscriber!r} raised {type(error).__name__}: {error}")
+        return errors
 
     def restart(self, index: int) -> None:
-        """Forget everything: a snapshot up to `index` was restored, and the events before it are not known."""
+        """Clear the buffer after restoring a snapshot, which has no events up to its `index`."""
         self._events.clear()
-        self._floor = (index, 2**31 - 1)
+        self._floor = (index, _LAST_EVENT_NUMBER)

@@ -1,10 +1,7 @@
-"""Finished tasks, each kept by every peer in a few bytes: enough to report what happened on each node.
+"""Compact summaries of finished tasks, which every peer keeps in the replicated state.
 
-A summary has at most `limits.TASK_ENCODED` bytes. What does not fit is dropped in a fixed order (`SHEDDING`), and the
-summary says so: the runs, then what each probe saw, then what each node's faults did, then the parameters of faults,
-then what a search knows beside its weak spots, then the names of pods, then the details of steps, then the reasons of
-nodes, then the counts of duels, then the last weak spots, then the names of nodes, the successful ones first. How many
-nodes had which outcome always stays.
+A summary takes at most `limits.TASK_ENCODED` bytes. If it is larger, details are dropped in the fixed order of
+`TRIM_STEPS`, and the summary records which ones. The number of nodes with each outcome is always kept.
 """
 
 from __future__ import annotations
@@ -35,8 +32,12 @@ from raftchaos.model.weak_spots import Exploration, Findings
 from raftchaos.records.record import Count, Finite, Record, pack, unpack
 
 NOT_REACHED: Final = "notReached"
-_TEXT: Final = 128  # bytes of one parameter, such as the body of an answer
-_SHORT_REASON_BYTES: Final = 300  # small enough that all reasons of a judgement fit into any summary
+_TEXT: Final = 128  # A parameter can be long, such as the body of a response.
+_SHORT_REASON_BYTES: Final = 300  # All reasons of an evaluation fit into any summary at this size.
+_SHORT_STEP_NAME_BYTES: Final = 24
+_MAX_EFFECT_COUNT: Final = 2**63 - 1
+HASH_BYTES: Final = 8
+"""The length to which the hashes of task IDs and experiments are truncated."""
 _WORST_FIRST: Final = (
     RunStatus.REVERT_FAILED,
     RunStatus.FAILED,
@@ -54,23 +55,23 @@ class FinishedStep(Record, frozen=True, omit_defaults=True):
     index: Count
     name: str
     status: str
-    """The worst of its runs, see `worst`."""
+    """The worst status of the step's runs; see `worst_status`."""
     faults: tuple[str, ...]
-    """Their types."""
+    """The types of the step's faults."""
     duration_seconds: Finite
     effects: tuple[Effect, ...] = ()
-    """What each fault did on all nodes together."""
+    """The effects of each fault, summed over all nodes."""
     parameters: tuple[dict[str, Any], ...] = ()
-    """Those of each fault, with long texts cut short."""
+    """The parameters of each fault, with long strings truncated."""
     pods: tuple[str, ...] = ()
-    """The pods of Kubernetes that it was done to, as NAMESPACE/NAME."""
+    """The targeted Kubernetes pods, as NAMESPACE/NAME."""
 
 
 class FinishedNode(Record, frozen=True, omit_defaults=True):
     """The result of a node in all steps."""
 
     outcome: str
-    """The worst of its runs, see `worst`."""
+    """The worst status of the node's runs; see `worst_status`."""
     reason: str = ""
     runs: Count = 0
     touched: Count = 0
@@ -78,10 +79,10 @@ class FinishedNode(Record, frozen=True, omit_defaults=True):
 
 
 class FinishedRun(Record, frozen=True, array_like=True):
-    """A run."""
+    """The result of a run."""
 
     id: RunId
-    """Without its task, see `FinishedTask.whole_run`."""
+    """The run's ID with an empty task, to save space. `FinishedTask.expand_run` restores it."""
     node: str
     status: RunStatus
     reason: str
@@ -101,7 +102,7 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     verdict: Verdict
     explanation: Explanation
     fingerprint: bytes
-    """Of its orchestration."""
+    """A hash of the task's experiment."""
     submitted_ms: Count
     started_ms: Count
     ended_ms: Count
@@ -110,21 +111,21 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     steps: tuple[FinishedStep, ...]
     nodes: dict[str, FinishedNode]
     outcomes: dict[str, Count]
-    """How many nodes had which outcome."""
+    """The number of nodes with each outcome."""
     description: str = ""
     disarmed: tuple[str, ...] = ()
-    """The safety nets that it did without."""
+    """The safeguards that the experiment disabled."""
     services: tuple[str, ...] = ()
-    """The services that its faults touched."""
+    """The services that the task's faults affected."""
     runs: tuple[FinishedRun, ...] = ()
     recovering_ms: Count = 0
-    """When its last fault was off, if its service was watched after it."""
+    """The time at which the last fault was reverted, or 0 if recovery was not observed."""
     judged: Judged = Judged()
     approved_by: str = ""
     shed: tuple[str, ...] = ()
-    """What was left out for its size."""
+    """The names of the details that were dropped to save space."""
     exploration: Exploration | None = None
-    """Of a search for weak spots."""
+    """The settings of the exploration, if the task was one."""
     findings: Findings = Findings()
 
     @property
@@ -134,11 +135,11 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
 
     @property
     def nodes_omitted(self) -> int:
-        """How many nodes `nodes` leaves out to save space."""
+        """The number of nodes that `nodes` leaves out to save space."""
         return self.target_count - len(self.nodes)
 
     def whole_run(self, run: FinishedRun) -> Run:
-        """One of its runs, without what only an unfinished task needs."""
+        """Convert a summarized run into a `Run`. Fields that only unfinished tasks need keep their defaults."""
         return Run(
             run.id._replace(task=self.id),
             run.status,
@@ -152,54 +153,58 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
 
 
 class _Stage(NamedTuple):
-    """One kind of detail that a summary can drop."""
+    """A kind of detail that a summary can drop, and the function that drops it."""
 
     name: str
     shed: Callable[[FinishedTask], FinishedTask]
     of_search: bool = False
-    """Other tasks have none of it."""
+    """Whether only explorations have this detail."""
 
 
-def summarize(progress: Progress, end: Conclusion, judged: Judged, ended_ms: int) -> bytes:
-    """The bytes of a finished task. The same on every peer."""
-    return _fit(whole(progress, end, judged, ended_ms))
+def summarize(progress: Progress, conclusion: Conclusion, evaluation: Judged, ended_ms: int) -> bytes:
+    """Return the encoded summary of a finished task. The bytes are identical on every peer."""
+    return _fit(whole(progress, conclusion, evaluation, ended_ms))
 
 
-def whole(progress: Progress, end: Conclusion, judged: Judged, ended_ms: int) -> FinishedTask:
-    """A finished task with all details, whatever their size."""
+def whole(progress: Progress, conclusion: Conclusion, evaluation: Judged, ended_ms: int) -> FinishedTask:
+    """Return the summary of a finished task with all details, regardless of its size."""
     task = progress.task
-    wanted = progress.task.orchestration
+    orchestration = progress.task.orchestration
     nodes = _nodes(progress)
     return FinishedTask(
         id=task.id,
-        name=wanted.name,
-        mode=wanted.mode,
-        status=end.status,
-        verdict=end.verdict,
-        explanation=end.explanation,
-        fingerprint=fingerprint(wanted),
+        name=orchestration.name,
+        mode=orchestration.mode,
+        status=conclusion.status,
+        verdict=conclusion.verdict,
+        explanation=conclusion.explanation,
+        fingerprint=fingerprint(orchestration),
         submitted_ms=task.submitted_ms,
         started_ms=task.started_ms,
         ended_ms=ended_ms,
         max_nodes=task.max_nodes,
         target_count=len(task.targets),
-        steps=tuple(_step(progress, index) for index in range(len(wanted.steps))),
+        steps=tuple(_step(progress, index) for index in range(len(orchestration.steps))),
         nodes=nodes,
         outcomes=Counter(node.outcome for node in nodes.values()),
-        description=clip(wanted.description, limits.REASON),
-        disarmed=tuple(wanted.disarmed),
+        description=clip(orchestration.description, limits.REASON),
+        disarmed=tuple(orchestration.disarmed),
         services=task.services,
         runs=tuple(map(_run, progress.runs)),
         recovering_ms=task.recovering_ms,
-        judged=judged,
+        judged=evaluation,
         approved_by=task.approved_by,
-        exploration=wanted.explore,
+        exploration=orchestration.explore,
         findings=replace(task.searched.findings, memory=b"", turn=None),
     )
 
 
 def load(data: bytes) -> FinishedTask:
-    """The finished task in these bytes. Raises ValueError if they are invalid."""
+    """Decode a summary.
+
+    Raises:
+        ValueError: If the bytes are invalid.
+    """
     try:
         return unpack(data, FinishedTask)
     except ValueError as error:
@@ -207,27 +212,30 @@ def load(data: bytes) -> FinishedTask:
 
 
 def hash_of(task_id: str) -> bytes:
-    """What is kept of a task that left the history."""
-    return hashlib.sha256(task_id.encode()).digest()[:8]
+    """Return the hash by which a task's ID is remembered after the task has left the history."""
+    return hashlib.sha256(task_id.encode()).digest()[:HASH_BYTES]
 
 
 def fingerprint(orchestration: ResolvedOrchestration) -> bytes:
-    """What a finished task keeps of its orchestration."""
-    return bytes.fromhex(orchestration.digest)[:8]
+    """Return the hash by which a finished task recognizes its experiment."""
+    return bytes.fromhex(orchestration.digest)[:HASH_BYTES]
 
 
 def _step(progress: Progress, index: int) -> FinishedStep:
     step = progress.task.orchestration.steps[index]
     runs = [run for run in progress.runs if run.id.step == index]
-    places = range(len(step.faults))
+    fault_indexes = range(len(step.faults))
     return FinishedStep(
         index=index,
         name=step.name,
         status=worst(runs),
         faults=tuple(fault.type for fault in step.faults),
         duration_seconds=step.duration_seconds,
-        effects=tuple(_sum([run.effects[place] for run in runs if place < len(run.effects)]) for place in places),
-        parameters=() if step.faults[0].type == EXPLORE else tuple(_short(one.parameters) for one in step.faults),
+        effects=tuple(
+            _sum([run.effects[fault_index] for run in runs if fault_index < len(run.effects)])
+            for fault_index in fault_indexes
+        ),
+        parameters=() if step.faults[0].type == EXPLORE else tuple(_short(fault.parameters) for fault in step.faults),
         pods=tuple(map(str, step.pods)),
     )
 
@@ -237,11 +245,11 @@ def _short(parameters: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _nodes(progress: Progress) -> dict[str, FinishedNode]:
-    runs_of: dict[str, list[Run]] = {name: [] for name in progress.task.targets}
+    runs_by_node: dict[str, list[Run]] = {name: [] for name in progress.task.targets}
     for run in progress.runs:
         if run.node != ANY_NODE and run.reason != reasons.NOT_WANTED:
-            runs_of.setdefault(run.node, []).append(run)
-    return {name: _node(runs_of[name]) for name in sorted(runs_of)}
+            runs_by_node.setdefault(run.node, []).append(run)
+    return {name: _node(runs_by_node[name]) for name in sorted(runs_by_node)}
 
 
 def _node(runs: list[Run]) -> FinishedNode:
@@ -252,26 +260,30 @@ def _node(runs: list[Run]) -> FinishedNode:
 
 
 def worst(runs: list[Run]) -> str:
-    """The worst status among ended runs; `notReached` if there are none.
+    """Return the worst status among ended runs, or `notReached` if there are none.
 
-    The last attempt of a run that was paused or moved counts: it replaces the earlier ones."""
+    Only the last attempt of a step on a node counts, because it supersedes the earlier ones.
+    """
     statuses = {run.status for run in _last_attempts(runs)}
     return str(next((status for status in _WORST_FIRST if status in statuses), NOT_REACHED))
 
 
 def _last_attempts(runs: list[Run]) -> list[Run]:
-    last: dict[tuple[int, int, str], Run] = {}
+    last_attempts: dict[tuple[int, int, str], Run] = {}
     for run in sorted(runs, key=lambda run: run.id.attempt):
-        last[run.id.iteration, run.id.step, run.node] = run
-    return list(last.values())
+        last_attempts[run.id.iteration, run.id.step, run.node] = run
+    return list(last_attempts.values())
 
 
 def _sum(effects: list[Effect]) -> Effect:
     total: Effect = {}
     for effect in effects:
         for name in sorted(effect):
-            before = total.get(name, 0)
-            total[name] = max(before, effect[name]) if name == AWAY else min(before + effect[name], 2**63 - 1)
+            previous = total.get(name, 0)
+            if name == AWAY:
+                total[name] = max(previous, effect[name])
+            else:
+                total[name] = min(previous + effect[name], _MAX_EFFECT_COUNT)
     return total
 
 
@@ -317,21 +329,22 @@ def _only_weak_spots(task: FinishedTask) -> FinishedTask:
 
 
 def _no_duels(task: FinishedTask) -> FinishedTask:
-    spots = tuple(replace(one, arms=(), endpoints=one.endpoints[:1]) for one in task.findings.weak_spots)
+    spots = tuple(replace(spot, arms=(), endpoints=spot.endpoints[:1]) for spot in task.findings.weak_spots)
     return replace(task, findings=replace(task.findings, weak_spots=spots))
 
 
 def _few_weak_spots(task: FinishedTask) -> FinishedTask:
-    """Keeps the first ones that fit beside the rest without steps and nodes."""
+    """Keep as many of the first weak spots as fit into a summary without steps and nodes."""
     assert task.exploration is not None
-    rest = replace(task, steps=(), nodes={}, shed=tuple(stage.name for stage in SHEDDING))
-    fitting = kept.only(task.exploration, task.findings, 0)
+    skeleton = replace(task, steps=(), nodes={}, shed=tuple(trim_step.name for trim_step in SHEDDING))
+    exploration, findings = kept.only(task.exploration, task.findings, 0)
     for count in range(1, len(task.findings.weak_spots) + 1):
-        more = kept.only(task.exploration, task.findings, count)
-        if len(pack(replace(rest, exploration=more[0], findings=more[1]))) > limits.TASK_ENCODED:
+        next_exploration, next_findings = kept.only(task.exploration, task.findings, count)
+        if len(pack(replace(skeleton, exploration=next_exploration, findings=next_findings))) > limits.TASK_ENCODED:
             break
-        fitting = more
-    return replace(task, exploration=fitting[0], findings=fitting[1])
+        exploration = next_exploration
+        findings = next_findings
+    return replace(task, exploration=exploration, findings=findings)
 
 
 def _no_pods(task: FinishedTask) -> FinishedTask:
@@ -339,15 +352,15 @@ def _no_pods(task: FinishedTask) -> FinishedTask:
 
 
 def _short_steps(task: FinishedTask) -> FinishedTask:
-    short = (
+    shortened = (
         replace(
             step,
-            name=clip(step.name, 24),
+            name=clip(step.name, _SHORT_STEP_NAME_BYTES),
             effects=tuple({TOUCHED: effect.get(TOUCHED, 0)} for effect in step.effects),
         )
         for step in task.steps
     )
-    return replace(task, steps=tuple(short))
+    return replace(task, steps=tuple(shortened))
 
 
 def _no_node_details(task: FinishedTask) -> FinishedTask:
@@ -355,31 +368,31 @@ def _no_node_details(task: FinishedTask) -> FinishedTask:
 
 
 def _few_steps(task: FinishedTask) -> FinishedTask:
-    """Keeps as many unsuccessful steps as fit into half of the space; the nodes get the other half."""
-    room = (limits.TASK_ENCODED - len(pack(replace(task, steps=(), nodes={})))) // 2
-    kept = []
+    """Keep as many unsuccessful steps as fit into half of the free space. The nodes get the other half."""
+    budget_bytes = (limits.TASK_ENCODED - len(pack(replace(task, steps=(), nodes={})))) // 2
+    retained = []
     for step in task.steps:
         if step.status in _GOOD:
             continue
-        room -= len(pack(step))
-        if room < 0:
+        budget_bytes -= len(pack(step))
+        if budget_bytes < 0:
             break
-        kept.append(step)
-    return replace(task, steps=tuple(kept))
+        retained.append(step)
+    return replace(task, steps=tuple(retained))
 
 
 def _few_nodes(task: FinishedTask) -> FinishedTask:
-    """Keeps as many nodes as fit, those that did not succeed first."""
+    """Keep as many nodes as fit, preferring those that did not succeed."""
     nodes = task.nodes
-    order = sorted(nodes, key=lambda name: (nodes[name].outcome in {*_GOOD, NOT_REACHED}, name))
-    fixed = len(pack(replace(task, nodes={}))) + 8
-    kept: dict[str, FinishedNode] = {}
-    for name in order:
-        fixed += len(pack({name: nodes[name]}))
-        if fixed > limits.TASK_ENCODED:
+    by_priority = sorted(nodes, key=lambda name: (nodes[name].outcome in {*_GOOD, NOT_REACHED}, name))
+    size_bytes = len(pack(replace(task, nodes={}))) + 8
+    retained: dict[str, FinishedNode] = {}
+    for name in by_priority:
+        size_bytes += len(pack({name: nodes[name]}))
+        if size_bytes > limits.TASK_ENCODED:
             break
-        kept[name] = nodes[name]
-    return replace(task, nodes={name: kept[name] for name in sorted(kept)})
+        retained[name] = nodes[name]
+    return replace(task, nodes={name: retained[name] for name in sorted(retained)})
 
 
 SHEDDING: Final = (
@@ -399,16 +412,16 @@ SHEDDING: Final = (
     _Stage("steps", _few_steps),
     _Stage("nodes", _few_nodes),
 )
-"""The order in which a summary leaves out what does not fit."""
+"""The order in which an oversized summary drops details."""
 
 
 def _fit(task: FinishedTask) -> bytes:
-    data = pack(task)
-    for stage in SHEDDING:
-        if len(data) <= limits.TASK_ENCODED:
+    encoded = pack(task)
+    for trim_step in SHEDDING:
+        if len(encoded) <= limits.TASK_ENCODED:
             break
-        if stage.of_search and task.exploration is None:
+        if trim_step.of_search and task.exploration is None:
             continue
-        task = stage.shed(replace(task, shed=(*task.shed, stage.name)))
-        data = pack(task)
-    return data
+        task = trim_step.shed(replace(task, shed=(*task.shed, trim_step.name)))
+        encoded = pack(task)
+    return encoded

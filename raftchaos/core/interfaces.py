@@ -1,8 +1,8 @@
-"""The small Protocols through which the rooms of one peer meet.
+"""The interfaces between the components of a peer.
 
-Sibling rooms (api, agent, telemetry, faults, proxy, consensus) never import one another. What one of them needs from
-another is defined here. The replicated log and the control of the proxy process have twins in memory for tests
-(`tests/in_memory`), which pass the same conformance suites as the real parts.
+The components (api, agent, telemetry, faults, proxy, consensus) never import one another. Each depends on the protocols
+defined here instead. The replicated log and the data plane's control interface have in-memory fakes in
+`tests/in_memory`, which pass the same conformance suites as the real implementations.
 """
 
 from __future__ import annotations
@@ -22,128 +22,153 @@ from raftchaos.model.resolved import ResolvedStep
 
 
 class Entry(NamedTuple):
-    """One committed command, as the state machine receives it."""
+    """A committed command, as the state machine receives it."""
 
-    index: int  # type: ignore[assignment]  # a field here, a method of every tuple
-    """Position in the Raft log; grows by at least one from entry to entry (entries of Raft itself are not shown)."""
+    index: int  # type: ignore[assignment]  # The field shadows `tuple.index`.
+    """The position in the Raft log. Indexes have gaps, because Raft's own entries are not passed on."""
     term: int
-    """Term of the leader that appended it."""
+    """The term of the leader that appended the entry."""
     request_id: str
-    """Chosen by the proposer; the same id may arrive twice and must then change nothing."""
+    """An ID that the proposer chose. A second entry with the same ID must change nothing."""
     wall_ms: int
-    """Milliseconds since 1970-01-01 UTC, read by the leader when it appended the entry. May step backwards: the state
-    machine takes the time of the entry before instead while a task continues."""
+    """The time at which the leader appended the entry, in milliseconds since the Unix epoch.
+
+    It may step backward. While a task is unfinished, the state machine then uses the previous entry's time.
+    """
     command: bytes
-    """`core.commands.encode` of a command."""
+    """The command, as encoded by `raftchaos.core.commands.encode`."""
 
 
 class Outcome(NamedTuple):
     """The result of a proposal."""
 
-    index: int  # type: ignore[assignment]  # a field here, a method of every tuple
-    """Log index of the entry that carried it."""
+    index: int  # type: ignore[assignment]  # The field shadows `tuple.index`.
+    """The log index of the entry that carried the command."""
     result: dict[str, Any]
-    """What `StateMachine.apply` returned on this peer."""
+    """The value that `StateMachine.apply` returned on this peer."""
 
 
 class StateMachine(Protocol):
-    """Driven by the replicated log. Called from the loop's thread only; deterministic; never raises in `apply`."""
+    """A deterministic state machine that the replicated log drives from the event loop's thread."""
 
     def apply(self, entry: Entry) -> object:
-        """Apply one committed entry; returns the result as a msgpack-able dict."""
+        """Apply a committed entry and return the result as a dict that msgpack can encode. Must not raise."""
         ...
 
     def snapshot(self) -> bytes:
-        """The whole state as bytes, at most `limits.SNAPSHOT`."""
+        """Return the whole state in at most `limits.SNAPSHOT` bytes."""
         ...
 
     def restore(self, data: bytes) -> None:
-        """Replace the whole state. Raises ValueError if the bytes are invalid."""
+        """Replace the whole state with a snapshot.
+
+        Raises:
+            ValueError: If the bytes are invalid.
+        """
         ...
 
 
 class ReplicaStatus(Struct, frozen=True):
-    """One consistent look at the replica."""
+    """A consistent view of a replica's Raft state."""
 
     name: str
     role: str
     """`leader`, `follower`, `candidate`, or `observer` for a member that does not vote."""
     term: int
     leader: str | None
-    """Name of the leader this peer knows in its term."""
+    """The name of the leader of this peer's term, if it is known."""
     commit_index: int
     applied_index: int
     last_index: int
     quorum: Quorum
     ready: bool
-    """It has applied everything that was committed when it started, and it knows a leader."""
+    """Whether this peer knows a leader and has applied everything that was committed when it started."""
     leader_ready: bool
-    """It leads, and an entry of its own term is committed and applied."""
+    """Whether this peer leads and has applied an entry of its own term."""
     observers: tuple[str, ...] = ()
-    """Names of the members that are sent the log and do not vote, sorted."""
+    """The sorted names of the members that receive the log but do not vote."""
     last_term: int = 0
     """The term of the last entry in the log."""
 
 
+def needs_new_cluster(voter_count: int, recovering_count: int) -> bool:
+    """Return whether so many voters were restored from backups that the others can never elect a leader."""
+    majority = voter_count // 2 + 1
+    return recovering_count > 0 and voter_count - recovering_count < majority
+
+
 class LogFigures(NamedTuple):
-    """Measurements of a replica besides its status."""
+    """Metrics of a replica that its status does not include."""
 
     entries: int
-    """Entries that its log keeps."""
+    """The number of entries in the log."""
     apply_lag: int
-    """Entries that it knows as committed, by a leader's word, and has not applied."""
+    """The number of entries that a leader has reported as committed but that are not applied yet."""
     election_timeout: float
-    """Seconds without a leader's message after which it may ask for an election, at the earliest."""
+    """The minimum number of seconds without a message from the leader before this peer starts an election."""
     links: Mapping[str, bool]
-    """Whether it is connected to each other voter, by name."""
+    """Whether this peer is connected to each other voter, by name."""
 
 
 class ReplicatedLog(Protocol):
-    """The replicated log as the other rooms see it. All methods are called from the loop's thread."""
+    """The replicated log, as other components use it. All methods are called from the event loop's thread."""
 
     def status(self) -> ReplicaStatus:
-        """The present state; cheap."""
+        """Return the current status. The call is cheap."""
         ...
 
     async def propose(self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT) -> Outcome:
-        """Replicate a command through any peer and wait until it is applied on this one.
+        """Replicate a command and wait until this peer has applied it.
 
-        It is forwarded to the leader, and repeated across changes of the leader with the same request id until
-        `timeout` seconds have passed. Raises NoQuorum (it certainly did not enter the log), Busy (too many in flight
-        here) or OutcomeUnknown.
+        The command is forwarded to the leader. After a leader change it is retried with the same request ID, until
+        `timeout` seconds have passed.
+
+        Raises:
+            NoQuorum: If the command certainly did not enter the log.
+            Busy: If this peer has too many proposals in flight.
+            OutcomeUnknown: If the command may or may not have entered the log.
         """
         ...
 
     def propose_as_leader(self, request_id: str, command: bytes, term: int) -> bool:
-        """Append a command only if this peer leads in exactly `term`; never forwarded nor repeated.
+        """Append a command if this peer leads in exactly `term`, and return whether it was appended.
 
-        Returns False if it was not appended.
+        The command is never forwarded or retried.
         """
         ...
 
     async def read_barrier(self, *, timeout: float) -> int:
-        """A linearizable read index; returns once this peer has applied it. Raises NoQuorum."""
+        """Obtain a linearizable read index, and return it once this peer has applied it.
+
+        Raises:
+            NoQuorum: If no leader confirms the index in time.
+        """
         ...
 
     async def confirm_leadership(self, *, timeout: float) -> int:
-        """Leader only: the commit index, after a majority of the voters answered, in this leader's own term, a message
-        that was sent after this call. Concurrent callers share a round. Raises NoQuorum.
+        """Confirm with a majority that this peer still leads, and return the commit index.
+
+        The voters must answer, in this leader's term, a message that was sent after this call. Concurrent callers share
+        one round of messages.
+
+        Raises:
+            NoQuorum: If the leadership cannot be confirmed.
         """
         ...
 
     def send(self, peer: str, message: dict[str, Any]) -> bool:
-        """Send an unreliable application message to a peer (this one included) over the Raft connection.
+        """Send a best-effort application message to a peer, or to this one, over the Raft connection.
 
-        Returns False if the peer is not connected. True does not mean that it arrives.
+        Returns False if the peer is not connected. True does not guarantee delivery.
         """
         ...
 
     def on_message(self, handler: Callable[[str, dict[str, Any]], None]) -> None:
-        """Register the handler of application messages: called with the sender's name and the message."""
+        """Register the handler of application messages, which receives the sender's name and the message."""
         ...
 
     def on_applied(self, callback: Callable[[], None]) -> None:
-        """Register a callback for after each batch of applied entries and after each restore."""
+        """Register a callback that runs after each batch of applied entries and after each restore."""
         ...
 
     def on_change(self, callback: Callable[[], None]) -> None:
@@ -151,136 +176,161 @@ class ReplicatedLog(Protocol):
         ...
 
     async def add_voter(self, name: str, raft_address: str, *, timeout: float) -> None:
-        """Make a peer, which may be an observer by now, a voting member (leader only, one change at a time).
+        """Add a voter, or promote an observer. Only the leader may call this, for one change at a time.
 
-        Raises Refused above `limits.VOTERS`.
+        Raises:
+            Refused: If there would be more than `limits.VOTERS` voters.
         """
         ...
 
     async def add_observer(self, name: str, raft_address: str, *, timeout: float) -> None:
-        """Make a peer a member that gets the log and does not vote (leader only, one change at a time)."""
+        """Add a member that does not vote. Only the leader may call this, for one change at a time."""
         ...
 
     async def remove_member(self, name: str, *, timeout: float) -> None:
-        """Remove a voter or an observer from the members (leader only; a leader that removes itself hands over)."""
+        """Remove a voter or observer. Only the leader may call this; if it removes itself, it hands over."""
         ...
 
     def behind(self) -> dict[str, int]:
-        """How many committed entries each other member is not known to have; empty unless this peer leads."""
+        """Return how many committed entries each other member may lack, or {} if this peer does not lead."""
         ...
 
     def set_address(self, name: str, raft_address: str) -> None:
-        """Connect to this peer at `HOST:PORT` from now on."""
+        """Change the `HOST:PORT` at which a peer is contacted."""
         ...
 
     async def transfer_leadership(self, *, timeout: float) -> bool:
-        """Hand leadership to the most advanced reachable voter; False if it did not happen in `timeout` seconds."""
+        """Transfer leadership to the most up-to-date reachable voter, and return whether it happened in time."""
         ...
 
 
 class Lease(Protocol):
-    """This peer's lease, as known to its keeper (docs/architecture.md, "Leases")."""
+    """A read-only view of this peer's lease (see "Leases" in `docs/architecture.md`)."""
 
     @property
     def end(self) -> float:
-        """When it ends, in seconds of `Clock.boot()`; 0.0 if there never was one. It may have passed."""
+        """The expiry time in seconds of `Clock.boot()`, which may have passed. It is 0.0 before the first lease."""
         ...
 
     @property
     def epoch(self) -> int:
-        """Its number: grows whenever a new lease begins; one that has ended is never extended. 0 before the first."""
+        """The number of the lease, or 0 before the first. An expired lease is never extended; a new epoch begins."""
         ...
 
     def running(self, now: float) -> bool:
-        """Whether something may be started at this instant of `Clock.boot()`."""
+        """Return whether a fault may be injected at this time of `Clock.boot()`."""
         ...
 
 
 class HasFileno(Protocol):
-    """An open socket, for its descriptor alone."""
+    """An open socket of which only the file descriptor is needed."""
 
     def fileno(self) -> int:
-        """Its file descriptor."""
+        """Return the file descriptor."""
         ...
 
     def close(self) -> None:
-        """Close it."""
+        """Close the socket."""
         ...
 
 
 class ProxyControl(Protocol):
-    """The data plane, as main commands it: the proxy process.
+    """The interface through which the main process controls the data plane.
 
-    The implementation keeps the wanted table (proxies and faults) and sends it again to a restarted process, each fault
-    only while its lease runs. A `key` is that of one `FaultSpec`. Every method raises `RaftchaosError` with the reason
-    if the process fails to do it.
+    The implementation keeps the *desired state* (proxies and faults) and resends it to a restarted data plane, except
+    for faults whose lease has expired. A `key` identifies one `FaultSpec`. Every method raises `RaftchaosError` if the
+    data plane fails to carry it out.
     """
 
     @property
     def ready(self) -> bool:
-        """The process runs, answers, and has the whole wanted table."""
+        """Whether the data plane is running, responds, and has the whole desired state."""
         ...
 
     @property
     def socket_path(self) -> str:
-        """The path of the control socket. Undo plans name it, so that the reaper finds the process without main."""
+        """The path of the control socket. Undo plans contain it, so that the reaper can connect on its own."""
         ...
 
     def set_lease(self, end: float, lease: str = NODE_LEASE) -> None:
-        """Tell the process the end of a lease, without waiting. If the end that it had has passed, every fault under it
-        is gone from the wanted table and from the process first."""
+        """Send the data plane a lease's new expiry time, without waiting for a reply.
+
+        If the previous expiry time has passed, all faults under that lease are first removed from the desired state and
+        from the data plane.
+        """
         ...
 
     async def inject(self, wanted: FaultSpec) -> None:
-        """Inject a fault into a proxy; returns once it is active. Idempotent. If it raises, the fault is not active, or
-        a later `revert` reverts it. An active fault gets the new values in one step and keeps its connections; if that
-        raises `FaultRefused`, it keeps its old values."""
+        """Inject a fault into a proxy, and return once it is active. The call is idempotent.
+
+        If the call raises, the fault is either inactive or can be reverted with `revert`. A fault that is already
+        active is updated atomically and keeps its connections. If the update raises `FaultRefused`, the fault keeps its
+        old parameters.
+        """
         ...
 
     async def revert(self, key: str) -> dict[str, int]:
-        """Revert a fault and drop it from the wanted table; returns its effects. Idempotent; {} for an unknown one. If
-        the process is gone, so are its faults: that is a success with the last known effects."""
+        """Revert a fault and return its effects, or {} for an unknown key. The call is idempotent.
+
+        If the data plane has died, its faults ended with it. The call then succeeds with the last known effects.
+        """
         ...
 
     async def effects(self) -> dict[str, dict[str, int]]:
-        """What every fault has done that is active, or was reverted and not yet forgotten, by key. The count `touched`
-        tells whether it did anything."""
+        """Return the effect counters of all active faults, and of reverted ones until `forget`, by key.
+
+        The counter `touched` shows whether a fault had any effect.
+        """
         ...
 
     async def active(self) -> dict[str, tuple[str, str]]:
-        """The active faults, as the process itself reports them: type and proxy by key. Raises ProxyUnavailable."""
+        """Return the type and proxy of each active fault by key, as the data plane itself reports them.
+
+        Raises:
+            ProxyUnavailable: If the data plane does not respond.
+        """
         ...
 
     async def forget(self, key: str) -> None:
-        """Drop the counters of a reverted fault. Idempotent."""
+        """Drop the counters of a reverted fault. The call is idempotent."""
         ...
 
     async def exchange(self, key_prefix: str, deal: Deal | None) -> Seen:
-        """Give a deal to the faults `explore` whose keys are `<key_prefix>@<proxy>`, in place of the one before; None:
-        that one stays until it expires. Returns what they have seen since the last call; nothing if there are none.
-        Raises ProxyUnavailable: then the deal may have been taken, and what was seen may be lost."""
+        """Send an assignment to the `explore` faults keyed `<key_prefix>@<proxy>`, and collect their trial report.
+
+        The assignment replaces the previous one. With None, the previous one stays until it expires. The report covers
+        the time since the last call, and is empty if there are no such faults.
+
+        Raises:
+            ProxyUnavailable: The assignment may or may not have arrived, and the report may be lost.
+        """
         ...
 
     async def add_proxy(self, proxy: ProxySpec, sock: HasFileno) -> None:
-        """Relay from this listening socket, which stays the caller's. Idempotent. Raises Refused."""
+        """Start a proxy on a listening socket, which the caller continues to own. The call is idempotent.
+
+        Raises:
+            Refused: If the data plane rejects the proxy.
+        """
         ...
 
     async def remove_proxy(self, name: str) -> None:
-        """Stop relaying and close the process's copy of the socket. Idempotent."""
+        """Stop a proxy and close the data plane's copy of its socket. The call is idempotent."""
         ...
 
     async def take_sockets(self) -> dict[str, HasFileno]:
-        """The listening sockets of a process that outlived its main, by the name of the proxy; {} if there is none."""
+        """Return the listening sockets of a data plane that outlived its main process, by proxy name, or {}."""
         ...
 
     @property
     def cells_dropped(self) -> int:
-        """How many cells were dropped since the start, as nobody took them in time."""
+        """The number of traffic buckets that were dropped since the start because they were not taken in time."""
         ...
 
     def take_cells(self) -> list[bytes]:
-        """Cells (`core.measures.cells`) of what the proxies relayed, one for each second that nobody has taken yet,
-        oldest first; a bounded number of them is kept. Does not block.
+        """Remove and return the buffered traffic buckets, one per second and oldest first, without blocking.
+
+        The buffer is bounded. `raftchaos.core.measures.cells` defines the encoding.
         """
         ...
 
@@ -294,82 +344,102 @@ class Revert:
     """The result of reverting a run."""
 
     ok: bool
-    """All its faults are reverted, and the undo journal says so."""
+    """Whether all faults are reverted and the undo journal records that."""
     effects: tuple[dict[str, int], ...]
-    """What each fault of the step did, in the step's order; each has `touched`."""
+    """The effect counters of each fault, in the step's order. Each includes `touched`."""
     error: str = ""
-    """Why not all faults are reverted."""
+    """The reason why some faults are not reverted."""
 
 
 Deeds = Sequence[Mapping[str, str]]
-"""What each step of a document would do beyond what it says itself, by node."""
+"""For each step of an experiment, a description by node of effects that the document does not spell out."""
 
 
 class RunExecutor(Protocol):
-    """Injects and reverts runs on this machine (`faults.executor`). Keeps the undo journal."""
+    """Injects and reverts runs on this machine and keeps the undo journal. See `raftchaos.faults.executor`."""
 
     @property
     def ready(self) -> bool:
-        """A fault may be injected now: the undo journal is ours, a reaper runs and knows the lease, the proxy process
-        answers."""
+        """Whether faults may be injected now.
+
+        This requires that this process owns the undo journal, that a reaper is running and knows the lease, and that
+        the data plane responds.
+        """
         ...
 
     @property
     def clean(self) -> bool:
-        """The faults that earlier incarnations left are reverted. Until then nothing is registered or injected."""
+        """Whether the faults of earlier incarnations are reverted, so that the peer may register and inject."""
         ...
 
     async def resolve(self, step: ResolvedStep) -> tuple[str, ...]:
-        """What a step would touch on this node, as sorted targets such as `proxy:payments`. Raises `NotFound` for a
-        target that is not here, `Refused` for one that may not or cannot be touched so, and `UsageError` for parameters
-        that this release does not take."""
+        """Return the sorted targets of a step on this node, such as `proxy:payments`.
+
+        Raises:
+            NotFound: If a target does not exist on this node.
+            Refused: If a fault is forbidden or impossible on a target.
+            UsageError: If this release does not accept the parameters.
+        """
         ...
 
     async def foretell(self, step: ResolvedStep) -> tuple[str, ...]:
-        """What a step would do here beyond what it says itself, such as how many bytes of which file system: a text for
-        each fault and target. Changes nothing; raises as `resolve` does."""
+        """Describe, for each fault and target, the effects that the step does not spell out.
+
+        An example is how many bytes of which file system it would fill. The call changes nothing, and raises the same
+        errors as `resolve`.
+        """
         ...
 
     async def start(
         self, run: str, step: ResolvedStep, targets: tuple[str, ...], seed: int, permit: Callable[[], float]
     ) -> None:
-        """Inject all faults of a step once its undo record is on disk; returns when all are on.
+        """Write the undo record, inject all faults of a step, and return once they are active.
 
-        `permit` is called under the undo journal's lock: it returns the end of the lease or raises `Refused`, which
-        means that nothing was injected. After any other `RaftchaosError` a fault may be active: call `revert`.
+        Args:
+            permit: Called under the undo journal's lock. It returns the lease's expiry time or raises `Refused`.
+
+        Raises:
+            Refused: If `permit` raised it, in which case nothing was injected.
+            RaftchaosError: After any other error a fault may be active, so the caller must call `revert`.
         """
         ...
 
     async def revert(self, run: str) -> Revert:
-        """Revert all faults of a run. Idempotent; never raises for a fault that cannot be reverted."""
+        """Revert all faults of a run. The call is idempotent, and reports failures in its result."""
         ...
 
     def uses(self, run: str) -> tuple[tuple[str, str], ...]:
-        """What a started run does, as pairs of the type of a fault and its target."""
+        """Return the fault type and the target of each injection of a started run."""
         ...
 
     def troubles(self) -> Mapping[str, str]:
-        """Runs that failed while they were active, and why: a fault ended by itself, or could not be switched. With the
-        reason `reasons.REPLACED` a run has not failed, but is to continue elsewhere; with `reasons.BACK` it is over."""
+        """Return the active runs that have to end early, each with the reason.
+
+        Usually the run has failed, because a fault ended by itself or could not be switched on or off. Two reasons are
+        not failures: with `reasons.REPLACED` the run continues on a new target, and with `reasons.TARGET_RECOVERED` it
+        is complete.
+        """
         ...
 
     def happened(self) -> dict[str, bool]:
-        """One-shot runs of the undo journal that were done (True), or that may have been (False): their peer ended
-        between the act and its record."""
+        """Return, for each one-shot run in the undo journal, whether it is known to have taken effect.
+
+        False means that it may have: the peer exited between performing the action and recording it.
+        """
         ...
 
     def untouched(self, run: str) -> str | None:
-        """In a sentence, which faults of a reverted run had no effect; None if all had one."""
+        """Return a sentence that names the faults of a reverted run that had no effect, or None if all had one."""
         ...
 
     def reverted(self) -> dict[str, tuple[dict[str, int], ...]]:
-        """Runs that the undo journal marks as done, with their effects; also what a reaper marked."""
+        """Return the effects of each run that the undo journal marks as reverted, including by the reaper."""
         ...
 
     def unfinished(self) -> frozenset[str]:
-        """Runs whose undo record is open."""
+        """Return the runs whose undo record is still open."""
         ...
 
     async def forget(self, run: str) -> None:
-        """The cluster knows the end of this run: its record and counters are not needed any more."""
+        """Drop a run's undo record and counters, once the cluster has recorded its end."""
         ...

@@ -1,5 +1,8 @@
-"""What must hold for every state, whatever was applied. Tests and simulations check it after every command; a peer
-checks the references of each snapshot."""
+"""The invariants of the replicated state, which hold after any sequence of commands.
+
+Tests and simulations check all of them after every command. A peer checks the referential integrity of each snapshot
+that it restores.
+"""
 
 from __future__ import annotations
 
@@ -19,12 +22,12 @@ _STARTED = (RunStatus.GRANTED, RunStatus.ACTIVE)
 
 
 def check(state: ClusterState) -> list[str]:
-    """Every rule that the state breaks, as text; empty if it is sound."""
+    """Return a message for each invariant that the state violates."""
     return [*belongs(state), *_nodes(state), *_limits(state), *_tasks(state), *_halts(state), *_bounds(state)]
 
 
 def belongs(state: ClusterState) -> list[str]:
-    """Whether all references lead to existing parts: a snapshot is accepted only if they do."""
+    """Return a message for each inconsistent key or dangling reference. A snapshot with any is rejected."""
     return [*_keys(state), *_references(state)]
 
 
@@ -39,7 +42,7 @@ def _keys(state: ClusterState) -> Iterator[str]:
         ("freeze", {key: freeze.id for key, freeze in state.freezes.items()}),
     )
     for kind, table in tables:
-        yield from (f"the {kind} {key} calls itself {value}" for key, value in table.items() if key != value)
+        yield from (f"the {kind} {key} calls itself {own_id}" for key, own_id in table.items() if key != own_id)
     if state.access.signer and state.access.signer not in state.access.authorities:
         yield "the CA that signs is none that is trusted"
     yield from (f"the task {key} is unfinished and finished" for key in sorted(state.tasks) if key in state.finished)
@@ -81,64 +84,65 @@ def _nodes(state: ClusterState) -> Iterator[str]:
 
 
 def _limits(state: ClusterState) -> Iterator[str]:
-    """G5 and G7: one node per sequential task, no two runs with the same fault on one target, no limit exceeded.
+    """Check guarantees G5 and G7 of `docs/guarantees.md`.
 
-    A limit is judged for the tasks that have faults of their own: the others only wait.
+    A sequential task is on one node, no two runs inject the same fault into one target, and no limit is exceeded. A
+    task's limits apply only while it has faults of its own; otherwise it merely waits.
     """
     runs = counted(state)
-    under = nodes_of(runs)
+    affected_nodes = nodes_of(runs)
     pods = pods_of(state, runs)
     for key in sorted(state.tasks):
         task = state.tasks[key]
-        mine = [run for run in runs if run.id.task == key]
-        started = any(run.status in _STARTED for run in mine)
-        if task.status is TaskStatus.RUNNING and started and len(under) > task.max_nodes:
-            yield f"{len(under)} nodes are under faults, the task {key} allows {task.max_nodes}"
-        most = task.orchestration.limits.max_pods
-        if most is not None and task.status is TaskStatus.RUNNING and started and len(pods) > most:
-            yield f"{len(pods)} pods are under faults, the task {key} allows {most}"
-        if task.orchestration.mode is CoordinationMode.SEQUENTIAL and len(nodes_of(mine)) > 1:
-            yield f"the sequential task {key} is on {sorted(nodes_of(mine))}"
-    taken: dict[tuple[str, str, str], str] = {}
+        task_runs = [run for run in runs if run.id.task == key]
+        has_started = any(run.status in _STARTED for run in task_runs)
+        if task.status is TaskStatus.RUNNING and has_started and len(affected_nodes) > task.max_nodes:
+            yield f"{len(affected_nodes)} nodes are under faults, the task {key} allows {task.max_nodes}"
+        max_pods = task.orchestration.limits.max_pods
+        if max_pods is not None and task.status is TaskStatus.RUNNING and has_started and len(pods) > max_pods:
+            yield f"{len(pods)} pods are under faults, the task {key} allows {max_pods}"
+        if task.orchestration.mode is CoordinationMode.SEQUENTIAL and len(nodes_of(task_runs)) > 1:
+            yield f"the sequential task {key} is on {sorted(nodes_of(task_runs))}"
+    run_by_injection: dict[tuple[str, str, str], str] = {}
     for run in sorted(runs, key=lambda run: run.id):
         for target, fault in product(run.targets, sorted(types_of(state, run))):
-            other = taken.setdefault((run.node, target, fault), str(run.id))
-            if other != str(run.id):
-                yield f"{target} of {run.node} is under {fault} of {other} and {run.id}"
+            first_run = run_by_injection.setdefault((run.node, target, fault), str(run.id))
+            if first_run != str(run.id):
+                yield f"{target} of {run.node} is under {fault} of {first_run} and {run.id}"
 
 
 def _tasks(state: ClusterState) -> Iterator[str]:
-    of: dict[str, list[Run]] = {key: [] for key in state.tasks}
+    runs_by_task: dict[str, list[Run]] = {key: [] for key in state.tasks}
     for run in state.runs.values():
-        of.get(run.id.task, []).append(run)
+        runs_by_task.get(run.id.task, []).append(run)
     for key in sorted(state.tasks):
-        yield from _task(state.tasks[key], sorted(of[key], key=lambda run: run.id))
+        yield from _task(state.tasks[key], sorted(runs_by_task[key], key=lambda run: run.id))
 
 
 def _task(task: Task, runs: list[Run]) -> Iterator[str]:
     statuses = {run.status for run in runs}
-    waiting = {RunStatus.PLANNED, RunStatus.GRANTED, RunStatus.ACTIVE}
-    if task.status is not TaskStatus.RUNNING and statuses & waiting:
-        yield f"the task {task.id} is {task.status} and has runs that are {sorted(statuses & waiting)}"
+    running_statuses = {RunStatus.PLANNED, RunStatus.GRANTED, RunStatus.ACTIVE}
+    if task.status is not TaskStatus.RUNNING and statuses & running_statuses:
+        yield f"the task {task.id} is {task.status} and has runs that are {sorted(statuses & running_statuses)}"
     if not task.unfinished:
         yield f"the task {task.id} is {task.status} and among the unfinished"
-    if task.status is not TaskStatus.RECOVERING and (task.status is TaskStatus.REVERTING) is not (
-        task.final is not None
-    ):
+    is_reverting = task.status is TaskStatus.REVERTING
+    has_final_status = task.final is not None
+    if task.status is not TaskStatus.RECOVERING and is_reverting != has_final_status:
         yield f"the task {task.id} is {task.status} and is to end as {task.final}"
     open_slots: set[tuple[int, str]] = set()
-    nodes: set[tuple[int, str]] = set()
+    live_step_nodes: set[tuple[int, str]] = set()
     for run in runs:
         if run.ended:
             continue
-        place = (run.id.step, slot_of(task, run.id))
-        if place in open_slots:
-            yield f"the task {task.id} has two open runs at {place}"
-        open_slots.add(place)
-        if run.live and (run.id.step, run.node) in nodes:
+        slot = (run.id.step, slot_of(task, run.id))
+        if slot in open_slots:
+            yield f"the task {task.id} has two open runs at {slot}"
+        open_slots.add(slot)
+        if run.live and (run.id.step, run.node) in live_step_nodes:
             yield f"the task {task.id} has two live runs of the step {run.id.step} on {run.node}"
         if run.live:
-            nodes.add((run.id.step, run.node))
+            live_step_nodes.add((run.id.step, run.node))
 
 
 def _halts(state: ClusterState) -> Iterator[str]:
@@ -162,7 +166,7 @@ def _bounds(state: ClusterState) -> Iterator[str]:
         ("trusted CAs", len(state.access.authorities), 2),
         ("revoked data directories", len(state.access.revoked), limits.REVOKED),
     )
-    yield from (f"{found} {what}, at most {most}" for what, found, most in bounds if found > most)
+    yield from (f"{size} {label}, at most {max_size}" for label, size, max_size in bounds if size > max_size)
     yield from (
         f"the finished task {key} takes {len(data)} bytes"
         for key, data in state.finished.items()

@@ -1,4 +1,4 @@
-"""The time in the log, by which the leader also plans: a wall clock that does not jump while tasks run."""
+"""Log time: a wall clock that does not jump while tasks run. The leader stamps entries and plans by it."""
 
 from __future__ import annotations
 
@@ -7,16 +7,17 @@ from typing import Final
 from raftchaos.clock import Clock
 from raftchaos.core.machine import ReplicatedState
 
-STEP: Final = 1.0  # seconds: if the wall clock is further off than this, somebody has set it
+STEP: Final = 1.0
+"""A wall clock that deviates from the expected time by more than this is assumed to have been set."""
 
 
 class LogClock:
-    """A clock whose `wall` follows CLOCK_BOOTTIME if somebody sets the wall clock during a task.
+    """A clock whose wall time follows CLOCK_BOOTTIME if the system clock is set during a task.
 
-    Deadlines, delays and the time to ask for a run are compared with stamps in the log. If the wall clock were hours
-    ahead for some seconds, every task would miss its deadline. So every peer knows the leader's time, and continues
-    from it if it leads next, or from the newest stamp in the log if that is later. Once no task is left, the wall clock
-    counts again.
+    Deadlines, delays and offer timeouts are compared with timestamps in the log. If the wall clock jumped hours ahead
+    for a few seconds, every task would miss its deadline. Every peer therefore tracks the leader's time, and continues
+    from it if it becomes the leader, or from the newest timestamp in the log if that is later. Once no task is left,
+    the system's wall clock is used again.
     """
 
     def __init__(self, clock: Clock, machine: ReplicatedState) -> None:
@@ -24,19 +25,20 @@ class LogClock:
         self._wall = clock.wall
         self.boot = clock.boot
         self._expected: float | None = None
-        """The wall clock in the log minus the boot clock here."""
+        """Log time minus this machine's boot clock, in seconds."""
 
     def wall(self) -> float:
-        """Seconds since 1970-01-01 UTC, as the leader stamps them."""
+        """Return log time in seconds since the Unix epoch."""
         now = self._wall()
         boot = self.boot()
         if self._machine.state.tasks:
             if self._expected is not None and abs(now - boot - self._expected) > STEP:
                 now = boot + self._expected
-            now = max(now, (self._machine.wall_ms + 0.5) / 1000)  # half: else rounding could give the stamp before it
+            # Without the extra half millisecond, rounding could produce an earlier timestamp.
+            now = max(now, (self._machine.wall_ms + 0.5) / 1000)
         self._expected = now - boot
         return now
 
     def follow(self, wall_ms: int) -> None:
-        """Take over the leader's `wall`."""
+        """Adopt the leader's log time."""
         self._expected = wall_ms / 1000 - self.boot()

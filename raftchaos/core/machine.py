@@ -1,4 +1,4 @@
-"""The state machine that the replicated log drives: decodes, applies, remembers, publishes."""
+"""The replicated state machine: decodes committed entries, deduplicates and applies them, and publishes the state."""
 
 from __future__ import annotations
 
@@ -23,52 +23,56 @@ from raftchaos.hints import HINT_KEYS
 
 DEFECTS_KEPT = 100
 CHECKPOINT = 16
-"""Entries between two hashes of a small state."""
+"""The number of entries between two checkpoints of a small state."""
 
 
 class ReplicatedState:
-    """Implements `interfaces.StateMachine`. All methods are called from one thread.
+    """The implementation of `raftchaos.core.interfaces.StateMachine`.
 
-    `state` is immutable: keep the reference and read it at leisure, from any thread.
+    All methods are called from one thread. `state` is immutable, so any thread may keep a reference to it.
     """
 
     def __init__(self) -> None:
         self.state = ClusterState()
         """The state after `applied_index`."""
         self.before = self.state
-        """The state before the last command: it still has a task that this one has ended."""
+        """The state before the last command, which still contains any task that the command ended."""
         self.applied_index = 0
-        """Index of the last entry that was applied, or that the restored snapshot held."""
+        """The index of the last entry that was applied, or that the restored snapshot includes."""
         self.events = EventLog()
         self.audited = 0
-        """Index of the newest command of a caller that was decided."""
+        """The index of the newest command that belongs in the audit trail."""
         self.audit: Sink | None = None
-        """Takes the records of such commands."""
+        """The receiver of audit records."""
         self.incompatible = ""
-        """Why this peer cannot continue; empty while it can. Set when the log holds a command of a newer release:
-        applying what comes after it would make this peer differ from the others, so nothing is applied any more, the
-        index stays, and the peer exits with this text."""
+        """The reason why this peer cannot continue, or an empty string.
+
+        It is set when the log contains a command from a newer release. Applying later entries would make this replica
+        diverge, so nothing more is applied, and the peer exits with this message.
+        """
         self.defects: deque[str] = deque(maxlen=DEFECTS_KEPT)
-        """What went wrong inside, newest last: each is a defect of raftchaos, to be logged and counted."""
+        """Messages about internal errors (bugs in raftchaos), oldest first, for the peer to log and count."""
         self.checkpoint: tuple[int, str] = (0, "")
-        """An index that was passed, and the hash of the cluster's state there: the same on all peers that agree. Index
-        0 before the first. They are so far apart, by the size of the state, that they cost little each entry."""
+        """A recent log index and the hash of the state at that index, which peers compare to detect divergence.
+
+        The index is 0 until the first checkpoint. The interval grows with the state, so the cost per entry stays low.
+        """
         self.wall_ms = 0
-        """The time in the log: that of the newest entry. It does not go back while a task continues."""
+        """The timestamp of the newest entry. It never decreases while a task is unfinished."""
         self._requests = RequestWindow()
         self._hash: tuple[int, str] | None = None
 
     def apply(self, entry: Entry) -> Answer:
-        """Apply one committed entry. Never raises, and repeats the remembered answer to a repeated request."""
+        """Apply a committed entry and return its result. A repeated request gets its cached result."""
         if self.incompatible:
             return answers.refuse(answers.INTERNAL, self.incompatible)
-        known = self._requests.find(entry.request_id) if entry.request_id else None
+        cached_result = self._requests.find(entry.request_id) if entry.request_id else None
         if entry.index <= self.applied_index:
-            # Contained in the snapshot already.
-            missing = answers.refuse(answers.OUTCOME_UNKNOWN, f"the entry {entry.index} was applied before")
-            return missing if known is None else {**known, "repeated": True}
+            # The restored snapshot already includes this entry.
+            unknown_outcome = answers.refuse(answers.OUTCOME_UNKNOWN, f"the entry {entry.index} was applied before")
+            return unknown_outcome if cached_result is None else {**cached_result, "repeated": True}
         self._pass_checkpoint(entry.index - 1)
-        if self.state.tasks:  # a new leader's time may be slightly behind that of the last one
+        if self.state.tasks:  # A new leader's clock may be slightly behind its predecessor's.
             entry = entry._replace(wall_ms=max(entry.wall_ms, self.wall_ms))
         self.wall_ms = entry.wall_ms
         try:
@@ -79,14 +83,17 @@ class ReplicatedState:
         except UsageError as error:
             self.applied_index = entry.index
             return answers.refuse(answers.USAGE, str(error))
-        if known is not None and not _judges_itself(command, known):
+        if cached_result is not None and not _judges_itself(command, cached_result):
             self.applied_index = entry.index
-            return _once_more(command, known)
+            return _once_more(command, cached_result)
         return self._apply(entry, command, caller)
 
     def snapshot(self) -> bytes:
-        """The whole state as canonical bytes. Raises MachineUnusable if the log held a command that this release
-        does not know: a snapshot would silently omit it."""
+        """Return the whole state in its canonical encoding.
+
+        Raises:
+            HostEnvironmentError: If the log contains a command from a newer release, which the snapshot would omit.
+        """
         if self.incompatible:
             raise MachineUnusable(self.incompatible)
         return self._packed()
@@ -97,8 +104,12 @@ class ReplicatedState:
         )
 
     def restore(self, data: bytes) -> None:
-        """Take the state of a snapshot. Raises ValueError, and changes nothing, if it is invalid; UnsupportedFormat
-        for one of another version."""
+        """Replace the state with a snapshot. Nothing changes if the snapshot is rejected.
+
+        Raises:
+            ValueError: If the snapshot is invalid.
+            UnsupportedFormat: If it has another format version.
+        """
         restored = snapshot.unpack(data)
         self.state = restored.state
         self.applied_index = restored.applied
@@ -109,34 +120,35 @@ class ReplicatedState:
         self.events.restart(restored.applied)
 
     def state_hash(self) -> str:
-        """A hash of the whole state at `applied_index`, equal on peers of the same release that agree."""
+        """Return a hash of the whole state at `applied_index`, for comparison with peers of the same release."""
         if self._hash is None or self._hash[0] != self.applied_index:
             self._hash = (self.applied_index, hashlib.sha256(self._packed()).hexdigest())
         return self._hash[1]
 
     def _pass_checkpoint(self, index: int) -> None:
-        """The state has not changed from `applied_index` to this index."""
+        """Take a checkpoint if one is due. The state must be unchanged from `applied_index` through `index`."""
         if index < self.checkpoint[0] + CHECKPOINT:
             return
         state = self.state
-        size = len(state.nodes) + len(state.tasks) + len(state.runs) + len(state.finished)
-        apart = max(CHECKPOINT, 1 << size.bit_length())  # so even peers with different states have some in common
-        at = index - index % apart
-        if at >= max(self.applied_index, self.checkpoint[0] + 1):
-            data = snapshot.pack(snapshot.Snapshot(at, state, RequestWindow()))
-            self.checkpoint = at, hashlib.sha256(data).hexdigest()
+        record_count = len(state.nodes) + len(state.tasks) + len(state.runs) + len(state.finished)
+        # The interval is a power of two, so that even peers with different states share some checkpoints.
+        interval = max(CHECKPOINT, 1 << record_count.bit_length())
+        checkpoint_index = index - index % interval
+        if checkpoint_index >= max(self.applied_index, self.checkpoint[0] + 1):
+            data = snapshot.pack(snapshot.Snapshot(checkpoint_index, state, RequestWindow()))
+            self.checkpoint = checkpoint_index, hashlib.sha256(data).hexdigest()
 
     def _apply(self, entry: Entry, command: Command, caller: Caller | None) -> Answer:
         context = Context(entry.index, entry.wall_ms, entry.term, caller)
         try:
             applied = apply(self.state, command, context)
         except Exception as error:
-            # A defect. Every replica meets the same one, so all give the same answer and keep their state; an exception
-            # would kill them one by one, and again after each restart.
+            # This is a bug, and every replica hits it, so all keep their state and return the same result. Raising
+            # would crash them one by one, and again after each restart.
             if isinstance(error, MemoryError | RecursionError):
-                raise  # only on this machine: continuing would make its state differ from the others
-            text = f"applying {command.kind} at {entry.index} raised {type(error).__name__}: {error}"
-            self.defects.append(text)
+                raise  # These errors are local to this machine, so continuing would make it diverge.
+            message = f"applying {command.kind} at {entry.index} raised {type(error).__name__}: {error}"
+            self.defects.append(message)
             applied = Applied(
                 self.state,
                 answers.refuse(answers.INTERNAL, f"{command.kind} failed because of a defect in raftchaos"),
@@ -161,21 +173,26 @@ class ReplicatedState:
         return result
 
 
-def _judges_itself(command: Command, known: Answer) -> bool:
-    """Whether `apply` recognises a repeat itself: for an accepted submit it compares the orchestration with the
-    task's."""
-    return isinstance(command, SubmitTask) and bool(known["ok"])
+def _judges_itself(command: Command, cached_result: Answer) -> bool:
+    """Return whether the handler deals with a repeat itself, as it does for an accepted submission.
+
+    The handler compares the experiment with that of the existing task.
+    """
+    return isinstance(command, SubmitTask) and bool(cached_result["ok"])
 
 
 def _is_known_halt(command: Command, result: Answer) -> bool:
-    """Whether this is a halt that the log had: each peer that obeys one proposes it."""
+    """Return whether the log already had this halt. Every peer that obeys a halt proposes it."""
     return isinstance(command, Halt) and bool(result.get("existing") or result.get("lifted"))
 
 
-def _once_more(command: Command, known: Answer) -> Answer:
-    """The remembered answer. For a refused submit it says that the id is used up, as the reason may be gone."""
+def _once_more(command: Command, cached_result: Answer) -> Answer:
+    """Return the result for a repeated request.
+
+    For a refused submission it explains that the ID is used up, because the original reason may no longer apply.
+    """
     if not isinstance(command, SubmitTask):
-        return {**known, "repeated": True}
-    told = answers.clip(f"the task id {command.id} was refused before: {known['error']}", limits.ANSWER_TEXT)
-    refusal = {key: value for key, value in known.items() if key not in HINT_KEYS}
-    return {**refusal, "repeated": True, "error": told, "hint": "a refused id stays refused: submit with another id"}
+        return {**cached_result, "repeated": True}
+    message = answers.clip(f"the task id {command.id} was refused before: {cached_result['error']}", limits.ANSWER_TEXT)
+    refusal = {key: value for key, value in cached_result.items() if key not in HINT_KEYS}
+    return {**refusal, "repeated": True, "error": message, "hint": "a refused id stays refused: submit with another id"}

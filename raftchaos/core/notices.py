@@ -1,4 +1,4 @@
-"""What receivers outside the cluster are told, as the replicated state keeps it."""
+"""Notices: messages for external receivers, which the replicated state keeps until they are delivered."""
 
 from __future__ import annotations
 
@@ -21,23 +21,23 @@ class NoticeKind(StrEnum):
 
 
 class Notice(Record, frozen=True):
-    """One notice."""
+    """A message about an event that receivers must not miss."""
 
     id: Annotated[str, Meta(pattern=r"^\d+-\d+$")]
-    """Raft index and number of its event: the same under each leader."""
+    """The log index and number of the event, which are the same under every leader."""
     kind: str
     wall_ms: Count
     task: str
     run: str
     node: str
     status: str
-    """Of the run or the task; empty for a halt."""
+    """The status of the run or task, or empty for a halt."""
     verdict: str
     reason: str
     by: str
-    """Name of the caller who brought it about; empty if a peer did."""
+    """The name of the caller that caused the event, or empty if a peer did."""
     waiting: tuple[str, ...]
-    """Names of the receivers that are not known to have it, sorted."""
+    """The sorted names of the receivers that are not known to have received the notice."""
     plain_reason: str = ""
     """The reason for a verdict with its keywords spelled out. Other kinds of notices have none."""
     reason_codes: tuple[str, ...] = ()
@@ -45,6 +45,6 @@ class Notice(Record, frozen=True):
 
     @property
     def place(self) -> tuple[int, int]:
-        """Index and number of its event."""
+        """The log index and number of the event, for sorting."""
         index, _, number = self.id.partition("-")
         return int(index), int(number)

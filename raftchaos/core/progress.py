@@ -1,8 +1,10 @@
-"""How far a task is, read from its runs.
+"""The progress of a task, derived from its runs.
 
-A *slot* is a place that one run at a time fills: a step on a node (parallel, sequential), a step (leaderAssigned), or
-one of the takers of a step (peerToPeer). The runs of a slot are its attempts, one after another. Each iteration of the
-steps has slots of its own.
+A *slot* is a unit of work that one run at a time carries out. It is a step on one node in the modes parallel and
+sequential, a whole step in leaderAssigned, and one of the nodes that a step needs in peerToPeer. The runs of a slot are
+its *attempts*. Each iteration of the steps has its own slots.
+
+A run is *cut short* if a pause or the replacement of its target ends it. The next attempt gets its remaining time.
 """
 
 from __future__ import annotations
@@ -22,30 +24,30 @@ from raftchaos.model.statuses import CoordinationMode
 from raftchaos.model.tasks import Task
 
 NOTHING_LEFT: Final = 0.1
-"""Seconds: a paused run with no more left than this has done what it was to do."""
+"""A run that is cut short with no more than this remaining counts as complete."""
 
 ASSIGNED: Final = frozenset({CoordinationMode.LEADER_ASSIGNED, CoordinationMode.PEER_TO_PEER})
-"""Modes in which a run belongs to no node from the start, so that another one can take it up."""
+"""The modes in which a slot is not tied to a node, so that another node can take over."""
 
 
 class SlotState(StrEnum):
     """The state of a slot."""
 
     EMPTY = "empty"
-    """Nothing was planned yet."""
+    """No run has been planned yet."""
     OPEN = "open"
-    """Its last run has not ended."""
+    """The last attempt has not ended."""
     AGAIN = "again"
-    """There will be a new attempt: it was paused, or was lost or failed with retries left."""
+    """Another attempt will follow, because the last one was cut short, or was lost or failed with retries left."""
     SUCCEEDED = "succeeded"
     FAILED = "failed"
-    """The fault itself failed, and there is no new attempt."""
+    """The fault itself failed, and no attempt will follow."""
     LOST = "lost"
-    """Its node was lost, or nobody took it in time."""
+    """The node was lost, or no node requested the run in time."""
     SKIPPED = "skipped"
-    """Left out without being a failure, e.g. because its node was drained."""
+    """The run was skipped without failing the step, for example because its node was drained."""
     OMITTED = "omitted"
-    """The condition of its step does not hold."""
+    """The step's condition does not hold."""
 
 
 _BY_REASON: Final = {
@@ -58,30 +60,33 @@ UNSETTLED: Final = frozenset({SlotState.EMPTY, SlotState.OPEN, SlotState.AGAIN})
 
 
 def takers(task: Task) -> int:
-    """How many nodes take each step of a peerToPeer task."""
-    wanted = wanted_of(task.orchestration.targets, len(task.targets))
-    return max(1, wanted if wanted is not None else 1)
+    """Return how many nodes run each step of a peerToPeer task."""
+    count = wanted_of(task.orchestration.targets, len(task.targets))
+    return max(1, count if count is not None else 1)
 
 
 def slots(task: Task, step: int, iteration: int = 1) -> tuple[str, ...]:
-    """The slots of a step of a task in an iteration, in the order in which they are planned."""
+    """Return the names of a step's slots in an iteration, in planning order."""
     mode = task.orchestration.mode
     if mode is CoordinationMode.LEADER_ASSIGNED:
         return ("",)
     if mode is CoordinationMode.PEER_TO_PEER:
-        return tuple(str(place) for place in range(takers(task)))
+        return tuple(str(number) for number in range(takers(task)))
     return task.orchestration.steps[step].nodes or task.targets_in(iteration)
 
 
 def width(task: Task) -> int:
-    """How many nodes take a step together, at most."""
+    """Return the largest number of nodes that run one step at the same time."""
     if not task.targets or task.orchestration.mode is CoordinationMode.SEQUENTIAL:
         return min(len(task.targets), 1)
     return max(len(slots(task, step, task.iterations)) for step in range(len(task.orchestration.steps)))
 
 
 def slot_of(task: Task, run: RunId) -> str:
-    """The slot that a run fills. In peerToPeer the attempts of k takers take turns: 1, k + 1, 2k + 1 are of one."""
+    """Return the slot that a run belongs to.
+
+    In peerToPeer, the k slots of a step interleave their attempt numbers: 1, k + 1 and 2k + 1 belong to the first.
+    """
     mode = task.orchestration.mode
     if mode is CoordinationMode.LEADER_ASSIGNED:
         return ""
@@ -91,7 +96,10 @@ def slot_of(task: Task, run: RunId) -> str:
 
 
 class Progress:
-    """The runs of one task, sorted into slots. What it says of slots is about one iteration: the newest with a run."""
+    """The runs of one task, grouped into slots.
+
+    Queries about slots refer to `iteration`, which defaults to the task's current iteration.
+    """
 
     def __init__(self, task: Task, runs: Iterable[Run]) -> None:
         self.task = task
@@ -102,42 +110,42 @@ class Progress:
             self._slots.setdefault((run.id.iteration, run.id.step, slot_of(task, run.id)), []).append(run)
 
     def at(self, iteration: int) -> Progress:
-        """The same task, but about another iteration."""
-        other = copy.copy(self)
-        other.iteration = iteration
-        return other
+        """Return a view of the same task whose queries refer to another iteration."""
+        view = copy.copy(self)
+        view.iteration = iteration
+        return view
 
     @property
     def rollout_position(self) -> RolloutPosition | None:
-        """The stage that the rollout has reached, or None if the task is no rollout or has not begun."""
+        """The stage that the rollout has reached, or None if the task is not a rollout or has not begun."""
         if not self.task.joins or not self.runs:
             return None
         return RolloutPosition(self.iteration, self.task.iterations, len(self.task.targets_in(self.iteration)))
 
     @property
     def begun(self) -> Iterable[tuple[int, str]]:
-        """Step and slot of all runs of the iteration."""
+        """The step and name of each slot that has a run."""
         return [(step, slot) for iteration, step, slot in self._slots if iteration == self.iteration]
 
     def attempts(self, step: int, slot: str) -> Sequence[Run]:
-        """The runs of a slot, first attempt first."""
+        """Return the runs of a slot, oldest first."""
         return self._slots.get((self.iteration, step, slot), ())
 
     def state(self, step: int, slot: str) -> SlotState:
-        """The state of a slot."""
+        """Return the state of a slot."""
         return slot_state(self.task, self.task.orchestration.steps[step], self.attempts(step, slot))
 
     def states(self, step: int) -> dict[str, SlotState]:
-        """The state of each slot of a step."""
+        """Return the state of each slot of a step."""
         return {slot: self.state(step, slot) for slot in slots(self.task, step, self.iteration)}
 
     def takes_place(self, step: int) -> bool | None:
-        """Whether the condition of a step held when it was planned; None if it was not."""
+        """Return whether a step's condition held when the step was planned, or None if it is not planned yet."""
         runs = [run for run in self.runs if (run.id.iteration, run.id.step) == (self.iteration, step)]
         return all(run.reason != reasons.NOT_WANTED for run in runs) if runs else None
 
     def next_run(self, step: int, slot: str, node: str) -> tuple[RunId, float]:
-        """The id and the duration in seconds of the next attempt of a slot, on `node`."""
+        """Return the ID and the duration in seconds of a slot's next attempt on `node`."""
         attempts = self.attempts(step, slot)
         task = self.task
         if task.orchestration.mode is CoordinationMode.PEER_TO_PEER:
@@ -145,17 +153,20 @@ class Progress:
             attempt = attempts[-1].id.attempt + takers(task) if attempts else int(slot) + 1
         else:
             attempt = attempts[-1].id.attempt + 1 if attempts else 1
-        whole = task.orchestration.steps[step].duration_seconds
+        full_duration = task.orchestration.steps[step].duration_seconds
         if not attempts and task.orchestration.mode is CoordinationMode.PARALLEL:
-            # All nodes begin a step together: to one that comes later, pods have moved amid the step.
-            before = [run for run in self.runs if (run.id.iteration, run.id.step) == (self.iteration, step)]
-            cut = [run for run in before if run.reason in reasons.CUT_SHORT]
-            whole = max(seconds_left(max(cut, key=lambda run: run.ended_ms)), NOTHING_LEFT) if cut else whole
-        anew = attempts and attempts[-1].survival is not None and step == task.searched.again
-        return RunId(task.id, self.iteration, step, node, attempt), whole if anew else next_duration(attempts, whole)
+            # All nodes begin a step together, so a node that starts late has received pods in the middle of it.
+            step_runs = [run for run in self.runs if (run.id.iteration, run.id.step) == (self.iteration, step)]
+            cut_short = [run for run in step_runs if run.reason in reasons.CUT_SHORT]
+            if cut_short:
+                latest = max(cut_short, key=lambda run: run.ended_ms)
+                full_duration = max(seconds_left(latest), NOTHING_LEFT)
+        repeats_fault_set = attempts and attempts[-1].survival is not None and step == task.searched.again
+        duration = full_duration if repeats_fault_set else next_duration(attempts, full_duration)
+        return RunId(task.id, self.iteration, step, node, attempt), duration
 
     def due_ms(self, step: int, slot: str) -> int:
-        """When a slot may have its next attempt: after failures it waits, each time twice as long."""
+        """Return the earliest time of a slot's next attempt, with exponential backoff after failures."""
         attempts = self.attempts(step, slot)
         if not attempts or attempts[-1].status is not RunStatus.FAILED:
             return 0
@@ -164,53 +175,65 @@ class Progress:
         return attempts[-1].ended_ms + int(backoff * 1000 * 2 ** (failures - 1))
 
     def ended_ms(self, step: int) -> int:
-        """When the last run of a step ended; 0 if none did."""
+        """Return when the last run of a step ended, or 0 if none has."""
         return max((run.ended_ms for run in self.runs if run.id.step == step), default=0)
 
     @property
     def off_ms(self) -> int:
-        """When its last run ended until now; 0 if none did."""
+        """The time at which the task's most recent run ended, or 0 if none has."""
         return max((run.ended_ms for run in self.runs), default=0)
 
     @property
     def seeks_pods(self) -> bool:
-        """Whether its pods have to be looked up again before the next runs: some may have been replaced."""
+        """Whether pods may have been replaced, and so must be looked up again before the next runs."""
         task = self.task
         return task.orchestration.in_pods and task.orchestration.steps[0].retarget and self.off_ms > task.pods_ms
 
-    def after_replacing(self, step: int, found: Sequence[Pod]) -> tuple[Pod, ...]:
-        """The pods of a step if these are there now: no more than before. Where it is over, or has a run now, they
-        stay, as it is not repeated because its pods are replaced."""
-        before = self.task.orchestration.steps[step].pods
-        stay = [pod for pod in before if self.state(step, pod.node) not in (SlotState.EMPTY, SlotState.AGAIN)]
-        nodes = [pod.node for pod in stay]
-        others = sorted((pod for pod in found if pod.node not in nodes), key=lambda pod: pod not in before)
-        most = self.task.orchestration.limits.max_pods or limits.PODS  # a run on more pods would wait for ever
-        places = [pod.node for pod in others]
-        fitting = [pod for index, pod in enumerate(others) if places[:index].count(pod.node) < most]
-        return (*stay, *fitting[: len(before) - len(stay)])
+    def after_replacing(self, step: int, current_pods: Sequence[Pod]) -> tuple[Pod, ...]:
+        """Return the pods that a step should target, given the pods that exist now.
+
+        The number of pods never grows. Nodes on which the step is running or over keep their old pods, so that a
+        replacement does not cause the step to be repeated.
+        """
+        previous_pods = self.task.orchestration.steps[step].pods
+        retained = [
+            pod for pod in previous_pods if self.state(step, pod.node) not in (SlotState.EMPTY, SlotState.AGAIN)
+        ]
+        retained_nodes = [pod.node for pod in retained]
+        candidates = sorted(
+            (pod for pod in current_pods if pod.node not in retained_nodes), key=lambda pod: pod not in previous_pods
+        )
+        # A run with more pods than the limit allows would wait forever.
+        max_per_node = self.task.orchestration.limits.max_pods or limits.PODS
+        candidate_nodes = [pod.node for pod in candidates]
+        within_limit = [
+            pod for index, pod in enumerate(candidates) if candidate_nodes[:index].count(pod.node) < max_per_node
+        ]
+        return (*retained, *within_limit[: len(previous_pods) - len(retained)])
 
     def is_over(self, step: int) -> bool:
-        """Whether a step has no run left."""
+        """Return whether all slots of a step have reached a final state."""
         return UNSETTLED.isdisjoint(self.states(step).values())
 
     @property
     def coming(self) -> Progress:
-        """The same task, but about the iteration of its next runs."""
-        over = all(map(self.is_over, range(len(self.task.orchestration.steps))))
-        return self.at(self.iteration + 1) if over and self.iteration < self.task.iterations else self
+        """A view of the same task for the iteration to which its next runs belong."""
+        iteration_is_over = all(map(self.is_over, range(len(self.task.orchestration.steps))))
+        return self.at(self.iteration + 1) if iteration_is_over and self.iteration < self.task.iterations else self
 
     @property
     def all_ended(self) -> bool:
-        """Whether no run is open."""
+        """Whether every run of the task has ended."""
         return all(run.ended for run in self.runs)
 
 
 def slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
-    """The state of a slot with these attempts."""
+    """Return the state of a slot with these attempts."""
     if task.orchestration.explore is None:
         return _of_step(task, step, attempts)
-    return (_of_set if step.drawn else _of_search)(task, step, attempts)
+    if step.drawn:
+        return _of_set(task, step, attempts)
+    return _of_search(task, step, attempts)
 
 
 def _of_step(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
@@ -223,11 +246,11 @@ def _of_step(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotSta
         return SlotState.SUCCEEDED
     if last.status is RunStatus.REVERT_FAILED:
         return SlotState.FAILED
-    without_target = sum(1 for run in attempts if run.reason == reasons.NO_TARGET)
-    tried = sum(1 for run in attempts if run.reason not in reasons.CUT_SHORT) - without_target
+    attempts_without_target = sum(1 for run in attempts if run.reason == reasons.NO_TARGET)
+    counted_attempts = sum(1 for run in attempts if run.reason not in reasons.CUT_SHORT) - attempts_without_target
     if last.status is RunStatus.FAILED:
-        again = step.backoff_seconds is not None and tried <= step.retries
-        return SlotState.AGAIN if again and not any(fault.one_shot for fault in step.faults) else SlotState.FAILED
+        may_retry = step.backoff_seconds is not None and counted_attempts <= step.retries
+        return SlotState.AGAIN if may_retry and not any(fault.one_shot for fault in step.faults) else SlotState.FAILED
     if last.reason in _BY_REASON:
         return _BY_REASON[last.reason]
     if last.reason in reasons.CUT_SHORT:
@@ -235,77 +258,87 @@ def _of_step(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotSta
     if last.status is RunStatus.SKIPPED and not _was_due(task, last):
         return SlotState.SKIPPED
     if last.reason == reasons.NO_TARGET:
-        return SlotState.AGAIN if without_target < len(task.targets) else SlotState.LOST
+        return SlotState.AGAIN if attempts_without_target < len(task.targets) else SlotState.LOST
     if may_have_happened(step, last):
         return SlotState.LOST
-    if _may_move(task, last) and tried <= step.retries:
+    if _may_move(task, last) and counted_attempts <= step.retries:
         return SlotState.AGAIN
     return SlotState.LOST
 
 
 def _of_search(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
-    """A search needs no node in particular, so none fails it; one that was lost takes part again."""
+    """Return the state of a node's slot in an exploration.
+
+    An exploration depends on no particular node, so a lost node does not fail it and may take part again.
+    """
     if attempts and not attempts[-1].ended:
         return SlotState.OPEN
     if attempts and attempts[-1].status is RunStatus.REVERT_FAILED:
         return SlotState.FAILED
-    lost = sum(1 for run in attempts if run.reason != reasons.PAUSED)
-    if task.searched.over or lost > step.retries or (attempts and attempts[-1].status is RunStatus.SUCCEEDED):
+    lost_attempts = sum(1 for run in attempts if run.reason != reasons.PAUSED)
+    if task.searched.over or lost_attempts > step.retries or (attempts and attempts[-1].status is RunStatus.SUCCEEDED):
         return SlotState.SUCCEEDED if any(run.active_ms for run in attempts) else SlotState.SKIPPED
     return SlotState.AGAIN if attempts else SlotState.EMPTY
 
 
 def _of_set(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
-    """The faults of a search's set must be active together, so a lost run is repeated only with all others."""
+    """Return the state of a slot in an exploration that tries one set of faults per step.
+
+    The faults of a set must be active together, so a lost run is repeated only together with all others.
+    """
     state = _of_step(task, step, attempts)
     if state in (SlotState.EMPTY, SlotState.OPEN, SlotState.FAILED, SlotState.OMITTED):
         return state
     last = attempts[-1]
-    over = task.searched.over
-    if last.survival is not None and last.id.step == task.searched.again and not over:
+    exploration_is_over = task.searched.over
+    if last.survival is not None and last.id.step == task.searched.again and not exploration_is_over:
         return SlotState.AGAIN
-    ends = state is SlotState.LOST or (state is SlotState.AGAIN and (over or last.survival is not None))
-    return SlotState.SKIPPED if ends else state
+    is_abandoned = state is SlotState.LOST or (
+        state is SlotState.AGAIN and (exploration_is_over or last.survival is not None)
+    )
+    return SlotState.SKIPPED if is_abandoned else state
 
 
 def _after_cut(step: ResolvedStep, run: Run) -> SlotState:
-    """What follows a run that was cut short. If its pods are on other nodes now, those do the rest."""
+    """Return the state of a slot whose run was cut short. If its pods have moved, their new nodes continue."""
     if step.nodes and run.node not in step.nodes:
         return SlotState.SKIPPED
     return SlotState.AGAIN if seconds_left(run) > NOTHING_LEFT else SlotState.SUCCEEDED
 
 
 def may_have_happened(step: ResolvedStep, run: Run) -> bool:
-    """Whether a lost run of a one-shot step may have been done: it was granted, and its result is unknown. It is never
-    repeated."""
-    lost = run.reason in (reasons.NODE_FAILED, reasons.RESTARTED)
-    return step.one_shot and run.status is RunStatus.INTERRUPTED and lost
+    """Return whether a lost run of a one-shot step was granted and has an unknown result.
+
+    Such a run may have taken effect, so it is never repeated.
+    """
+    node_was_lost = run.reason in (reasons.NODE_FAILED, reasons.RESTARTED)
+    return step.one_shot and run.status is RunStatus.INTERRUPTED and node_was_lost
 
 
 def seconds_left(run: Run) -> float:
-    """How much of its duration an interrupted run has left, in seconds."""
+    """Return the remaining duration of an interrupted run."""
     if not run.active_ms:
         return run.duration_seconds
     return run.duration_seconds - max(run.ended_ms - run.active_ms, 0) / 1000
 
 
-def next_duration(attempts: Sequence[Run], whole: float) -> float:
-    """How long the next attempt lasts: what the last one left that was cut short, or what the lost one was to last."""
+def next_duration(attempts: Sequence[Run], full_duration: float) -> float:
+    """Return the next attempt's duration in seconds: the remainder of a run that was cut short, or the same again."""
     if not attempts:
-        return whole
+        return full_duration
     last = attempts[-1]
     return seconds_left(last) if last.reason in reasons.CUT_SHORT else last.duration_seconds
 
 
 def _was_due(task: Task, run: Run) -> bool:
-    """Whether a skipped run counts as lost."""
+    """Return whether a skipped run counts as lost."""
     if run.reason in reasons.LOST:
         return True
     return task.orchestration.mode is CoordinationMode.LEADER_ASSIGNED and run.reason == reasons.NODE_DRAINED
 
 
 def _may_move(task: Task, run: Run) -> bool:
-    """Whether another node may repeat a lost run. An offer that no node asked for is not repeated."""
+    """Return whether another node may repeat a lost run. An offer that no node requested is not repeated."""
     mode = task.orchestration.mode
     if mode is CoordinationMode.PEER_TO_PEER:
         return run.status is RunStatus.INTERRUPTED

@@ -1,4 +1,7 @@
-"""What main wants of the data plane: proxies, and faults on them. The decoder validates them; the receiver need not."""
+"""The specifications of proxies and faults that the main process sends to the data plane.
+
+They are validated when they are decoded, so the receiver does not have to check them.
+"""
 
 from __future__ import annotations
 
@@ -11,52 +14,57 @@ from raftchaos.model.pod_probes import PodProbe
 from raftchaos.records.record import Record
 
 NODE_LEASE: Final = "node"
-"""The lease that the node has from the cluster: runs of tasks are under it."""
+"""The lease that the cluster grants to the node. It covers the runs of tasks."""
 MAIN_LEASE: Final = "main"
-"""The lease that main renews for as long as it runs, whatever the cluster does: what a caller of the toxiproxy API has
-set is under it."""
+"""The lease that the main process renews for as long as it runs, regardless of the cluster.
+
+It covers the faults that are injected through the toxiproxy API.
+"""
 LEASES: Final = (NODE_LEASE, MAIN_LEASE)
 
 OWN: Final = "auto"
-"""In place of a certificate's path: the peer makes one for the host of an `https://` service."""
+"""A certificate path that tells the peer to generate a certificate for the host of an `https://` upstream."""
 
 INNER_TLS: Final = ("starttls", "refuse")
-"""A proxy ends the TLS of PostgreSQL and MySQL with its certificate, or tells clients that there is none."""
+"""How a proxy can handle TLS within PostgreSQL and MySQL: terminate it, or tell clients that it is unavailable."""
 
 Text = Annotated[str, Meta(min_length=1, max_length=1024)]
 Instant = Annotated[float, Meta(ge=0, lt=1e12)]
-"""CLOCK_BOOTTIME seconds."""
+"""A time in seconds of CLOCK_BOOTTIME."""
 LeaseName = Annotated[str, Meta(pattern=f"^({'|'.join(LEASES)})$")]
 
 
 class TlsFiles(NamedTuple):
-    """What a proxy needs for TLS: paths on the peer's machine, empty for none."""
+    """The TLS settings of a proxy. Paths refer to the peer's machine, and are empty if unused."""
 
     certificate: str = ""
-    """With this one it ends TLS, or with one that the peer makes (`OWN`); empty: it does not."""
+    """The certificate with which the proxy terminates TLS, or `AUTO_CERTIFICATE`."""
     key: str = ""
-    """Its key."""
+    """The certificate's private key."""
     ca: str = ""
-    """The CAs that the certificate of an `https://` service is verified with, in place of the system's."""
+    """The CAs that verify an `https://` upstream, instead of the system's."""
     client_certificate: str = ""
-    """Shown to such a service, with its key in the same file."""
+    """The certificate that the proxy presents to an `https://` upstream, with its key in the same file."""
     tls: str = ""
-    """No file, but one of `INNER_TLS`: what becomes of TLS that begins within a protocol; empty: it is relayed."""
+    """One of `INNER_TLS_MODES` for TLS that begins within a protocol, or empty to relay it unchanged."""
 
 
 class ClusterSpec(Record, frozen=True, forbid_unknown_fields=False):
-    """A cluster whose servers announce their addresses to clients, and get a proxy each. Raises UsageError."""
+    """A proxied cluster: a service whose servers announce their addresses to clients, so each needs a proxy.
+
+    An invalid address raises `UsageError`.
+    """
 
     name: Text
-    """Of the proxy to which clients connect first; those of the servers are NAME-1, NAME-2, …"""
+    """The name of the bootstrap proxy, to which clients connect first. The servers' proxies are NAME-1, NAME-2, etc."""
     listen: Text
-    """The address of that proxy."""
+    """The address of the bootstrap proxy."""
     ports: Text
-    """`HOST:FIRST-LAST`: those of the servers' proxies."""
+    """The port range for the servers' proxies, as `HOST:FIRST-LAST`."""
     file: str
-    """Path of its `Announced`, which the proxy process writes."""
+    """The path of the file to which the data plane writes `AnnouncedServers`."""
     closed: tuple[int, ...] = ()
-    """The ports of the peer itself, to which none of these proxies leads."""
+    """The peer's own ports, to which these proxies never forward."""
 
     def __post_init__(self) -> None:
         parse_address(self.listen)
@@ -64,37 +72,44 @@ class ClusterSpec(Record, frozen=True, forbid_unknown_fields=False):
 
 
 class Announced(Record, frozen=True, forbid_unknown_fields=False):
-    """What is known of the servers of a cluster."""
+    """The servers that a proxied cluster has announced."""
 
     servers: tuple[str, ...] = ()
-    """`HOST:PORT` of each, in the order of the ports that they have got."""
+    """The `HOST:PORT` of each server, in the order of their assigned proxy ports."""
     problems: tuple[str, ...] = ()
     """Sentences that say why clients may bypass the proxies."""
 
 
 class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
-    """A proxy: where it listens (`HOST:PORT`) and to which service it relays (`HOST:PORT`, or `https://HOST[:PORT]`).
-    Raises UsageError for others."""
+    """A proxy that listens on `HOST:PORT` and forwards to `HOST:PORT` or `https://HOST[:PORT]`.
+
+    An invalid address raises `UsageError`.
+    """
 
     name: Text
     listen: Text
     upstream: Text
     certificate: str = ""
-    """This and the next four: see `TlsFiles`."""
+    """See `TlsFiles` for this field and the next four."""
     key: str = ""
     ca: str = ""
     client_certificate: str = ""
     tls: str = ""
     through: bool = False
-    """It is in the way of connections that are meant for another, and passes each on to where its client wanted to go,
-    in the network namespace of its listening socket."""
+    """Whether the proxy is transparent.
+
+    A transparent proxy intercepts connections and forwards each to its original destination, in the network namespace
+    of its listening socket.
+    """
     cluster: ClusterSpec | None = None
-    """The cluster that it belongs to."""
+    """The proxied cluster that this proxy belongs to."""
     number: int = 0
-    """Which of the cluster's ports it has, from 1: it relays to the server that gets that one. 0: to `upstream`."""
+    """The proxy's position in the cluster's port range, from 1, which selects its server. With 0 it uses `upstream`."""
     calls_of: str = ""
-    """With `through`: these connections are all that a pod opens to a port. This names the two; of all proxies with the
-    same text, the one whose service a client names gets the connection."""
+    """For a transparent proxy that intercepts all of a pod's connections to one port, a name for that pod and port.
+
+    Among the proxies with the same value, a connection goes to the one whose service the client names.
+    """
 
     def __post_init__(self) -> None:
         parse_address(self.listen, any_port=True)
@@ -102,33 +117,33 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
 
     @property
     def learns_pinning(self) -> bool:
-        """Whether clients that refuse its certificate can be passed on unread, so that it learns who they are."""
+        """Whether the proxy identifies clients that reject its certificate, so that it can relay them undecrypted."""
         return bool(parse_service(self.upstream)[2] and self.certificate and not self.tls)
 
 
 class FaultSpec(Record, frozen=True, forbid_unknown_fields=False):
-    """One fault on one proxy. A run's fault on several proxies is several of these."""
+    """A fault on a single proxy. A fault that targets several proxies has one specification for each."""
 
     key: Text
     """`<run id>#<index of the fault in its step>@<proxy>`."""
     fault: Text
-    """Its type."""
+    """The fault's type."""
     proxy: Text
-    """Name of the proxy."""
+    """The name of the proxy."""
     parameters: dict[str, Any]
-    """By the names that documents use."""
+    """The fault's parameters, named as in documents."""
     seed: int
     lease_end: Instant
-    """When its lease ends, as far as was known."""
+    """The expiry time of the lease when this specification was made."""
     began: Instant = 0.0
-    """When it began first, by which its pulse goes, also in a process that was started since; 0: now."""
+    """The time of the first injection, or 0 for now. It keeps a pulse in phase across restarts of the data plane."""
     lease: LeaseName = NODE_LEASE
-    """The lease that it is under."""
+    """The lease that covers the fault."""
     spares: tuple[PodProbe, ...] = ()
-    """The kubelet's probes that it leaves alone."""
+    """The kubelet probes that are exempt from the fault."""
 
     def same_fault(self, other: FaultSpec) -> bool:
-        """Whether both do the same to the same proxy, whatever their leases and beginnings."""
+        """Return whether both specify the same fault on the same proxy, ignoring leases and start times."""
         return (self.key, self.fault, self.proxy, self.seed, self.parameters) == (
             (other.key, other.fault, other.proxy, other.seed, other.parameters)
         )

@@ -1,4 +1,4 @@
-"""The reasons why a run did not take place. Decisions compare them, and people read them."""
+"""The reasons why a run was skipped or ended early. The planner compares them, and users read them."""
 
 from __future__ import annotations
 
@@ -16,35 +16,35 @@ HALTED: Final = str(InterruptReason.HALT)
 DEADLINE: Final = str(InterruptReason.DEADLINE)
 STEP_FAILED: Final = str(InterruptReason.STEP_FAILED)
 BROKE: Final = str(InterruptReason.BROKE)
-"""The stage of a search was ended since the service did not survive it."""
+"""A stage of a bisection was ended because the service did not survive it."""
 STEADY_STATE: Final = str(InterruptReason.STEADY_STATE)
 """The service did not keep its steady state."""
 NOT_WELL: Final = str(InterruptReason.NOT_WELL)
 """The service was not healthy before the first fault."""
 UNKNOWN: Final = str(InterruptReason.UNKNOWN)
-"""Nobody can tell whether the service is healthy."""
+"""The service's health could not be determined."""
 NODE_DRAINED: Final = statuses.NODE_DRAINED
 NODE_REMOVED: Final = statuses.NODE_REMOVED
 NOBODY_ASKED: Final = statuses.NOT_REQUESTED
 REPLACED: Final = "something has taken the place of its target"
-"""A process was restarted, or a pod replaced. What is left of the run is done there."""
+"""A process was restarted or a pod was replaced. The rest of the run takes place on the new target."""
 BACK: Final = "what it ended serves again"
-"""Of a run whose faults are done once: it lasts as long as what they did."""
+"""The target of a one-shot fault has recovered. Such a run lasts as long as its effect."""
 SPENT: Final = "too many requests have failed"
 SEARCHED: Final = statuses.SEARCHED
 NO_ENTRY: Final = "no node with the entry is left"
 DEFECT: Final = "a defect of raftchaos has ended the search: see the log of the leader"
 NO_TARGET: Final = "it found no target there"
 NOT_WANTED: Final = "its condition does not hold"
-"""The step of the run has a condition, or stands for one that had."""
+"""The step's condition, or one that it inherited, does not hold."""
 MAY_HAVE_HAPPENED: Final = "it may have happened: the peer ended before it could record that; it is not repeated"
 
 LOST: Final = frozenset({NODE_FAILED, NODE_REMOVED, NOBODY_ASKED, NO_TARGET})
-"""A run that was skipped for one of these was due and did not take place: it fails its step like a lost node."""
+"""The reasons for skipping a run that was due. Such a run fails its step, as a lost node does."""
 
 
 CUT_SHORT: Final = frozenset({PAUSED, REPLACED})
-"""A run that was ended for one of these continues later: a new attempt has the time that it had left."""
+"""The reasons after which a run continues in a new attempt, for its remaining time."""
 
 _BY_CATEGORY: Final[dict[ReasonCategory | None, str]] = {
     ReasonCategory.DEADLINE: DEADLINE,

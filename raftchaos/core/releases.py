@@ -1,9 +1,8 @@
-"""Mixed releases: no peer proposes a command that a member of the cluster does not know.
+"""The version gate for rolling upgrades: a peer proposes only commands that every node knows.
 
-A peer that meets a command of a later release has to stop (see `commands.UnknownCommand`), so while peers are upgraded
-one by one, a later release does not use new commands until every node knows them. The registry has each node's release.
-This check only limits proposals. If it comes too late, since an old peer came back or joined, that peer stops; its
-state never differs.
+A peer that meets a command from a later release has to stop (see `commands.UnknownCommandError`). A newer peer
+therefore holds back new commands until the registry shows that all nodes have been upgraded. The gate only limits
+proposals. If an old peer returns or joins afterward, that peer stops, but its state never diverges.
 """
 
 from __future__ import annotations
@@ -20,21 +19,26 @@ _RELEASE = re.compile(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})")
 
 
 def check(command: bytes, nodes: Mapping[str, Node]) -> None:
-    """Raises Refused if a node of the registry runs a release that does not know this encoded command. A node whose
-    release is unknown counts as one without any new commands."""
+    """Check that every registered node knows an encoded command.
+
+    A node whose release is unknown is assumed to know only the first release's commands.
+
+    Raises:
+        Refused: If a node runs a release that is too old.
+    """
     kind = commands.kind_of(command)
     if kind.since == commands.FIRST:
         return
-    older = sorted(name for name, node in nodes.items() if _parts(node.version) < _parts(kind.since))
-    if older:
+    outdated_nodes = sorted(name for name, node in nodes.items() if _parts(node.version) < _parts(kind.since))
+    if outdated_nodes:
         raise Refused(
             f"{kind.kind} needs release {kind.since}; these nodes run an older one, or have not reported theirs yet: "
-            f"{listing(older)}",
+            f"{listing(outdated_nodes)}",
             hint="upgrade them first (`raftchaos node list -o json` shows the version of each), "
             "or `raftchaos node remove` one that is gone for good",
         )
 
 
 def _parts(release: str) -> tuple[int, ...]:
-    found = _RELEASE.match(release)
-    return tuple(map(int, found.groups())) if found else (0, 0, 0)
+    match = _RELEASE.match(release)
+    return tuple(map(int, match.groups())) if match else (0, 0, 0)

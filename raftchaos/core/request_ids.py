@@ -1,25 +1,25 @@
-"""The ids under which a peer proposes commands.
+"""Request deduplication, which makes it safe to retry a proposal (Ongaro's dissertation, 6.3).
 
-A request id holds the incarnation of its peer, so that a late answer never matches a question of a later start. The
-submit of a task is the exception: its request id is made of the task's id, for ever.
+Every proposal has a request ID. The ID contains the peer's incarnation, so that a late result never matches a request
+that was made after a restart. A task submission is the exception: its request ID is derived from the task's ID alone.
 """
 
 from __future__ import annotations
 
 
 class RequestIds:
-    """Makes the request ids of one incarnation of a peer. Only one object per peer: two would make the same ids."""
+    """Generates the request IDs of one incarnation. A peer must have only one, since two would collide."""
 
     def __init__(self, name: str, incarnation: int) -> None:
         self._prefix = f"{name}:{incarnation}:"
         self._count = 0
 
     def next(self) -> str:
-        """An id that this incarnation has not used yet. A repetition of a proposal keeps the id of the first."""
+        """Return an unused ID. A retried proposal must reuse its original ID instead."""
         self._count += 1
         return f"{self._prefix}{self._count}"
 
 
 def of_task(task: str) -> str:
-    """The request id of the submit of a task."""
+    """Return the request ID for the submission of a task."""
     return f"task:{task}"

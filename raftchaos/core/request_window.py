@@ -1,8 +1,4 @@
-"""The answers to the last requests, so that a repeated request changes nothing and gets the same answer.
-
-Part of the replicated state: every peer forgets the same ids at the same index. Two generations: when the younger one
-is full, the older one is dropped, so that at least half of `limits.REQUESTS_REMEMBERED` is always known.
-"""
+"""The state machine caches the results of recent requests, so that a retry changes nothing and gets the same result."""
 
 from __future__ import annotations
 
@@ -16,10 +12,15 @@ _GENERATION: Final = limits.REQUESTS_REMEMBERED // 2
 _GENERATION_BYTES: Final = limits.REQUESTS_BYTES // 2
 
 Pair = tuple[str, bytes]
+"""A request ID and its encoded result."""
 
 
 class RequestWindow:
-    """Results by request id. Changed by the state machine only."""
+    """The results of recent requests, by request ID. Only the state machine changes it.
+
+    The cache is part of the replicated state, so every peer forgets the same IDs at the same log index. It has two
+    generations, each with half of the capacity. When the younger one is full, the older one is dropped.
+    """
 
     def __init__(self, older: Iterable[Pair] = (), younger: Iterable[Pair] = ()) -> None:
         self._older: dict[str, bytes] = dict(older)
@@ -30,18 +31,18 @@ class RequestWindow:
         return len(self._older) + len(self._younger)
 
     def find(self, request_id: str) -> dict[str, Any] | None:
-        """The result of a request that was applied, if it is still remembered."""
+        """Return the cached result of a request, or None."""
         data = self._younger.get(request_id)
         if data is None:
             data = self._older.get(request_id)
         return None if data is None else unpack(data, dict)
 
     def holds(self, request_id: str) -> bool:
-        """Whether the result of a request is still remembered."""
+        """Return whether the result of a request is cached."""
         return request_id in self._younger or request_id in self._older
 
     def remember(self, request_id: str, result: dict[str, Any]) -> None:
-        """Keep the result of a new request. An empty id is never remembered."""
+        """Cache the result of a new request, unless its ID is empty."""
         if not request_id:
             return
         data = pack(result)
@@ -53,12 +54,12 @@ class RequestWindow:
         self._size += len(request_id) + len(data)
 
     def forget_node(self, name: str) -> None:
-        """Forget the requests of a node that was removed: a new peer of that name counts from the beginning again."""
+        """Drop the requests of a removed node, because a new peer with its name would reuse the IDs."""
         prefix = f"{name}:"
         self._older = {key: value for key, value in self._older.items() if not key.startswith(prefix)}
         self._younger = {key: value for key, value in self._younger.items() if not key.startswith(prefix)}
         self._size = sum(len(key) + len(value) for key, value in self._younger.items())
 
     def generations(self) -> tuple[list[Pair], list[Pair]]:
-        """Everything, in the order in which it came: the older generation and the younger one."""
+        """Return the entries of the older and of the younger generation, in insertion order."""
         return list(self._older.items()), list(self._younger.items())

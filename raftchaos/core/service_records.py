@@ -1,4 +1,4 @@
-"""The values that a peer and its API exchange through `core.services`. Data without behaviour."""
+"""The plain data classes are the values that the peer and its API exchange through these interfaces."""
 
 from __future__ import annotations
 
@@ -11,12 +11,13 @@ from raftchaos.model.api.faults import SeenFault
 from raftchaos.model.proxy_statistics import ProxyStatistics
 
 LAST_NUMBER = 2**31 - 1
-"""Greater than the number of any event: `EventId(index, LAST_NUMBER)` comes after all events of that index."""
+"""An upper bound on event numbers. An `EventId` with this number comes after all events of its index."""
+_MAX_DIGITS = 19
 
 
 @dataclass(frozen=True, order=True, slots=True)
 class EventId:
-    """The place of an event: equal on all peers, so that a stream can continue at another one."""
+    """The position of an event. It is the same on all peers, so a stream can resume at another peer."""
 
     index: int
     number: int
@@ -26,22 +27,26 @@ class EventId:
 
     @classmethod
     def parse(cls, text: str) -> EventId:
-        """Reads `INDEX-NUMBER`, or `INDEX` for the place after all events of that index. Raises `UsageError`."""
+        """Parse `INDEX-NUMBER`, or `INDEX` for the position after all events of that index.
+
+        Raises:
+            UsageError: If the text has neither form.
+        """
         index, dash, number = text.partition("-")
-        if index.isascii() and index.isdigit() and len(index) < 20:
+        if index.isascii() and index.isdigit() and len(index) <= _MAX_DIGITS:
             if not dash:
                 return cls(int(index), LAST_NUMBER)
-            if number.isascii() and number.isdigit() and len(number) < 20:
+            if number.isascii() and number.isdigit() and len(number) <= _MAX_DIGITS:
                 return cls(int(index), int(number))
         raise UsageError(f"found the event id {text[:60]!r}, expected INDEX-NUMBER such as 120-0, or an index")
 
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """Marks where events are missing in an event stream: the peer no longer keeps them, or never saw them.
+    """A marker for missing events in a stream, which the peer has dropped or never saw.
 
-    A reader that needs them reads the tasks again. `after` is the last place that it had, `before` the place of the
-    next event that it gets, or the newest place that the peer knows.
+    A reader that needs them has to read the tasks again. `after` is the last position that the reader had. `before` is
+    the position of its next event, or the newest position that the peer knows.
     """
 
     after: EventId
@@ -50,61 +55,62 @@ class Gap:
 
 @dataclass(frozen=True, slots=True)
 class FaultLook:
-    """The active faults of this peer at one moment, for its metrics."""
+    """The result of comparing this peer's active faults with its undo journal, for its metrics."""
 
     seen: tuple[SeenFault, ...] = ()
     mismatches: tuple[str, ...] = ()
-    """The mark of each fault that was not as the undo journal says, in this look and the one before."""
+    """The mark of each fault that disagreed with the undo journal in two consecutive checks."""
     orphans: int = 0
-    """Faults of tasks that were active without a lease, or in no undo record, in this look and the one before."""
+    """The number of task faults that were active without a lease or an undo record in two consecutive checks."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProxyRecord:
-    """A proxy of this node. `stats` are counters since its process started, None while that is down."""
+    """A proxy of this node. `stats` counts since the data plane started, and is None while it is down."""
 
     name: str
     listen: str
-    """`HOST:PORT` that it listens on."""
+    """The `HOST:PORT` that the proxy listens on."""
     upstream: str
-    """`HOST:PORT` that it connects to."""
+    """The `HOST:PORT` that the proxy forwards to."""
     stats: ProxyStatistics | None
     certificate: str = ""
-    """Path of the certificate with which it ends TLS, or `auto`; empty: it does not."""
+    """The path of the certificate with which the proxy terminates TLS, `auto`, or empty if it does not."""
     own_certificate: str = ""
-    """The one that the peer has made for `auto` (PEM)."""
+    """The certificate that the peer generated for `auto`, in PEM format."""
     called: str = ""
-    """How the caller of the toxiproxy API names it who made or moved it; empty if none did."""
+    """The proxy's name in the toxiproxy API, or empty if it was neither created nor changed there."""
     cluster: str = ""
-    """`HOST:FIRST-LAST`: the ports for the servers that its service announces; empty: addresses are not rewritten."""
+    """The ports (`HOST:FIRST-LAST`) for servers that the upstream announces, or empty if addresses are not rewritten.
+    """
     part_of: str = ""
-    """The proxy whose `cluster` has its port. Its `upstream` is empty until a server has got that."""
+    """The proxy whose `cluster` range contains this one's port. `upstream` is empty until a server is assigned."""
     problems: tuple[str, ...] = ()
-    """Why clients may bypass the proxies of its cluster."""
+    """The reasons why clients may bypass the proxies of the cluster."""
 
     @property
     def confidential(self) -> bool:
-        """Whether it sees in the clear what TLS protects on one of its sides."""
+        """Whether the proxy sees the plaintext of traffic that TLS protects on either side."""
         return bool(self.certificate) or self.upstream.startswith(HTTPS)
 
 
 @dataclass(frozen=True, slots=True)
 class Gathered:
-    """The answers of other peers to one question, as raw bytes: the user must validate them."""
+    """The responses of other peers to one query, as raw bytes that the caller must validate."""
 
     answers: Mapping[str, bytes]
-    """By name."""
+    """The response of each peer that answered, by name."""
     unanswered: Mapping[str, str]
-    """Why the others have not answered, in words, by name."""
+    """The reason why each remaining peer did not answer, by name."""
 
 
 @dataclass(frozen=True, slots=True)
 class Health:
-    """Whether this peer works."""
+    """The liveness and readiness of this peer."""
 
     live: bool
-    """False: only a restart helps (answered as 503 on /healthz)."""
+    """False if only a restart can help, in which case /healthz returns 503."""
     ready: bool
-    """It has caught up with what it saw when it started, sees a leader, and the registry has this start of it."""
+    """Whether the peer has caught up since its start, knows a leader, and has registered its incarnation."""
     reasons: tuple[str, ...] = ()
-    """Why it is not live, not ready or not healthy, in plain words."""
+    """The reasons why the peer is not live, not ready or not healthy, for users to read."""

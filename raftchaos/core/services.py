@@ -1,8 +1,8 @@
-"""What the HTTP API needs from its peer.
+"""The backend interface of the HTTP API: everything that the API needs from its peer.
 
-The composition root implements `PeerServices` over the replica, the replicated state, the agent and the proxies; the
-API and its tests know nothing else about a peer. All methods are called from the loop's thread. Properties and plain
-methods are cheap, do no I/O and never raise; `async` ones may wait and raise only subclasses of `RaftchaosError`.
+The peer implements `PeerServices` on top of the replica, the replicated state, the agent and the proxies. The API and
+its tests know nothing else about a peer. All methods are called from the event loop's thread. Properties and
+synchronous methods are cheap, do no I/O and never raise. Coroutines raise only subclasses of `RaftchaosError`.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from typing import Any, Protocol
 
 from raftchaos.core.commands import Command
-from raftchaos.core.interfaces import Deeds, Outcome, ReplicaStatus
+from raftchaos.core.interfaces import Deeds, Outcome, ReplicaStatus, needs_new_cluster
 from raftchaos.core.measures.traffic import Traffic
 from raftchaos.core.service_records import EventId, Gap, Gathered, Health, ProxyRecord
 from raftchaos.core.state import ClusterState, HaltRecord
@@ -27,312 +27,383 @@ from raftchaos.model.resolved import ResolvedOrchestration
 
 
 class AccessServices(Protocol):
-    """Tokens and certificates, as the API sees them. Writes wait and raise as those of `PeerServices`; without TLS
-    (--insecure) they raise Refused."""
+    """The management of tokens and certificates.
+
+    Writes wait and raise like those of `PeerServices`. Without TLS (`--insecure`) they raise `Refused`.
+    """
 
     @property
     def certificate(self) -> bytes:
-        """The certificate that this peer presents to API clients, as DER; empty without TLS."""
+        """The DER-encoded certificate that this peer presents to API clients, or empty without TLS."""
         ...
 
     async def create_token(self, name: str, role: str, seconds: float) -> IssuedToken:
-        """Give a caller an API token. Raises Conflict for a name that is taken."""
+        """Issue an API token.
+
+        Raises:
+            Conflict: If the name is taken.
+        """
         ...
 
     async def create_certificate(self, name: str, role: str, seconds: float, request: str) -> tuple[str, str]:
-        """Give a caller a certificate instead of a token: listed and revoked like a token. `request` is PKCS #10, PEM.
+        """Issue a client certificate, which is listed and revoked like a token.
 
-        Returns the certificate with that of its CA, and the CAs to trust, both PEM. Refused on a peer without the CA
-        key.
+        Args:
+            request: A PKCS #10 certificate request in PEM format.
+
+        Returns:
+            The certificate chain and the CAs to trust, both in PEM format.
+
+        Raises:
+            Refused: If this peer does not have the CA's key.
         """
         ...
 
     async def create_join_token(self, seconds: float, single: bool) -> IssuedToken:
-        """Make a token with which peers join: any number of them, or one."""
+        """Issue a join token, for one peer if `single` and otherwise for any number."""
         ...
 
     async def revoke_token(self, token: str) -> str:
-        """End a token, named by its id or its name; returns the id. Raises NotFound."""
+        """Revoke a token by its ID or name, and return its ID.
+
+        Raises:
+            NotFound: If there is no such token.
+        """
         ...
 
     async def rotate(self) -> str:
-        """Begin to replace the CA; returns the fingerprint of the new one. Refused on a peer without the CA key."""
+        """Start rotating the CA, and return the new CA's fingerprint.
+
+        Raises:
+            Refused: If this peer does not have the CA's key.
+        """
         ...
 
 
 class AnalystServices(Protocol):
-    """The analyst process of the peer, for questions of the API."""
+    """The peer's analyst process, which answers analytics queries."""
 
     async def ask(self, what: str, **fields: Any) -> bytes:
-        """The answer to a question as JSON, as the API gives it; sums for other peers as they travel. Raises
-        AnalystUnavailable, Busy if too many questions wait, and what the analyst refuses."""
+        """Return the response to a query: JSON for the API, or aggregates in their wire format for other peers.
+
+        The analyst's own refusals are raised as well.
+
+        Raises:
+            AnalystUnavailable: If the analyst is unavailable.
+            Busy: If too many queries are waiting.
+        """
         ...
 
 
 class OtherPeers(Protocol):
-    """The other peers of the cluster, for questions of this one's API."""
+    """A client for the APIs of the cluster's other peers."""
 
     async def ask(self, path: str, query: Mapping[str, str], nodes: Collection[str] | None = None) -> Gathered:
-        """Ask every other peer (or those of `nodes`) for `path` below /analytics, in parallel, for
-        `limits.PEERS_PATIENCE` seconds at most. Never raises for a peer that does not answer, or whose answer is too
-        long; Busy if too many such questions are under way."""
+        """Request `path` under /analytics from all other peers, or from `nodes`, in parallel and with a timeout.
+
+        A peer that does not answer, or whose response is too long, is reported in the result.
+
+        Raises:
+            Busy: If too many such queries are in flight.
+        """
         ...
 
     async def pass_on(self, node: str, method: str, target: str, body: bytes) -> bytes:
-        """The JSON that the peer of this node answers to a request; `target` is its path with its query. It takes this
-        peer for the caller. Raises what it refuses, and Unreachable."""
+        """Forward a request to a node's peer, and return its JSON response.
+
+        The other peer sees this peer as the caller, and its refusals are raised here.
+
+        Args:
+            target: The request's path and query string.
+
+        Raises:
+            Unreachable: If the peer cannot be reached.
+        """
         ...
 
 
 class TaskRecords(Protocol):
-    """What this peer has seen of tasks, for their reports."""
+    """This peer's observations of tasks, from which reports are built."""
 
     async def read(self, task: str) -> TaskRecord | None:
-        """What this peer has seen of a task that is in the history; None if it has nothing (any more)."""
+        """Return this peer's record of a finished task, or None if it has none."""
         ...
 
     async def so_far(self, task: str, until_ms: int) -> TaskRecord | None:
-        """What it has seen until then of a task that has not ended; None if it knows no such task."""
+        """Return this peer's record of an unfinished task up to `until_ms`, or None if the task is unknown."""
         ...
 
 
 class PeerServices(Protocol):
-    """One peer, as its API sees it.
+    """A peer, as its API sees it.
 
-    Every method that writes works on any peer (it is forwarded to the leader), waits at most `limits.WRITE_TIMEOUT`
-    seconds unless it says otherwise, and raises
+    Writes work on any peer, because they are forwarded to the leader. Unless documented otherwise, they wait at most
+    `limits.WRITE_TIMEOUT` seconds, and return once this peer has applied the command. They raise:
 
-    * the error that a rejected result names (`raise_for_result` does that): NotFound, Conflict, Refused, Halted …;
-    * `NoQuorum` if it certainly was not written; its message says how many peers are missing (`no_quorum_message`);
-    * `OutcomeUnknown` if it is unknown, `Busy` if too many writes are in flight here.
-
-    The returned `Outcome` has the index that carried the command; it is applied on this peer.
+    - the error that a refusal names, such as `NotFound`, `Conflict`, `Refused` or `Halted` (see `raise_for_result`);
+    - `NoQuorum` if the command was certainly not written (see `no_quorum_message`);
+    - `OutcomeUnknown` if it may have been written;
+    - `Busy` if this peer has too many writes in flight.
     """
 
-    # ---- who this is -------------------------------------------------------------------------------------------
+    # Identity and components
 
     @property
     def name(self) -> str:
-        """Name of this peer and of its node."""
+        """The name of this peer and of its node."""
         ...
 
     @property
     def cluster(self) -> str:
-        """Id of the cluster; empty until this peer is a member of one."""
+        """The ID of the cluster, or empty until this peer is a member."""
         ...
 
     @property
     def insecure(self) -> bool:
-        """Whether it was started with --insecure."""
+        """Whether the peer was started with `--insecure`."""
         ...
 
     @property
     def certificate_end(self) -> float:
-        """When its certificate ends, in seconds since 1970; 0 if it has none."""
+        """The expiry time of the peer's certificate in seconds since the Unix epoch, or 0 if it has none."""
         ...
 
     @property
     def access(self) -> AccessServices:
-        """Tokens and certificates."""
+        """The management of tokens and certificates."""
         ...
 
     @property
     def analyst(self) -> AnalystServices:
-        """The process that explains what this peer has recorded."""
+        """The process that analyzes this peer's recordings."""
         ...
 
     @property
     def peers(self) -> OtherPeers:
-        """The other peers, and what they have recorded."""
+        """The client for the other peers."""
         ...
 
     @property
     def records(self) -> TaskRecords:
-        """What this peer has seen of ended tasks."""
+        """This peer's observations of tasks."""
         ...
 
-    # ---- reads -------------------------------------------------------------------------------------------------
+    # Reads
 
     @property
     def state(self) -> ClusterState:
-        """The newest applied state; belongs to `applied_index` when both are read without an await between them."""
+        """The newest applied state. It matches `applied_index` if no `await` separates the two reads."""
         ...
 
     @property
     def applied_index(self) -> int:
-        """Raft index that `state` shows."""
+        """The Raft index of `state`."""
         ...
 
     def state_hash(self) -> str:
-        """Hash of `state` in hexadecimal: equal on all peers at equal index."""
+        """Return the hexadecimal hash of `state`, which is the same on all peers at the same index."""
         ...
 
     def status(self) -> ReplicaStatus:
-        """The replica: role, term, leader, quorum, indexes."""
+        """Return the replica's role, term, leader, quorum and indexes."""
         ...
 
     @property
     def confirmed(self) -> float:
-        """When this peer was certainly up to date last, in seconds since 1970: a majority has confirmed it. 0 if never
-        since its start."""
+        """The last Unix time, in seconds, at which a majority confirmed that this peer was up to date, or 0."""
         ...
 
     def behind(self) -> Mapping[str, int]:
-        """How many committed entries each other member is not known to have; empty unless this peer leads."""
+        """Return how many committed entries each other member may lack, or {} if this peer does not lead."""
         ...
 
     def health(self) -> Health:
-        """Whether it works; for /healthz and /readyz."""
+        """Return the peer's liveness and readiness, for /healthz and /readyz."""
         ...
 
     def health_score(self, *, unexplained: bool = False) -> HealthScore | None:
-        """How well the services of this node did in the last minute, or only while no fault was active at it; None if
-        nothing is known."""
+        """Return the health of this node's services in the last minute, or None if there is no data.
+
+        Args:
+            unexplained: Whether to count only the time during which no fault was active on this node.
+        """
         ...
 
     def active_faults(self) -> Sequence[ActiveFault]:
-        """The faults that are active at this peer now, by run."""
+        """Return the faults that are active on this peer, ordered by run."""
         ...
 
     async def seen_faults(self) -> Sequence[SeenFault]:
-        """The faults on this peer, as read back from the system, compared with its undo journal."""
+        """Read this peer's faults back from the system, and compare them with the undo journal."""
         ...
 
     @property
     def unable(self) -> Mapping[str, str]:
-        """The fault types that this peer's machine cannot inject, and why not."""
+        """The fault types that this machine cannot inject, each with the reason."""
         ...
 
     def local_halts(self) -> Sequence[HaltRecord]:
-        """The halts that this peer obeys although the state does not hold them (yet)."""
+        """Return the halts that this peer obeys but that the replicated state does not contain yet."""
         ...
 
     async def read_barrier(self) -> int:
-        """Waits until this peer has applied everything that was committed before this call.
+        """Wait until this peer has applied everything that was committed before the call, and return that index.
 
-        Returns that index. Raises NoQuorum.
+        Raises:
+            NoQuorum: If no leader confirms the index in time.
         """
         ...
 
     def backup(self) -> bytes:
-        """The state as `core.backup` encodes it: consistent, with a checksum, at most `backup.LARGEST` bytes."""
+        """Return a consistent backup of the state, in the format of `raftchaos.core.backup`."""
         ...
 
     async def audit(self, after: int | None, limit: int) -> Sequence[AuditLine]:
-        """At most `limit` lines of the trail of this peer after this index, or the newest ones, oldest first."""
+        """Return up to `limit` audit records, oldest first: those after the index `after`, or else the newest."""
         ...
 
     def events(self, after: EventId | None) -> AsyncGenerator[Event | Gap, None]:
-        """The events after that place, in order, for ever; from now on if it is None.
+        """Stream the events after a position, or all future events if it is None, until the peer stops.
 
-        Yields a `Gap` wherever events are missing. Ends when the peer stops. Bounded: a slow reader gets a gap, and
-        does not use up the peer's memory. The iterator is closed with `aclose()`.
+        An `EventGap` marks missing events. The buffer is bounded, so a slow reader gets a gap instead of exhausting the
+        peer's memory. The caller must close the generator with `aclose()`.
         """
         ...
 
     def metrics_text(self) -> str:
-        """All metrics of this peer in the Prometheus text format 0.0.4."""
+        """Return this peer's metrics in the Prometheus text format 0.0.4."""
         ...
 
     async def decide(self, command: Command) -> Outcome:
-        """Puts a command of the present caller into the log, for all that needs nothing else of the peer."""
+        """Replicate a command on behalf of the current caller. This serves all writes without a method of their own."""
         ...
 
-    # ---- tasks -------------------------------------------------------------------------------------------------
+    # Tasks
 
     async def with_pods(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
-        """The orchestration with the pods of Kubernetes that its rules choose now; the same if it is done to nodes.
+        """Return the experiment with the Kubernetes pods that its rules select now, or unchanged if it targets nodes.
 
-        Raises Refused if there are none that may be touched, or this peer cannot look.
+        Raises:
+            Refused: If no pod may be targeted, or this peer cannot look up pods.
         """
         ...
 
     async def check(self, task: str, orchestration: ResolvedOrchestration) -> Deeds:
-        """Asks every target whether it can run its steps; an existing task is not checked again.
+        """Ask every target whether it can run its steps, and return their dry-run details.
 
-        Returns what each step would do beyond what it says itself, by node. Raises Refused with what each target lacks,
-        or that it is active and does not answer. Changes nothing; does not wait for nodes known to be down.
+        The call changes nothing, and does not wait for nodes that are known to be down. An existing task is not checked
+        again.
+
+        Raises:
+            Refused: If a target lacks something, or is active but does not answer.
         """
         ...
 
     async def submit(self, task: str, orchestration: ResolvedOrchestration) -> Outcome:
-        """Accepts an orchestration as the task of this id.
+        """Accept an experiment as the task with this ID.
 
-        The id is the request id for ever: the same id with the same orchestration is answered with the task that
-        exists. Raises Conflict if it belongs to another orchestration or has left the history, Halted, Refused.
+        The ID is an idempotency key: submitting the same experiment again returns the existing task.
+
+        Raises:
+            Conflict: If the ID belongs to another experiment, or to a task that has left the history.
+            Halted: If the cluster is halted.
+            Refused: If the experiment is not admitted.
         """
         ...
 
-    # ---- nodes -------------------------------------------------------------------------------------------------
+    # Nodes
 
     async def remove_node(self, name: str) -> None:
-        """Removes the node from the registry and from the members, whether it votes or observes.
+        """Remove a voter or observer from the registry and from the Raft membership. The call is idempotent.
 
-        Refused while it is not failed and has live runs, and for the last voter. Repeating it is harmless.
+        Raises:
+            Refused: If the node has live runs, or is the last voter.
         """
         ...
 
     async def promote_node(self, name: str) -> None:
-        """Lets an observer vote. Repeating it is harmless. Raises NotFound, and Refused above `limits.VOTERS`."""
-        ...
+        """Promote an observer to a voter. The call is idempotent.
 
-    async def join(self, body: JoinBody) -> JoinAnswer:
-        """Makes a new peer a member; through the leader, whichever peer is asked. It has proved to have the join token
-        that it names, or its caller may let peers in.
-
-        The same request again is answered the same. Raises Conflict if another data directory has the name.
+        Raises:
+            NotFound: If there is no such node.
+            Refused: If there would be more than `limits.VOTERS` voters.
         """
         ...
 
-    # ---- halt and resume ---------------------------------------------------------------------------------------
+    async def join(self, body: JoinBody) -> JoinAnswer:
+        """Add a new peer to the cluster. The call is idempotent.
+
+        The new peer must already have proved that it holds the join token, or the caller must be allowed to admit
+        peers.
+
+        Raises:
+            Conflict: If the name belongs to another data directory.
+        """
+        ...
+
+    # Halts
 
     async def halt(self, reason: str, halt_id: str = "") -> HaltAnswer:
-        """Stops everything: reverts the faults of this peer, remembers the halt on disk, tells every peer that it
-        reaches, and puts it into the log if there is a quorum.
+        """Halt the cluster. This works without a quorum and never raises `NoQuorum`.
 
-        Works without a quorum and never raises NoQuorum. `halt_id` is chosen by a caller who may have to repeat the
-        request; empty: the peer makes one.
+        The peer reverts its own faults, records the halt on disk, notifies every reachable peer, and logs the halt if
+        there is a quorum.
+
+        Args:
+            halt_id: An ID that makes the request safe to retry. If it is empty, the peer generates one.
         """
         ...
 
     async def resume(self, halts: Sequence[str] | None) -> Sequence[str]:
-        """Lifts these halts, or all that this peer knows; returns the ids that were lifted.
+        """Lift these halts, or all known ones if `halts` is None, and return the lifted IDs.
 
-        Raises NotFound for an id that is not in force.
+        Raises:
+            NotFound: If a named halt is not in effect.
         """
         ...
 
-    # ---- proxies of this node ----------------------------------------------------------------------------------
+    # This node's proxies
 
     @property
     def traffic(self) -> Traffic:
-        """What the proxies of this node have relayed."""
+        """The traffic that this node's proxies have relayed."""
         ...
 
     async def proxies(self) -> Sequence[ProxyRecord]:
-        """The proxies of this node, by name."""
+        """Return this node's proxies, sorted by name."""
         ...
 
     async def add_proxy(self, name: str, listen: str, upstream: str, *files: str, cluster: str = "") -> ProxyRecord:
-        """Starts a proxy and keeps it in the data directory; the answer has the port that a `:0` became.
+        """Start a proxy and save it in the data directory. The call is idempotent.
 
-        `files` are `core.proxied.TlsFiles` on this machine; they are checked. `cluster`: see `ProxyRecord`.
+        If `listen` has port 0, the result contains the port that was assigned.
 
-        The same proxy again is answered the same. Raises Conflict if the name has other values, MachineUnusable if the
-        address cannot be listened on, UsageError for invalid addresses.
+        Args:
+            files: The fields of `raftchaos.core.proxied.TlsFiles`, which are checked on this machine.
+            cluster: See `ProxyRecord.cluster`.
+
+        Raises:
+            Conflict: If a proxy with this name has other settings.
+            HostEnvironmentError: If the address cannot be bound.
+            UsageError: If an address is invalid.
         """
         ...
 
     async def remove_proxy(self, name: str) -> None:
-        """Stops a proxy and forgets it. Raises NotFound, and Refused while a fault is active in it."""
+        """Stop and delete a proxy.
+
+        Raises:
+            NotFound: If there is no such proxy.
+            Refused: If a fault is active on it.
+        """
         ...
 
 
 def raise_for_result(result: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Returns the result of an applied command, or raises the error that a rejected one names.
+    """Return the result of an applied command, or raise the error that it names if it is a refusal.
 
-    A rejected result is `{"ok": False, "code": ..., "error": ...}` and may have a `hint`; anything else in it becomes
-    the details of the error.
+    A refusal is `{"ok": False, "code": ..., "error": ...}` with an optional hint. Any other keys become the details of
+    the error.
     """
     if result.get("ok", False):
         return result
@@ -342,7 +413,7 @@ def raise_for_result(result: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def no_quorum_message(status: ReplicaStatus) -> str:
-    """The error of a write without a quorum: which peers are missing."""
+    """Return the error message for a write that found no quorum, which names the missing peers."""
     quorum = status.quorum
     voters = len(quorum.voters)
     reachable = len(quorum.reachable)
@@ -353,7 +424,7 @@ def no_quorum_message(status: ReplicaStatus) -> str:
     missing = "1 peer is missing" if quorum.missing == 1 else f"{quorum.missing} peers are missing"
     if quorum.recovering:
         restored = f"{', '.join(quorum.recovering)} {'was' if len(quorum.recovering) == 1 else 'were'} restored"
-        if _needs_new_cluster(status):
+        if needs_new_cluster(voters, len(quorum.recovering)):
             return f"no quorum: {restored} from a backup, and the other voters are no majority"
         return f"no quorum: {restored} from a backup and cannot vote until a leader is elected; {missing} for that"
     return f"no quorum: {missing} for a majority of the {voters} voters (not reachable: {_unreachable_voters(status)})"
@@ -363,7 +434,7 @@ def no_quorum_hint(status: ReplicaStatus) -> Hint:
     """Return the remedy for the situation that `no_quorum_message` describes."""
     if status.quorum.has_quorum:
         return "wait a moment and repeat the request"
-    if _needs_new_cluster(status):
+    if needs_new_cluster(len(status.quorum.voters), len(status.quorum.recovering)):
         return RunCommand(
             "stop all peers, then run on the one with the newest data", "raftchaos node force-new-cluster"
         )
@@ -373,13 +444,6 @@ def no_quorum_hint(status: ReplicaStatus) -> Hint:
             "(if its data is lost for good, see 'The majority is lost for good' in docs/operations.md)"
         )
     return NoQuorum.spec.hint
-
-
-def _needs_new_cluster(status: ReplicaStatus) -> bool:
-    """Return whether so many voters were restored from backups that the others can never elect a leader."""
-    voters = len(status.quorum.voters)
-    restored = len(status.quorum.recovering)
-    return restored > 0 and voters - restored <= voters // 2
 
 
 def _unreachable_voters(status: ReplicaStatus) -> str:

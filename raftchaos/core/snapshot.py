@@ -1,7 +1,7 @@
-"""The replicated state as bytes, and back.
+"""The snapshot format: encodes the replicated state as bytes, and validates it when decoding.
 
-Canonical: equal states give equal bytes on every peer (sorted if the order means nothing, else kept), so that their
-hash shows whether replicas agree. `unpack` checks everything.
+The encoding is canonical. Equal states give equal bytes on every peer, so their hashes show whether replicas agree.
+Collections are sorted by key unless their order has a meaning.
 """
 
 from __future__ import annotations
@@ -31,26 +31,25 @@ from raftchaos.records.record import unpack as unpack_record
 MAGIC: Final = "raftchaos-state"
 VERSION: Final = 2
 """The format version of snapshots; see `raftchaos.records.formats` for when to raise it."""
-_HASH: Final = 8  # bytes of the hash of a task's id
 
 _Counts = dict[str, Count]
 _Pairs = Annotated[tuple[Pair, ...], Meta(max_length=limits.REQUESTS_REMEMBERED)]
 
 
 class Snapshot(NamedTuple):
-    """A state, the requests that led to it, and the index of the last of them."""
+    """A state, together with its log index and the cached results of recent requests."""
 
     applied: int
     state: ClusterState
     requests: RequestWindow
     audited: int = 0
-    """Index of the newest record of the audit trail."""
+    """The log index of the newest audit record."""
     wall_ms: int = 0
-    """The time in the log."""
+    """The timestamp of the newest entry."""
 
 
 class _Head(Struct, frozen=True, array_like=True):
-    """The beginning of every snapshot, in all releases."""
+    """The first fields of a snapshot, which are the same in all releases."""
 
     magic: str
     version: int
@@ -66,7 +65,7 @@ class _Access(Record, frozen=True):
 
 
 class _Written(Record, frozen=True, array_like=True):
-    """A snapshot as it is written: values without their keys, which they hold themselves."""
+    """The stored layout of a snapshot. Dicts are stored as their values, which contain their own keys."""
 
     magic: str
     version: int
@@ -95,7 +94,7 @@ class _Written(Record, frozen=True, array_like=True):
 
 
 def pack(snapshot: Snapshot) -> bytes:
-    """The canonical bytes of a snapshot."""
+    """Return the canonical encoding of a snapshot."""
     state = snapshot.state
     access = snapshot.state.access
     older, younger = snapshot.requests.generations()
@@ -137,75 +136,81 @@ def pack(snapshot: Snapshot) -> bytes:
 
 
 def unpack(data: bytes) -> Snapshot:
-    """The snapshot in these bytes. Raises ValueError, with what was found, if they are invalid, and UnsupportedFormat
-    for one of another version."""
+    """Decode and validate a snapshot.
+
+    Raises:
+        ValueError: If the bytes are damaged or inconsistent, or are not a snapshot.
+        UnsupportedFormat: If the snapshot has another format version.
+    """
     try:
-        head = unpack_record(data, _Head)
+        header = unpack_record(data, _Head)
     except ValueError as error:
         raise ValueError(f"not a snapshot of raftchaos: {error}") from None
-    if head.magic != MAGIC:
+    if header.magic != MAGIC:
         raise ValueError("not a snapshot of raftchaos")
-    if head.version != VERSION:
+    if header.version != VERSION:
         raise UnsupportedFormat(
-            f"found a snapshot of version {head.version}, this release knows version {VERSION}",
-            hint=UPGRADE_HINT if head.version > VERSION else EARLIER_BUILD_HINT,
+            f"found a snapshot of version {header.version}, this release knows version {VERSION}",
+            hint=UPGRADE_HINT if header.version > VERSION else EARLIER_BUILD_HINT,
         )
     try:
         snapshot = _believe(unpack_record(data, _Written))
     except ValueError as error:
         raise ValueError(f"the snapshot is damaged: {error}") from None
-    wrong = belongs(snapshot.state)
-    if wrong:
-        raise ValueError(f"the snapshot contradicts itself: {wrong[0]}")
+    violations = belongs(snapshot.state)
+    if violations:
+        raise ValueError(f"the snapshot contradicts itself: {violations[0]}")
     return snapshot
 
 
-def _believe(found: _Written) -> Snapshot:
-    if len(found.forgotten) % _HASH:
+def _believe(stored: _Written) -> Snapshot:
+    hash_bytes = history.HASH_BYTES
+    if len(stored.forgotten) % hash_bytes:
         raise ValueError("the hashes of forgotten tasks are cut off")
-    hashes = (found.forgotten[place : place + _HASH] for place in range(0, len(found.forgotten), _HASH))
-    finished = {history.load(data).id: data for data in found.finished}
-    if len(finished) != len(found.finished):
+    hashes = (stored.forgotten[offset : offset + hash_bytes] for offset in range(0, len(stored.forgotten), hash_bytes))
+    finished = {history.load(data).id: data for data in stored.finished}
+    if len(finished) != len(stored.finished):
         raise ValueError("found a finished task twice")
-    for _, result in found.older + found.younger:
+    for _, result in stored.older + stored.younger:
         unpack_record(result, dict)
     state = ClusterState(
-        nodes=_by("name", found.nodes),
-        tasks=_by("id", found.tasks),
-        runs=_by("id", found.runs),
-        unreverted=_by("id", found.unreverted),
+        nodes=_by("name", stored.nodes),
+        tasks=_by("id", stored.tasks),
+        runs=_by("id", stored.runs),
+        unreverted=_by("id", stored.unreverted),
         finished=finished,
         forgotten=dict.fromkeys(hashes),
-        halts=_by("id", found.halts),
-        lifted=dict.fromkeys(found.lifted),
-        term=found.term,
-        leader=found.leader,
-        leader_ms=found.leader_ms,
-        completed=found.completed,
+        halts=_by("id", stored.halts),
+        lifted=dict.fromkeys(stored.lifted),
+        term=stored.term,
+        leader=stored.leader,
+        leader_ms=stored.leader_ms,
+        completed=stored.completed,
         access=Access(
-            tokens=_by("id", found.access.tokens),
-            joins=_by("id", found.access.joins),
-            authorities=_by("fingerprint", found.access.authorities),
-            signer=found.access.signer,
-            identities=_by("name", found.access.identities),
-            revoked=found.access.revoked,
+            tokens=_by("id", stored.access.tokens),
+            joins=_by("id", stored.access.joins),
+            authorities=_by("fingerprint", stored.access.authorities),
+            signer=stored.access.signer,
+            identities=_by("name", stored.access.identities),
+            revoked=stored.access.revoked,
         ),
-        notices=_by("id", found.notices),
-        notices_dropped=found.notices_dropped,
-        schedules=_by("name", found.schedules),
-        freezes=_by("id", found.freezes),
+        notices=_by("id", stored.notices),
+        notices_dropped=stored.notices_dropped,
+        schedules=_by("name", stored.schedules),
+        freezes=_by("id", stored.freezes),
     )
-    requests = RequestWindow(found.older, found.younger)
-    return Snapshot(found.applied, state, requests, found.audited, found.wall_ms)
+    requests = RequestWindow(stored.older, stored.younger)
+    return Snapshot(stored.applied, state, requests, stored.audited, stored.wall_ms)
 
 
 def _sorted(table: Mapping[Any, Any]) -> tuple[Any, ...]:
     return tuple(table[key] for key in sorted(table))
 
 
-def _by(key: str, items: Iterable[Any]) -> dict[Any, Any]:
-    found: dict[Any, Any] = {}
-    for item in items:
-        if found.setdefault(getattr(item, key), item) is not item:
-            raise ValueError(f"found the {key} {getattr(item, key)!r} twice")
-    return found
+def _by(field_name: str, records: Iterable[Any]) -> dict[Any, Any]:
+    """Index records by one of their fields, and raise `ValueError` for a duplicate."""
+    index: dict[Any, Any] = {}
+    for record in records:
+        if index.setdefault(getattr(record, field_name), record) is not record:
+            raise ValueError(f"found the {field_name} {getattr(record, field_name)!r} twice")
+    return index

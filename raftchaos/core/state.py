@@ -1,7 +1,7 @@
-"""The replicated state: frozen records over plain dicts that are copied on write.
+"""The replicated state: frozen records in plain dicts that are copied on write.
 
-Publishing a state sets one reference; readers need no lock and may keep a state for any time. The dicts of a published
-state are never changed.
+A published state is never modified, and publishing a new one sets a single reference. Readers therefore need no lock,
+and may keep a state for as long as they like.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from raftchaos.records.record import Count, Record
 
 
 class HaltRecord(Record, frozen=True):
-    """A halt that is in force."""
+    """A halt that is in effect."""
 
     id: str
     reason: str
@@ -31,40 +31,42 @@ class ClusterState(Struct, frozen=True):
 
     nodes: dict[str, Node] = field(default_factory=dict)
     tasks: dict[str, Task] = field(default_factory=dict)
-    """Tasks that have not ended."""
+    """The unfinished tasks."""
     runs: dict[RunId, Run] = field(default_factory=dict)
-    """Runs of tasks that have not ended."""
+    """The runs of unfinished tasks."""
     finished: dict[str, bytes] = field(default_factory=dict)
-    """Ended tasks, oldest first, each as the msgpack bytes of `core.history.summarize`."""
+    """The finished tasks, oldest first, each encoded by `raftchaos.core.history.summarize`."""
     forgotten: dict[bytes, None] = field(default_factory=dict)
-    """Hashes of the ids of tasks that left the history, oldest first."""
+    """The hashed IDs of tasks that have left the history, oldest first."""
     unreverted: dict[RunId, Run] = field(default_factory=dict)
-    """Runs whose fault could not be reverted, also of ended tasks: they count for limits, targets and sequential until
-    their node reports it as reverted, registers a new incarnation or is removed."""
+    """The runs whose faults could not be reverted, including those of finished tasks.
+
+    Such a run counts toward the blast radius until its node reports it as reverted, restarts or is removed.
+    """
     halts: dict[str, HaltRecord] = field(default_factory=dict)
     lifted: dict[str, None] = field(default_factory=dict)
-    """Ids of halts that were lifted, oldest first, bounded."""
+    """The IDs of the most recently lifted halts, oldest first."""
     term: int = 0
-    """Of the newest leader that announced itself."""
+    """The term of the newest leader that has announced itself."""
     leader: str = ""
     leader_ms: int = 0
-    """When that leader announced itself."""
+    """The time at which that leader announced itself."""
     schedules: dict[str, Schedule] = field(default_factory=dict)
     freezes: dict[str, Freeze] = field(default_factory=dict)
     completed: dict[str, int] = field(default_factory=dict)
-    """How many tasks ended, by "<verdict or status>/<mode>"; for the metrics."""
+    """The number of finished tasks by "<verdict or status>/<mode>", for metrics."""
     access: Access = field(default_factory=Access)
-    """Who may call and join, and which certificates count."""
+    """The tokens, trusted CAs and revocations."""
     notices: dict[str, Notice] = field(default_factory=dict)
-    """Notices that receivers still lack, by id, oldest first, bounded."""
+    """The outbox: a bounded number of undelivered notices by ID, oldest first."""
     notices_dropped: int = 0
-    """How many were never delivered, since newer ones needed their room."""
+    """The number of notices that were dropped undelivered because the outbox was full."""
 
     @property
     def halted(self) -> bool:
-        """Whether nothing may start."""
+        """Whether a halt is in effect, so that nothing may start."""
         return bool(self.halts)
 
     def runs_of(self, task: str) -> list[Run]:
-        """The runs of a task, sorted by id."""
+        """Return the runs of a task, sorted by ID."""
         return [self.runs[key] for key in sorted(key for key in self.runs if key.task == task)]

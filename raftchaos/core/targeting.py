@@ -1,4 +1,4 @@
-"""Which nodes an orchestration may touch, and how many at once. Decided once, when the task is submitted."""
+"""Target selection: which nodes an experiment may affect, and how many at once. It happens once, at submission."""
 
 from __future__ import annotations
 
@@ -14,25 +14,25 @@ from raftchaos.model.statuses import CoordinationMode
 
 @dataclass(frozen=True, slots=True)
 class Targets:
-    """The result of a rule."""
+    """The nodes that a target rule selects. All fields are sorted by name."""
 
     names: tuple[str, ...]
-    """The chosen nodes in name order."""
+    """The selected nodes."""
     unknown: tuple[str, ...] = ()
-    """Names of the rule that no node has, in name order."""
+    """The names in the rule that no node has."""
     unavailable: tuple[tuple[str, str], ...] = ()
-    """Names of the rule whose node takes no new runs, each with the reason, in name order."""
+    """The named nodes that accept no new runs, each with the reason."""
 
 
 def available(nodes: Mapping[str, Node]) -> list[str]:
-    """The names of the nodes that take new runs, sorted."""
+    """Return the sorted names of the nodes that accept new runs."""
     return sorted(name for name, node in nodes.items() if node.schedulable)
 
 
 def choose(nodes: Mapping[str, Node], orchestration: ResolvedOrchestration) -> Targets:
-    """The nodes that the orchestration may touch.
+    """Select the nodes that an experiment may affect.
 
-    In peerToPeer `count` and `percent` say how many of them take a step, not which may.
+    In peerToPeer, `count` and `percent` do not narrow the selection. They set how many of the nodes run each step.
     """
     rule = orchestration.targets
     if orchestration.in_pods:
@@ -40,14 +40,17 @@ def choose(nodes: Mapping[str, Node], orchestration: ResolvedOrchestration) -> T
     if rule.names:
         return _named(nodes, rule.names)
     names = [name for name in available(nodes) if matches(nodes[name], rule)]
-    wanted = wanted_of(rule, len(names))
-    if wanted is not None and orchestration.mode is not CoordinationMode.PEER_TO_PEER:
-        names = by_hash(orchestration.seed, names)[:wanted]
+    count = wanted_of(rule, len(names))
+    if count is not None and orchestration.mode is not CoordinationMode.PEER_TO_PEER:
+        names = by_hash(orchestration.seed, names)[:count]
     return Targets(tuple(sorted(names)))
 
 
 def wanted_of(rule: TargetRule | PodRule, matching: int) -> int | None:
-    """How many of the matching nodes or pods the rule takes: percent is rounded up, at least one. None: not said."""
+    """Return how many of the matching nodes or pods a rule selects, or None if it sets no number.
+
+    A percentage is rounded up, to at least one.
+    """
     if rule.count is not None:
         return rule.count
     if rule.percent is not None:
@@ -56,60 +59,65 @@ def wanted_of(rule: TargetRule | PodRule, matching: int) -> int | None:
 
 
 def by_hash(seed: int, names: list[str]) -> list[str]:
-    """Names in an order that depends on the seed and each name alone, so that 10 % is part of 50 %, and a returning
-    node has its old place."""
+    """Sort names by a seeded hash of each name, as in rendezvous hashing.
+
+    The order of two names does not depend on the others. A selection of 10% is therefore a subset of one of 50%, and a
+    node that returns gets its old position.
+    """
     return sorted(names, key=lambda name: (hashlib.sha256(f"{seed}/{name}".encode()).digest(), name))
 
 
-def joining(nodes: Mapping[str, Node], names: tuple[str, ...], wanted: ResolvedOrchestration) -> dict[str, int]:
-    """The first stage of a rollout that each of these nodes is in, by name; without those that are in none, and without
-    stages that add no node. Empty if there is no rollout."""
-    if (rollout := wanted.rollout) is None:
+def joining(nodes: Mapping[str, Node], names: tuple[str, ...], orchestration: ResolvedOrchestration) -> dict[str, int]:
+    """Return the rollout stage, from 1, in which each node first takes part, or {} without a rollout.
+
+    Nodes that are in no stage are left out, and stages that add no node are not counted.
+    """
+    if (rollout := orchestration.rollout) is None:
         return {}
-    group = {name: nodes[name].labels.get(rollout.group_by, "") for name in names}
-    order = [
-        name
-        for one in by_hash(wanted.seed, sorted(set(group.values())))
-        for name in by_hash(wanted.seed, [name for name in names if group[name] == one])
-    ]
-    first: dict[str, int] = {}
+    group_by_node = {name: nodes[name].labels.get(rollout.group_by, "") for name in names}
+    order: list[str] = []
+    for group in by_hash(orchestration.seed, sorted(set(group_by_node.values()))):
+        order += by_hash(orchestration.seed, [name for name in names if group_by_node[name] == group])
+    stage_by_node: dict[str, int] = {}
     for rule in rollout.stages:
-        more = order[len(first) : wanted_of(rule, len(order))]
-        first |= dict.fromkeys(more, max(first.values(), default=0) + 1)
-    return dict(sorted(first.items()))
+        added_nodes = order[len(stage_by_node) : wanted_of(rule, len(order))]
+        stage_by_node |= dict.fromkeys(added_nodes, max(stage_by_node.values(), default=0) + 1)
+    return dict(sorted(stage_by_node.items()))
 
 
 def max_nodes(rule: SafetyLimits, active: int) -> int:
-    """How many nodes may be under faults at once: percent is of the active nodes, rounded down, at least one.
-    `limits.NODES` without a limit."""
-    most = limits.NODES
+    """Return how many nodes may have faults at once, which is `limits.NODES` if there is no limit.
+
+    A percentage refers to the active nodes and is rounded down, to at least one.
+    """
+    limit = limits.NODES
     if rule.max_nodes is not None:
-        most = min(most, rule.max_nodes)
+        limit = min(limit, rule.max_nodes)
     if rule.max_percent is not None:
-        most = min(most, max(1, active * rule.max_percent // 100))
-    return most
+        limit = min(limit, max(1, active * rule.max_percent // 100))
+    return limit
 
 
 def why_unavailable(node: Node) -> str:
-    """Why a node takes no new runs; empty if it does."""
+    """Return why a node accepts no new runs, or an empty string if it does."""
     if node.status is not NodeStatus.ACTIVE:
         return f"{node.status} ({node.reasons[0]})" if node.reasons else str(node.status)
     return "drained" if node.drained else ""
 
 
 def _named(nodes: Mapping[str, Node], names: tuple[str, ...]) -> Targets:
-    wanted = sorted(set(names))
-    present = [name for name in wanted if name in nodes]
-    reasons = [(name, why_unavailable(nodes[name])) for name in present]
+    requested = sorted(set(names))
+    registered = [name for name in requested if name in nodes]
+    reasons = [(name, why_unavailable(nodes[name])) for name in registered]
     return Targets(
         names=tuple(name for name, reason in reasons if not reason),
-        unknown=tuple(name for name in wanted if name not in nodes),
+        unknown=tuple(name for name in requested if name not in nodes),
         unavailable=tuple((name, reason) for name, reason in reasons if reason),
     )
 
 
 def matches(node: Node, rule: TargetRule) -> bool:
-    """Whether a rule names this node, by its name or its labels; how many it takes is not looked at."""
+    """Return whether a node matches a rule's names or label selector, ignoring its count and percentage."""
     if rule.names:
         return node.name in rule.names
     return all(node.labels.get(key) == value for key, value in rule.selector.items())

@@ -1,6 +1,5 @@
-"""The commands and queries that passed the proxies of a node before, under and after the faults of a task.
-
-They are added up as they come: hours of histograms by name would not fit the memory.
+"""A record also totals the *operations* (commands and queries) that passed the node's proxies before, during and after
+the faults.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ _PHASES: Final[tuple[TaskPeriod, ...]] = ("before", "faults", "after")
 
 
 class SeenOperation(Record, frozen=True, array_like=True):
-    """An `Operation` in one part of the time."""
+    """The totals of an `Operation` in one period of a task."""
 
     phase: TaskPeriod
     proxy: str
@@ -31,38 +30,51 @@ class SeenOperation(Record, frozen=True, array_like=True):
 
 
 class TaskOperations:
-    """The sums of one task on one node."""
+    """Running totals of the operations of one task on one node.
+
+    Operations are added up as they arrive, because hours of histograms for each name would not fit in memory.
+    """
 
     def __init__(self, before: Iterable[Sequence[Operation]]) -> None:
-        """`before` are the seconds before the task."""
+        """Start with the operations of each second before the task."""
         self._sums: dict[TaskPeriod, list[Operation]] = {"before": together(*before), "faults": [], "after": []}
 
     def add(self, operations: Sequence[Operation], at_ms: int, runs: Iterable[Run]) -> None:
-        """Those of the second that began at this time. The time between two faults belongs to the faults."""
-        sums = self._sums
-        begun = [run for run in runs if 0 < run.active_ms < at_ms + 1000]
-        if any(not run.ended_ms or run.ended_ms > at_ms for run in begun):
-            sums["faults"], sums["after"] = together(sums["faults"], sums["after"], operations), []
+        """Add the operations of the second that began at `at_ms`. Gaps between faults count as time under faults."""
+        by_period = self._sums
+        started_runs = [run for run in runs if 0 < run.active_ms < at_ms + 1000]
+        if any(not run.ended_ms or run.ended_ms > at_ms for run in started_runs):
+            by_period["faults"] = together(by_period["faults"], by_period["after"], operations)
+            by_period["after"] = []
         else:
-            phase: TaskPeriod = "after" if begun or sums["faults"] else "before"
-            sums[phase] = together(sums[phase], operations)
+            period: TaskPeriod = "after" if started_runs or by_period["faults"] else "before"
+            by_period[period] = together(by_period[period], operations)
 
     def seen(self) -> tuple[SeenOperation, ...]:
-        """For the record of the task."""
+        """Return the totals in the form that a task record stores."""
         return tuple(
-            SeenOperation(phase, one.proxy, one.name, one.requests, one.failed, tuple(one.latencies.packed()))
-            for phase, operations in self._sums.items()
-            for one in operations
+            SeenOperation(
+                period,
+                operation.proxy,
+                operation.name,
+                operation.requests,
+                operation.failed,
+                tuple(operation.latencies.packed()),
+            )
+            for period, operations in self._sums.items()
+            for operation in operations
         )
 
 
-def of_all_nodes(seen: Iterable[SeenOperation]) -> dict[TaskPeriod, tuple[OperationView, ...]]:
-    """What the nodes have seen together, the busiest first, by the parts of the time that had any."""
-    found: dict[TaskPeriod, list[Operation]] = {phase: [] for phase in _PHASES}
-    for one in seen:
+def of_all_nodes(recorded: Iterable[SeenOperation]) -> dict[TaskPeriod, tuple[OperationView, ...]]:
+    """Merge the operations of all nodes, busiest first, for each period that had any."""
+    by_period: dict[TaskPeriod, list[Operation]] = {period: [] for period in _PHASES}
+    for stored in recorded:
         latencies = LogHistogram()
-        latencies.merge_packed(one.latencies)
-        found[one.phase].append(Operation(one.proxy, one.name, one.requests, one.failed, latencies))
+        latencies.merge_packed(stored.latencies)
+        by_period[stored.phase].append(Operation(stored.proxy, stored.name, stored.requests, stored.failed, latencies))
     return {
-        phase: tuple(one.view() for one in busiest(together(busiest(part)))) for phase, part in found.items() if part
+        period: tuple(operation.view() for operation in busiest(together(busiest(operations))))
+        for period, operations in by_period.items()
+        if operations
     }

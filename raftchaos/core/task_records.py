@@ -1,7 +1,7 @@
-"""What each node keeps of a task that has ended, and how the records of all nodes are put together.
+"""Task records: what each node observed during a task, and how the records are merged into a report.
 
-All nodes divide the time into the same spans, because these follow from the task alone. So the records are added up
-span by span.
+A record divides the task's time into *spans* of equal length. The spans depend only on the task, so they are the same
+on all nodes, and records can be added up span by span.
 """
 
 from __future__ import annotations
@@ -34,88 +34,98 @@ from raftchaos.model.tasks import Task
 from raftchaos.records.record import Count, Record
 
 BEFORE: Final = 60
-"""Seconds before the first fault that are kept."""
+"""How much of the time before the first fault is recorded."""
 LONGEST: Final = 6 * 3600
-"""Seconds of clients' traffic that are kept at most; of a longer task the last ones."""
+"""How much traffic is recorded. A longer task keeps the most recent part."""
 SO_FAR: Final = 900
-"""Seconds of a running task that are summed up at most: people look at it every other second."""
-_LATE: Final = 2_000  # ms from the beginning of a second of traffic until its reading, on average
-_NOW: Final = 5  # spans, of a second mostly
-_SPANS: Final = 600  # of a record: as many as a picture can show
-_MAX_FAILURES: Final = 20  # failures that a node keeps of each probe
+"""How much of a running task is summarized. It is shorter because live views refresh every few seconds."""
+_LATE: Final = 2_000
+"""The average time from the start of a second of traffic until its sample."""
+_NOW: Final = 5
+"""The number of spans, usually of one second, that a live report calls "now"."""
+_SPANS: Final = 600
+"""As many spans as a chart can show."""
+_MAX_FAILURES: Final = 20
+"""How many failures of each probe a node keeps."""
 
 _Counts = tuple[tuple[Count, Count], ...]
-"""Requests or answers, and the bad ones: a pair for each promise."""
+"""The number of requests and the number of bad ones, for each objective."""
 
 
 class Second(NamedTuple):
-    """What the clients of a node's proxies, or a load, saw in one second."""
+    """A second of the traffic that a node's proxies relayed, or that a load sent."""
 
     at_ms: int
-    """When it began, by the clock of the log."""
+    """The start of the second, in log time."""
     requests: int
     failed: int
     latencies: bytes
-    """The packed histogram as msgpack: hours of them have to fit the memory."""
+    """The packed histogram, encoded as msgpack so that hours of them fit in memory."""
     hung: bool = False
-    """Nobody was answered, though somebody waited."""
+    """Whether requests were waiting and none was answered."""
 
     @classmethod
-    def of(cls, at_ms: int, cell: bytes, endpoint: str = ALL) -> Self:
-        """Sums up a cell. Raises UsageError."""
-        seen = totals(cell, endpoint)
-        return cls(at_ms, seen.requests, seen.errors, msgspec.msgpack.encode(seen.latencies.packed()), seen.hung)
+    def of(cls, at_ms: int, bucket: bytes, endpoint: str = ALL) -> Self:
+        """Total an encoded traffic bucket.
+
+        Raises:
+            UsageError: If the bucket is invalid.
+        """
+        sums = totals(bucket, endpoint)
+        return cls(at_ms, sums.requests, sums.errors, msgspec.msgpack.encode(sums.latencies.packed()), sums.hung)
 
 
 class Spans(Record, frozen=True, array_like=True):
-    """Spans of time of equal length, one after another."""
+    """A sequence of consecutive spans of equal length."""
 
     start_ms: Count
     step_ms: Count
     count: Count
 
     @classmethod
-    def of(cls, task: Task, ended_ms: int, longest: int = LONGEST) -> Self:
-        """Those of a task, or of its last `longest` seconds. A load begins with it, so there is nothing to see
-        before."""
-        accepted = task.approved_ms or task.submitted_ms
-        first = accepted if task.orchestration.load else (task.started_ms or accepted) - 1000 * BEFORE
-        start = max(first // 1000, ended_ms // 1000 - longest)
-        seconds = max(ended_ms // 1000 + 1 - start, 1)
-        step = -(-seconds // _SPANS)
-        return cls(start * 1000, step * 1000, -(-seconds // step))
+    def of(cls, task: Task, ended_ms: int, max_seconds: int = LONGEST) -> Self:
+        """Return the spans of a task, covering at most its last `max_seconds`.
+
+        A load starts with the task, so a task with a load has no earlier traffic to cover.
+        """
+        accepted_ms = task.approved_ms or task.submitted_ms
+        first_ms = accepted_ms if task.orchestration.load else (task.started_ms or accepted_ms) - 1000 * BEFORE
+        start_second = max(first_ms // 1000, ended_ms // 1000 - max_seconds)
+        seconds = max(ended_ms // 1000 + 1 - start_second, 1)
+        step_seconds = -(-seconds // _SPANS)
+        return cls(start_second * 1000, step_seconds * 1000, -(-seconds // step_seconds))
 
     def place(self, at_ms: int) -> int | None:
-        """The number of the span of a moment; None outside."""
-        place = (at_ms - self.start_ms) // self.step_ms
-        return place if 0 <= place < self.count else None
+        """Return the index of the span that contains this time, or None if there is none."""
+        index = (at_ms - self.start_ms) // self.step_ms
+        return index if 0 <= index < self.count else None
 
 
 class SeenTraffic(Record, frozen=True, array_like=True):
-    """What clients saw in one span."""
+    """The traffic in one span."""
 
     place: Count
-    """The number of the span, see `Spans.of`."""
+    """The index of the span."""
     requests: Count
     failed: Count
     latencies: tuple[Count, ...]
     """The packed histogram."""
     hung: bool = False
-    """In some second of it nobody was answered, though somebody waited."""
+    """Whether, during some second of the span, requests were waiting and none was answered."""
 
 
 class SeenSpan(Record, frozen=True, array_like=True):
-    """The readings of a probe in one span."""
+    """The totals of a probe's samples in one span."""
 
     place: Count
+    """The index of the span."""
     counts: _Counts
-    """Their sums."""
     unknown: Count
-    """How many were unknown."""
+    """The number of samples with an unknown result."""
 
 
 class SeenProbe(Record, frozen=True, array_like=True):
-    """What a node saw of one probe."""
+    """The results of one probe on one node."""
 
     spans: tuple[SeenSpan, ...]
     failures: tuple[tuple[Count, ProbeFailure], ...]
@@ -125,140 +135,160 @@ class SeenProbe(Record, frozen=True, array_like=True):
 
 
 class AskedFor(Record, frozen=True):
-    """What the log said of a task last, the same on all nodes."""
+    """The last replicated state of a task and its runs, which is the same on all nodes."""
 
     task: Task
     runs: tuple[Run, ...]
 
 
 class TaskRecord(Record, frozen=True):
-    """What one node keeps of a task."""
+    """A single node's record of a task."""
 
     node: str
     version: str
     traffic: tuple[SeenTraffic, ...]
     probes: tuple[SeenProbe, ...]
-    """In the order of the steady state."""
+    """The results of the probes, in the order of the steady state."""
     asked: AskedFor | None
-    """None in what a node sends to a peer that has it."""
+    """The task itself, or None if the record is sent to a peer that already has it."""
     operations: tuple[SeenOperation, ...] = ()
 
 
 def record(
     node: str,
     version: str,
-    asked: AskedFor,
+    task_with_runs: AskedFor,
     ended_ms: int,
-    readings: Iterable[Sent],
+    samples: Iterable[Sent],
     seconds: Iterable[Second],
-    longest: int = LONGEST,
+    max_seconds: int = LONGEST,
 ) -> TaskRecord:
-    """Sums up what a node has seen of a task. Every viewer may read it, so it has no secrets."""
-    searched = replace(asked.task.searched, findings=findings_for_people(asked.task.searched.findings))
-    wanted = experiment_for_people(asked.task.orchestration)
-    asked = replace(asked, task=replace(asked.task, orchestration=wanted, searched=searched))
-    spans = Spans.of(asked.task, ended_ms, longest)
-    own = [one for one in readings if one.task == asked.task.id]
-    on_ms = min((run.active_ms for run in asked.runs if run.active_ms), default=ended_ms)
-    seen = tuple(
-        _seen(spans, probe, [sent.reading for sent in own if sent.source == ProbeSource(place)], on_ms)
-        for place, probe in enumerate(asked.task.orchestration.steady_state)
-    )
-    return TaskRecord(node, version, _traffic(spans, seconds), seen, asked)
+    """Summarize a node's observations of a task. Secrets are redacted, because every viewer may read the record."""
+    task = task_with_runs.task
+    searched = replace(task.searched, findings=findings_for_people(task.searched.findings))
+    task = replace(task, orchestration=experiment_for_people(task.orchestration), searched=searched)
+    redacted = replace(task_with_runs, task=task)
+    spans = Spans.of(task, ended_ms, max_seconds)
+    task_samples = [sample for sample in samples if sample.task == task.id]
+    first_fault_ms = min((run.active_ms for run in redacted.runs if run.active_ms), default=ended_ms)
+    recorded_probes = []
+    for index, probe in enumerate(task.orchestration.steady_state):
+        probe_samples = [sample.reading for sample in task_samples if sample.source == ProbeSource(index)]
+        recorded_probes.append(_seen(spans, probe, probe_samples, first_fault_ms))
+    return TaskRecord(node, version, _traffic(spans, seconds), tuple(recorded_probes), redacted)
 
 
 def _traffic(spans: Spans, seconds: Iterable[Second]) -> tuple[SeenTraffic, ...]:
     sums: dict[int, tuple[int, int, LogHistogram, bool]] = {}
     for second in seconds:
-        place = spans.place(second.at_ms)
-        if place is not None:
-            requests, failed, latencies, hung = sums.get(place, (0, 0, LogHistogram(), False))
+        index = spans.place(second.at_ms)
+        if index is not None:
+            requests, failed, latencies, hung = sums.get(index, (0, 0, LogHistogram(), False))
             latencies.merge_packed(msgspec.msgpack.decode(second.latencies))
-            sums[place] = requests + second.requests, failed + second.failed, latencies, hung or second.hung
+            sums[index] = requests + second.requests, failed + second.failed, latencies, hung or second.hung
     return tuple(
-        SeenTraffic(place, asked, bad, tuple(found.packed()), hung) for place, (asked, bad, found, hung) in sums.items()
+        SeenTraffic(index, requests, failed, tuple(latencies.packed()), hung)
+        for index, (requests, failed, latencies, hung) in sums.items()
     )
 
 
-def _seen(spans: Spans, probe: ResolvedProbe, readings: Sequence[Reading], on_ms: int) -> SeenProbe:
-    found: dict[int, tuple[_Counts, int]] = {}
+def _seen(spans: Spans, probe: ResolvedProbe, samples: Sequence[Reading], first_fault_ms: int) -> SeenProbe:
+    totals_by_span: dict[int, tuple[_Counts, int]] = {}
     failures: list[tuple[int, ProbeFailure]] = []
-    late = _LATE if probe.type == traffic.PROBE.type else 0
-    for reading in readings:
-        place = spans.place(reading.at_ms - late)
-        if place is None:
+    is_traffic_probe = probe.type == traffic.PROBE.type
+    delay_ms = _LATE if is_traffic_probe else 0
+    for sample in samples:
+        index = spans.place(sample.at_ms - delay_ms)
+        if index is None:
             continue
-        counts, unknown = found.get(place, ((), 0))
-        unasked = not late and reading.counts == ((0, 0),)
-        found[place] = _sum(counts, reading.counts), unknown + unasked
-        if reading.failure is None or len(failures) >= _MAX_FAILURES:
+        counts, unknown = totals_by_span.get(index, ((), 0))
+        if not is_traffic_probe and sample.counts == ((0, 0),):
+            unknown += 1
+        totals_by_span[index] = _sum(counts, sample.counts), unknown
+        if sample.failure is None or len(failures) >= _MAX_FAILURES:
             continue
         # Failures that differ only in facts that the sentence rounds away would be identical lines in a report.
-        if not failures or describe_failure(failures[-1][1]) != describe_failure(reading.failure):
-            failures.append((reading.at_ms, reading.failure))
-    bad = (one.at_ms - on_ms for one in readings if one.at_ms >= on_ms and any(bad for _, bad in one.counts))
-    detected_ms = None if late else next(bad, None)
-    return SeenProbe(tuple(SeenSpan(place, *sums) for place, sums in found.items()), tuple(failures), detected_ms)
+        if not failures or describe_failure(failures[-1][1]) != describe_failure(sample.failure):
+            failures.append((sample.at_ms, sample.failure))
+    failure_offsets_ms = (
+        sample.at_ms - first_fault_ms
+        for sample in samples
+        if sample.at_ms >= first_fault_ms and any(bad for _, bad in sample.counts)
+    )
+    detected_ms = None if is_traffic_probe else next(failure_offsets_ms, None)
+    recorded_spans = tuple(SeenSpan(index, *sums) for index, sums in totals_by_span.items())
+    return SeenProbe(recorded_spans, tuple(failures), detected_ms)
 
 
-def _sum(one: _Counts, other: _Counts) -> _Counts:
-    """The counts of the same promises, added up."""
-    if not one or not other:
-        return one or other
-    return tuple((asked + more, bad + worse) for (asked, bad), (more, worse) in zip(one, other, strict=True))
+def _sum(first: _Counts, second: _Counts) -> _Counts:
+    """Add two sets of counts, objective by objective."""
+    if not first or not second:
+        return first or second
+    return tuple(
+        (total + other_total, bad + other_bad)
+        for (total, bad), (other_total, other_bad) in zip(first, second, strict=True)
+    )
 
 
-# ---- all nodes together
+# Merging the records of all nodes
 
 
 def clients(
-    spans: Spans, records: Iterable[TaskRecord], on_ms: int, off_ms: int, *, live: bool = False
+    spans: Spans, records: Iterable[TaskRecord], faults_start_ms: int, faults_end_ms: int, *, live: bool = False
 ) -> ReportedTraffic:
-    """What clients saw on all nodes together; faults were active from `on_ms` to `off_ms`, 0 if they still are. `live`:
-    the task has not ended."""
+    """Merge the traffic that all nodes recorded.
+
+    Args:
+        faults_start_ms: When the first fault became active, or 0 if none has.
+        faults_end_ms: When the last fault ended, or 0 if faults are still active.
+        live: Whether the task is unfinished.
+    """
     requests: list[int | None] = [None] * spans.count
     failed = requests.copy()
     latencies = [LogHistogram() for _ in range(spans.count)]
-    waited = [False] * spans.count
-    for one in (one for found in records for one in found.traffic if one.place < spans.count):
-        requests[one.place] = (requests[one.place] or 0) + one.requests
-        failed[one.place] = (failed[one.place] or 0) + one.failed
-        latencies[one.place].merge_packed(one.latencies)
-        waited[one.place] |= one.hung
-    hung = _long([waits and not asked for waits, asked in zip(waited, requests, strict=True)], spans.step_ms)
+    had_waiting_requests = [False] * spans.count
+    for node_record in records:
+        for span in node_record.traffic:
+            if span.place >= spans.count:
+                continue
+            requests[span.place] = (requests[span.place] or 0) + span.requests
+            failed[span.place] = (failed[span.place] or 0) + span.failed
+            latencies[span.place].merge_packed(span.latencies)
+            had_waiting_requests[span.place] |= span.hung
+    stalled = [waiting and not answered for waiting, answered in zip(had_waiting_requests, requests, strict=True)]
+    hung = _long(stalled, spans.step_ms)
+
     end_ms = spans.start_ms + spans.count * spans.step_ms
-    on_off_ms = (on_ms or end_ms, (off_ms or end_ms) + spans.step_ms)
-    first, last = (max(0, at_ms - spans.start_ms) // spans.step_ms for at_ms in on_off_ms)
-    phases: dict[TrafficPeriod, tuple[int, int]] = {
-        "before": (0, first),
-        "faults": (first, last),
-        "after": (last, spans.count),
-    }
+    faults_begin = max(0, (faults_start_ms or end_ms) - spans.start_ms) // spans.step_ms
+    recovery_begin = max(0, (faults_end_ms or end_ms) + spans.step_ms - spans.start_ms) // spans.step_ms
+    periods: dict[TrafficPeriod, tuple[int, int]] = {}
+    if faults_end_ms or live:
+        periods["before"] = (0, faults_begin)
+        periods["faults"] = (faults_begin, recovery_begin)
+        periods["after"] = (recovery_begin, spans.count)
     if live:
-        phases["now"] = max(0, spans.count - _NOW), spans.count
+        periods["now"] = (max(0, spans.count - _NOW), spans.count)
     return ReportedTraffic(
         requests=tuple(requests),
         failed=tuple(failed),
-        p50=tuple(_quantile(one, 0.5) for one in latencies),
-        p95=tuple(_quantile(one, 0.95) for one in latencies),
-        p99=tuple(_quantile(one, 0.99) for one in latencies),
+        p50=tuple(_quantile(histogram, 0.5) for histogram in latencies),
+        p95=tuple(_quantile(histogram, 0.95) for histogram in latencies),
+        p99=tuple(_quantile(histogram, 0.99) for histogram in latencies),
         phases={
             name: _phase(spans, requests[begin:end], failed[begin:end], latencies[begin:end], sum(hung[begin:end]))
-            for name, (begin, end) in phases.items()
-        }
-        if off_ms or live
-        else {},
-        hung=tuple(place for place, found in enumerate(hung) if found),
+            for name, (begin, end) in periods.items()
+        },
+        hung=tuple(index for index, is_hung in enumerate(hung) if is_hung),
     )
 
 
 def _long(hung: Iterable[bool], step_ms: int) -> list[bool]:
-    """Without stretches in which nobody has waited long: where few requests come, any of them may wait alone."""
-    found: list[bool] = []
-    for state, stretch in groupby(hung):
-        count = len(list(stretch))
-        found += [state and count * step_ms >= 1000 * limits.REQUEST_LATE] * count
-    return found
+    """Clear the flags of hangs that are too short to matter. With little traffic, any request may wait alone."""
+    flags: list[bool] = []
+    for is_hung, consecutive in groupby(hung):
+        count = len(list(consecutive))
+        flags += [is_hung and count * step_ms >= 1000 * limits.REQUEST_LATE] * count
+    return flags
 
 
 def _phase(
@@ -266,19 +296,19 @@ def _phase(
     requests: Sequence[int | None],
     failed: Sequence[int | None],
     latencies: Sequence[LogHistogram],
-    hung: int,
+    hung_spans: int,
 ) -> TrafficPhase:
-    every = LogHistogram()
-    for one in latencies:
-        every.merge(one)
+    merged = LogHistogram()
+    for histogram in latencies:
+        merged.merge(histogram)
     return TrafficPhase(
         seconds=sum(count is not None for count in requests) * spans.step_ms / 1000,
         requests=sum(count or 0 for count in requests),
         failed=sum(count or 0 for count in failed),
-        p50=_quantile(every, 0.5),
-        p95=_quantile(every, 0.95),
-        p99=_quantile(every, 0.99),
-        hung_seconds=hung * spans.step_ms / 1000,
+        p50=_quantile(merged, 0.5),
+        p95=_quantile(merged, 0.95),
+        p99=_quantile(merged, 0.99),
+        hung_seconds=hung_spans * spans.step_ms / 1000,
     )
 
 
@@ -286,60 +316,72 @@ def _quantile(latencies: LogHistogram, q: float) -> float | None:
     return round(latencies.quantile(q), 3) if latencies.counts else None
 
 
-def probes(spans: Spans, asked: AskedFor, records: Sequence[TaskRecord]) -> tuple[ReportedProbe, ...]:
-    """What all nodes together saw of each probe."""
+def probes(spans: Spans, task_with_runs: AskedFor, records: Sequence[TaskRecord]) -> tuple[ReportedProbe, ...]:
+    """Merge the results that all nodes recorded for each probe."""
     return tuple(
-        _probe(spans, probe, {one.node: one.probes[place] for one in records if place < len(one.probes)})
-        for place, probe in enumerate(asked.task.orchestration.steady_state)
+        _probe(
+            spans,
+            probe,
+            {node_record.node: node_record.probes[index] for node_record in records if index < len(node_record.probes)},
+        )
+        for index, probe in enumerate(task_with_runs.task.orchestration.steady_state)
     )
 
 
-def _probe(spans: Spans, probe: ResolvedProbe, seen: dict[str, SeenProbe]) -> ReportedProbe:
+def _probe(spans: Spans, probe: ResolvedProbe, by_node: dict[str, SeenProbe]) -> ReportedProbe:
     states: list[ProbeState | None] = []
-    asked = bad = unknown = 0
-    wait = 0  # spans until the next answer is due: the last one holds until then
+    total = 0
+    bad = 0
+    unknown = 0
+    spans_to_hold = 0  # A result stands until the next one is due.
     sums: list[tuple[_Counts, int]] = [((), 0)] * spans.count
-    for span in (span for one in seen.values() for span in one.spans if span.place < spans.count):
-        counts, unasked = sums[span.place]
-        sums[span.place] = _sum(counts, span.counts), unasked + span.unknown
-    for counts, unasked in sums:
-        asked += max((pair[0] for pair in counts), default=0)
+    for span in (span for recorded in by_node.values() for span in recorded.spans if span.place < spans.count):
+        counts, span_unknown = sums[span.place]
+        sums[span.place] = _sum(counts, span.counts), span_unknown + span.unknown
+    for counts, span_unknown in sums:
+        total += max((pair[0] for pair in counts), default=0)
         bad += max((pair[1] for pair in counts), default=0)
-        unknown += unasked
-        state = _state(probe, counts, unasked, spans.step_ms / 1000)
+        unknown += span_unknown
+        state = _state(probe, counts, span_unknown, spans.step_ms / 1000)
         if state is not None:
-            wait = int(probe.interval_seconds * 1000) // spans.step_ms
-        elif wait:
-            wait = wait - 1
+            spans_to_hold = int(probe.interval_seconds * 1000) // spans.step_ms
+        elif spans_to_hold:
+            spans_to_hold = spans_to_hold - 1
             state = states[-1]
         states.append(state)
     failures = [
         Told(at_ms, node, describe_failure(failure), failure)
-        for node, seen_probe in seen.items()
-        for at_ms, failure in seen_probe.failures
+        for node, recorded in by_node.items()
+        for at_ms, failure in recorded.failures
     ]
     failures.sort(key=lambda entry: (entry.at_ms, entry.node))
-    detected_ms = min((one.detected_ms for one in seen.values() if one.detected_ms is not None), default=None)
-    return ReportedProbe(probe.name, probe.type, asked, bad, unknown, detected_ms, tuple(states), tuple(failures))
+    detected_ms = min(
+        (recorded.detected_ms for recorded in by_node.values() if recorded.detected_ms is not None), default=None
+    )
+    return ReportedProbe(probe.name, probe.type, total, bad, unknown, detected_ms, tuple(states), tuple(failures))
 
 
 def _state(probe: ResolvedProbe, counts: _Counts, unknown: int, seconds: float) -> ProbeState | None:
     if probe.type == traffic.PROBE.type:
-        if not any(asked for asked, _ in counts):
+        if not any(total for total, _ in counts):
             return None
         return ProbeState.OK if _kept(TrafficProbe.of(probe), counts, seconds) else ProbeState.BAD
     if any(bad for _, bad in counts):
         return ProbeState.BAD
-    return ProbeState.UNKNOWN if unknown else ProbeState.OK if counts else None
+    if unknown:
+        return ProbeState.UNKNOWN
+    return ProbeState.OK if counts else None
 
 
 def _kept(probe: TrafficProbe, counts: _Counts, seconds: float) -> bool:
-    """Whether some seconds keep every promise if they are taken alone: for a picture. The leader judges all seconds
-    together."""
+    """Return whether one span, taken alone, meets every objective.
+
+    This only colors a chart. The leader evaluates all spans together.
+    """
     expect = probe.expect
-    slow = None if expect.latency is None else 1 - expect.latency.for_share
-    shares = [share for share in (expect.error_share_below, slow) if share is not None]
-    if any(bad > share * asked for (asked, bad), share in zip(counts, shares, strict=False)):
+    max_slow_share = None if expect.latency is None else 1 - expect.latency.for_share
+    max_shares = [share for share in (expect.error_share_below, max_slow_share) if share is not None]
+    if any(bad > share * total for (total, bad), share in zip(counts, max_shares, strict=False)):
         return False
-    above = expect.requests_per_second_above
-    return above is None or counts[-1][0] - counts[-1][1] > above * seconds
+    min_rate = expect.requests_per_second_above
+    return min_rate is None or counts[-1][0] - counts[-1][1] > min_rate * seconds

@@ -19,6 +19,7 @@ from typing import Final
 
 from raftchaos.consensus.pysyncobj_adapter import Message, Role, now
 from raftchaos.consensus.raft.state import LONG_AGO, RaftState
+from raftchaos.core.interfaces import needs_new_cluster
 from raftchaos.errors import MachineUnusable
 
 logger = logging.getLogger(__name__)
@@ -175,9 +176,8 @@ class DataLossRecovery:
             self._contact_deadline = math.inf
 
     def _log_if_majority_is_lost(self) -> bool:
-        configuration = self._state.configuration
         recovering = self.recovering_voters()
-        if not recovering or len(configuration.voters) - len(recovering) >= configuration.majority:
+        if not needs_new_cluster(len(self._state.configuration.voters), len(recovering)):
             return False
         logger.error(
             "the cluster cannot continue: %s restored from a backup, and the other voters are no majority. Stop all "

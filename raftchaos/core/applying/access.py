@@ -1,4 +1,8 @@
-"""Commands about tokens, certificate authorities, and what nodes report about their certificates."""
+"""Handlers for the commands about tokens, certificate authorities and node certificates.
+
+A CA is rotated in three commands: `TrustAuthority` adds the new one, `SignWith` makes it the signer once every node
+trusts it, and `DropAuthority` removes the old one once every node has a new certificate.
+"""
 
 from __future__ import annotations
 
@@ -21,196 +25,215 @@ from raftchaos.model.roles import GIVEN
 from raftchaos.model.statuses import TaskStatus
 
 _ID: Final = 16
-_DIGEST: Final = 32  # bytes of a hash and of a public key
+_DIGEST: Final = 32  # A SHA-256 hash and an Ed25519 public key have this size.
 _FINGERPRINT: Final = 64
 _HEXADECIMAL: Final = frozenset("0123456789abcdef")
 _Token = TypeVar("_Token", ApiToken, JoinToken)
 
 
-def create_token(draft: Draft, command: commands.CreateToken) -> Answer:
+def create_token(transaction: Draft, command: commands.CreateToken) -> Answer:
     """Issue an API token to a caller."""
-    wrong = _wrong_token(command.id, command.digest, command.seconds)
-    if not wrong and not is_name(command.name):
-        wrong = "invalid token name, expected a DNS label"
-    if not wrong and command.role not in GIVEN:
-        wrong = f"found the role {answers.quoted(command.role)}, expected one of {', '.join(GIVEN)}"
-    if wrong:
-        return answers.refuse(answers.USAGE, wrong)
-    now = draft.context.wall_ms
-    kept = dict(draft.access.tokens)
-    good = {key: token for key, token in kept.items() if token.expires_ms > now}
-    if command.id in kept or any(token.name == command.name for token in good.values()):
+    problem = _wrong_token(command.id, command.digest, command.seconds)
+    if not problem and not is_name(command.name):
+        problem = "invalid token name, expected a DNS label"
+    if not problem and command.role not in GIVEN:
+        problem = f"found the role {answers.quoted(command.role)}, expected one of {', '.join(GIVEN)}"
+    if problem:
+        return answers.refuse(answers.USAGE, problem)
+    now_ms = transaction.context.wall_ms
+    tokens = dict(transaction.access.tokens)
+    valid_tokens = {key: token for key, token in tokens.items() if token.expires_ms > now_ms}
+    if command.id in tokens or any(token.name == command.name for token in valid_tokens.values()):
         return answers.refuse(answers.CONFLICT, f"there is already a token {command.name}", hint=_hint(command.name))
-    if len(good) >= limits.API_TOKENS:
-        return answers.refuse(answers.REFUSED, f"there are already {len(good)} tokens, the maximum")
-    _make_room(kept, limits.API_TOKENS)
-    ends = now + int(command.seconds * 1000)
-    kept[command.id] = ApiToken(command.id, command.name, command.role, command.digest, now, ends, _who(draft))
-    draft.access = replace(draft.access, tokens=kept)
-    told = {"id": command.id, "name": command.name, "role": command.role, "expiresMs": ends}
-    draft.tell(EventType.TOKEN_CREATED, told)
-    return answers.ok(expires=ends)
+    if len(valid_tokens) >= limits.API_TOKENS:
+        return answers.refuse(answers.REFUSED, f"there are already {len(valid_tokens)} tokens, the maximum")
+    _make_room(tokens, limits.API_TOKENS)
+    expires_ms = now_ms + int(command.seconds * 1000)
+    tokens[command.id] = ApiToken(
+        command.id, command.name, command.role, command.digest, now_ms, expires_ms, _who(transaction)
+    )
+    transaction.access = replace(transaction.access, tokens=tokens)
+    event_data = {"id": command.id, "name": command.name, "role": command.role, "expiresMs": expires_ms}
+    transaction.tell(EventType.TOKEN_CREATED, event_data)
+    return answers.ok(expires=expires_ms)
 
 
-def create_join_token(draft: Draft, command: commands.CreateJoinToken) -> Answer:
+def create_join_token(transaction: Draft, command: commands.CreateJoinToken) -> Answer:
     """Register a token with which peers may join."""
-    wrong = _wrong_token(command.id, command.key, command.seconds)
-    if wrong:
-        return answers.refuse(answers.USAGE, wrong)
-    now = draft.context.wall_ms
-    kept = {key: token for key, token in draft.access.joins.items() if key != command.id}
-    good = [key for key, token in kept.items() if token.expires_ms > now]
-    if len(good) >= limits.JOIN_TOKENS:
-        return answers.refuse(answers.REFUSED, f"there are already {len(good)} join tokens, the maximum")
-    _make_room(kept, limits.JOIN_TOKENS)
-    ends = now + int(command.seconds * 1000)
-    kept[command.id] = JoinToken(command.id, command.key, now, ends, command.single, "", "", _who(draft))
-    draft.access = replace(draft.access, joins=kept)
-    draft.tell(EventType.TOKEN_CREATED, {"id": command.id, "name": "", "role": "join", "expiresMs": ends})
-    return answers.ok(expires=ends)
+    problem = _wrong_token(command.id, command.key, command.seconds)
+    if problem:
+        return answers.refuse(answers.USAGE, problem)
+    now_ms = transaction.context.wall_ms
+    tokens = {key: token for key, token in transaction.access.joins.items() if key != command.id}
+    valid_ids = [key for key, token in tokens.items() if token.expires_ms > now_ms]
+    if len(valid_ids) >= limits.JOIN_TOKENS:
+        return answers.refuse(answers.REFUSED, f"there are already {len(valid_ids)} join tokens, the maximum")
+    _make_room(tokens, limits.JOIN_TOKENS)
+    expires_ms = now_ms + int(command.seconds * 1000)
+    tokens[command.id] = JoinToken(
+        command.id, command.key, now_ms, expires_ms, command.single, "", "", _who(transaction)
+    )
+    transaction.access = replace(transaction.access, joins=tokens)
+    transaction.tell(EventType.TOKEN_CREATED, {"id": command.id, "name": "", "role": "join", "expiresMs": expires_ms})
+    return answers.ok(expires=expires_ms)
 
 
-def revoke_token(draft: Draft, command: commands.RevokeToken) -> Answer:
-    """Revoke a token, named by its id or an API token's name, with all others of that name, and end what they have
-    begun. (What an expired one has begun continues: a clock may be ahead for a while.)"""
-    access = draft.access
-    wanted = command.id
-    named = [token for token in access.tokens.values() if wanted in (token.id, token.name)]
-    if named:
-        named.sort(key=lambda token: (token.expires_ms, token.id))
-        gone = {token.id for token in named}
-        draft.access = replace(access, tokens={k: t for k, t in access.tokens.items() if k not in gone})
-        for token in named:
-            draft.tell(EventType.TOKEN_REVOKED, {"id": token.id, "name": token.name})
-        for task in [draft.tasks[key] for key in sorted(draft.tasks)]:
-            if task.token in gone and task.status is not TaskStatus.REVERTING:
+def revoke_token(transaction: Draft, command: commands.RevokeToken) -> Answer:
+    """Revoke a token by its ID, or all API tokens with a name, and cancel the tasks that they submitted.
+
+    The tasks of a token that merely expires continue, because a clock may be ahead for a while.
+    """
+    access = transaction.access
+    id_or_name = command.id
+    matching = [token for token in access.tokens.values() if id_or_name in (token.id, token.name)]
+    if matching:
+        matching.sort(key=lambda token: (token.expires_ms, token.id))
+        revoked_ids = {token.id for token in matching}
+        transaction.access = replace(
+            access, tokens={key: token for key, token in access.tokens.items() if key not in revoked_ids}
+        )
+        for token in matching:
+            transaction.tell(EventType.TOKEN_REVOKED, {"id": token.id, "name": token.name})
+        for task in [transaction.tasks[key] for key in sorted(transaction.tasks)]:
+            if task.token in revoked_ids and task.status is not TaskStatus.REVERTING:
                 explanation = Explanation.of(None, SubmitterTokenRevoked(task.submitted_by))
-                wind_down(draft, task, commands.CancelTask.kind, TaskStatus.CANCELLED, explanation, reasons.CANCELLED)
-        return answers.ok(id=named[-1].id)
-    if wanted in access.joins:
-        draft.access = replace(access, joins={k: t for k, t in access.joins.items() if k != wanted})
-        draft.tell(EventType.TOKEN_REVOKED, {"id": wanted, "name": ""})
-        return answers.ok(id=wanted)
+                wind_down(
+                    transaction, task, commands.CancelTask.kind, TaskStatus.CANCELLED, explanation, reasons.CANCELLED
+                )
+        return answers.ok(id=matching[-1].id)
+    if id_or_name in access.joins:
+        transaction.access = replace(
+            access, joins={key: token for key, token in access.joins.items() if key != id_or_name}
+        )
+        transaction.tell(EventType.TOKEN_REVOKED, {"id": id_or_name, "name": ""})
+        return answers.ok(id=id_or_name)
     return answers.refuse(
         answers.NOT_FOUND,
-        f"there is no token {answers.quoted(wanted)}",
+        f"there is no token {answers.quoted(id_or_name)}",
         hint=InspectWith("raftchaos token list", "all"),
     )
 
 
-def spend_join_token(draft: Draft, command: commands.SpendJoinToken) -> Answer:
-    """A peer has proved that it has the token. The time in the log decides whether it was in time."""
-    token = draft.access.joins.get(command.id)
-    again = "make a new one with `raftchaos token create --join`"
+def spend_join_token(transaction: Draft, command: commands.SpendJoinToken) -> Answer:
+    """Check a join token that a peer has proved to hold, and record its use. Expiry is decided by log time."""
+    token = transaction.access.joins.get(command.id)
+    hint = "make a new one with `raftchaos token create --join`"
     if token is None:
-        return answers.refuse(answers.UNAUTHENTICATED, "the join token is unknown or was revoked", hint=again)
-    if draft.context.wall_ms >= token.expires_ms:
-        return answers.refuse(answers.UNAUTHENTICATED, "the join token has expired", hint=again)
+        return answers.refuse(answers.UNAUTHENTICATED, "the join token is unknown or was revoked", hint=hint)
+    if transaction.context.wall_ms >= token.expires_ms:
+        return answers.refuse(answers.UNAUTHENTICATED, "the join token has expired", hint=hint)
     if token.single and (token.spent_by, token.spent_directory) not in (("", ""), (command.name, command.directory)):
         return answers.refuse(
             answers.UNAUTHENTICATED,
             f"the join token was valid for one peer, and {token.spent_by} has used it",
-            hint=again,
+            hint=hint,
         )
     if not is_name(command.name) or not 0 < len(command.directory) <= 2 * limits.NAME:
         return answers.refuse(answers.USAGE, "found a bad name of a node, or a bad id of a data directory")
-    spent = replace(token, spent_by=command.name, spent_directory=command.directory)
-    draft.access = replace(draft.access, joins={**draft.access.joins, command.id: spent})
+    used_token = replace(token, spent_by=command.name, spent_directory=command.directory)
+    transaction.access = replace(transaction.access, joins={**transaction.access.joins, command.id: used_token})
     return answers.ok()
 
 
-def trust_authority(draft: Draft, command: commands.TrustAuthority) -> Answer:
-    """Trust one more CA, or (`only`) this one alone, as a new cluster does."""
+def trust_authority(transaction: Draft, command: commands.TrustAuthority) -> Answer:
+    """Trust an additional CA or, with `only`, this CA alone, as a new cluster does."""
     if len(command.fingerprint) != _FINGERPRINT or not _HEXADECIMAL.issuperset(command.fingerprint):
         return answers.refuse(answers.USAGE, "found no fingerprint of a CA")
     if not 0 < len(command.certificate) <= limits.AUTHORITY or not command.certificate.isascii():
         return answers.refuse(answers.USAGE, "found no certificate of a CA")
-    access = draft.access
-    added = TrustedAuthority(command.fingerprint, command.certificate)
-    told = {"fingerprint": command.fingerprint, "change": "trusted"}
+    access = transaction.access
+    authority = TrustedAuthority(command.fingerprint, command.certificate)
+    event_data = {"fingerprint": command.fingerprint, "change": "trusted"}
     if command.only or not access.authorities:
-        draft.access = replace(access, authorities={added.fingerprint: added}, signer=added.fingerprint)
-        if access.authorities:  # drop what was made under another CA; a first CA must not drop what just began
-            draft.access = replace(draft.access, joins={}, identities={})
-        draft.tell(EventType.AUTHORITY_CHANGED, told)
+        transaction.access = replace(
+            access, authorities={authority.fingerprint: authority}, signer=authority.fingerprint
+        )
+        # Join tokens and identities from another CA are void. Those made just before the first CA must stay.
+        if access.authorities:
+            transaction.access = replace(transaction.access, joins={}, identities={})
+        transaction.tell(EventType.AUTHORITY_CHANGED, event_data)
         return answers.ok(existing=False)
     if command.fingerprint in access.authorities:
         return answers.ok(existing=True)
     if access.signer == list(access.authorities)[-1] and len(access.authorities) > 1:
         return answers.refuse(answers.CONFLICT, "the last change of the CA is not finished", hint=_ROTATION)
-    # An unfinished rotation, whose CA signs nothing yet, is started again: its key may be lost.
-    kept = {access.signer: access.authorities[access.signer]}
-    draft.access = replace(access, authorities={**kept, added.fingerprint: added})
-    draft.tell(EventType.AUTHORITY_CHANGED, told)
+    # A rotation whose CA does not sign yet is restarted, because that CA's key may be lost.
+    current_signer = {access.signer: access.authorities[access.signer]}
+    transaction.access = replace(access, authorities={**current_signer, authority.fingerprint: authority})
+    transaction.tell(EventType.AUTHORITY_CHANGED, event_data)
     return answers.ok(existing=False)
 
 
-def sign_with(draft: Draft, command: commands.SignWith) -> Answer:
-    """The newest CA signs from now on. Refused while a node does not trust it."""
-    access = draft.access
+def sign_with(transaction: Draft, command: commands.SignWith) -> Answer:
+    """Make a trusted CA the signer. The command is refused until every node trusts that CA."""
+    access = transaction.access
     if command.fingerprint == access.signer:
         return answers.ok(existing=True)
     if command.fingerprint not in access.authorities:
         return answers.refuse(answers.NOT_FOUND, "this CA is not trusted")
-    behind = [name for name in sorted(draft.nodes) if not _trusts(draft, name, command.fingerprint)]
-    if behind:
-        return answers.refuse(answers.REFUSED, f"not trusted by {answers.listing(behind)} yet", hint=_ROTATION)
+    lagging_nodes = [name for name in sorted(transaction.nodes) if not _trusts(transaction, name, command.fingerprint)]
+    if lagging_nodes:
+        return answers.refuse(answers.REFUSED, f"not trusted by {answers.listing(lagging_nodes)} yet", hint=_ROTATION)
     # Join tokens hold the fingerprint of the CA that signed when they were made.
-    draft.access = replace(access, signer=command.fingerprint, joins={})
-    draft.tell(EventType.AUTHORITY_CHANGED, {"fingerprint": command.fingerprint, "change": "signs"})
+    transaction.access = replace(access, signer=command.fingerprint, joins={})
+    transaction.tell(EventType.AUTHORITY_CHANGED, {"fingerprint": command.fingerprint, "change": "signs"})
     return answers.ok()
 
 
-def drop_authority(draft: Draft, command: commands.DropAuthority) -> Answer:
-    """Stop trusting a CA. Refused for the one that signs, and while a node has a certificate from it."""
-    access = draft.access
+def drop_authority(transaction: Draft, command: commands.DropAuthority) -> Answer:
+    """Stop trusting a CA. Refuse for the signer, and until every node has a certificate from the signer."""
+    access = transaction.access
     if command.fingerprint not in access.authorities:
         return answers.ok(existing=False)
     if command.fingerprint == access.signer:
         return answers.refuse(answers.REFUSED, "this CA signs", hint="`raftchaos ca rotate` makes a new one")
-    behind = [name for name in sorted(draft.nodes) if not _issued(draft, name, access.signer)]
-    if behind:
-        return answers.refuse(answers.REFUSED, f"{answers.listing(behind)} has no new certificate", hint=_ROTATION)
-    left = {key: one for key, one in access.authorities.items() if key != command.fingerprint}
-    draft.access = replace(access, authorities=left)
-    draft.tell(EventType.AUTHORITY_CHANGED, {"fingerprint": command.fingerprint, "change": "dropped"})
+    lagging_nodes = [name for name in sorted(transaction.nodes) if not _issued(transaction, name, access.signer)]
+    if lagging_nodes:
+        return answers.refuse(
+            answers.REFUSED, f"{answers.listing(lagging_nodes)} has no new certificate", hint=_ROTATION
+        )
+    remaining = {key: authority for key, authority in access.authorities.items() if key != command.fingerprint}
+    transaction.access = replace(access, authorities=remaining)
+    transaction.tell(EventType.AUTHORITY_CHANGED, {"fingerprint": command.fingerprint, "change": "dropped"})
     return answers.ok()
 
 
-def report_identity(draft: Draft, command: commands.ReportIdentity) -> Answer:
-    """A node reports which CAs it trusts, and which has signed its certificate."""
-    node = draft.nodes.get(command.name)
+def report_identity(transaction: Draft, command: commands.ReportIdentity) -> Answer:
+    """Record which CAs a node trusts, and which one issued its certificate."""
+    node = transaction.nodes.get(command.name)
     if node is None or node.incarnation != command.incarnation:
         return answers.refuse(answers.NOT_FOUND, f"this start of {answers.quoted(command.name)} is not registered")
-    known = set(draft.access.authorities)
-    trusts = tuple(sorted(known.intersection(command.trusts)))
-    issuer = command.issuer if command.issuer in known else ""
-    identity = NodeIdentity(command.name, trusts, issuer, key_of(draft, command.name))
-    draft.access = replace(draft.access, identities={**draft.access.identities, command.name: identity})
+    trusted_fingerprints = set(transaction.access.authorities)
+    trusts = tuple(sorted(trusted_fingerprints.intersection(command.trusts)))
+    issuer = command.issuer if command.issuer in trusted_fingerprints else ""
+    identity = NodeIdentity(command.name, trusts, issuer, key_of(transaction, command.name))
+    transaction.access = replace(
+        transaction.access, identities={**transaction.access.identities, command.name: identity}
+    )
     return answers.ok()
 
 
-def key_of(draft: Draft, name: str) -> str:
-    """The key that a node was admitted with; empty if none is known."""
-    known = draft.access.identities.get(name)
-    return known.key if known is not None else ""
+def key_of(transaction: Draft, name: str) -> str:
+    """Return the hash of the key with which a node was admitted, or an empty string."""
+    identity = transaction.access.identities.get(name)
+    return identity.key if identity is not None else ""
 
 
-def remember_key(draft: Draft, name: str, key: str) -> None:
-    """From now on certificates for this name are only for this key: nobody gets one for another key by a join token."""
+def remember_key(transaction: Draft, name: str, key: str) -> None:
+    """Bind a node name to a key, so that a join token cannot obtain a certificate for that name with another key."""
     if key:
-        identities = {**draft.access.identities, name: NodeIdentity(name, (), "", key)}
-        draft.access = replace(draft.access, identities=identities)
+        identities = {**transaction.access.identities, name: NodeIdentity(name, (), "", key)}
+        transaction.access = replace(transaction.access, identities=identities)
 
 
-def forget_node(draft: Draft, name: str, directory: str) -> None:
-    """The certificates of a removed node are refused from this entry on."""
-    revoked = dict(draft.access.revoked)
+def forget_node(transaction: Draft, name: str, directory: str) -> None:
+    """Reject the certificates of a removed node from this entry on."""
+    revoked = dict(transaction.access.revoked)
     while len(revoked) >= limits.REVOKED:
         del revoked[min(revoked, key=lambda key: (revoked[key], key))]
-    revoked[directory] = draft.context.index
-    identities = {key: one for key, one in draft.access.identities.items() if key != name}
-    draft.access = replace(draft.access, revoked=revoked, identities=identities)
+    revoked[directory] = transaction.context.index
+    identities = {key: identity for key, identity in transaction.access.identities.items() if key != name}
+    transaction.access = replace(transaction.access, revoked=revoked, identities=identities)
 
 
 _ROTATION: Final = "`raftchaos ca show` lists the nodes that are behind; start them, or remove them"
@@ -220,52 +243,55 @@ def _hint(name: str) -> str:
     return f"choose another name, or `raftchaos token revoke {name}` first"
 
 
-def _trusts(draft: Draft, name: str, fingerprint: str) -> bool:
-    known = draft.access.identities.get(name)
-    return known is not None and fingerprint in known.trusts
+def _trusts(transaction: Draft, name: str, fingerprint: str) -> bool:
+    identity = transaction.access.identities.get(name)
+    return identity is not None and fingerprint in identity.trusts
 
 
-def _issued(draft: Draft, name: str, fingerprint: str) -> bool:
-    known = draft.access.identities.get(name)
-    return known is not None and known.issuer == fingerprint
+def _issued(transaction: Draft, name: str, fingerprint: str) -> bool:
+    identity = transaction.access.identities.get(name)
+    return identity is not None and identity.issuer == fingerprint
 
 
-def _make_room(kept: dict[str, _Token], good: int) -> None:
-    """Forget the token that ended first, once there are twice as many as may be `good` at a time.
+def _make_room(tokens: dict[str, _Token], max_valid: int) -> None:
+    """Evict the tokens that expire first, once there are twice as many as may be valid at a time.
 
-    This needs no clock: valid tokens end later than expired ones, which are at least half of all. So a clock that is
-    ahead for a while makes tokens invalid only for that while.
+    This needs no clock: at least half of the tokens have expired, and those sort first. A clock that is ahead for a
+    while therefore invalidates tokens only temporarily.
     """
-    while len(kept) >= 2 * good:
-        del kept[min(kept, key=lambda key: (kept[key].expires_ms, key))]
+    while len(tokens) >= 2 * max_valid:
+        del tokens[min(tokens, key=lambda key: (tokens[key].expires_ms, key))]
 
 
-def _wrong_token(key: str, digest: bytes, seconds: float) -> str:
+def _wrong_token(token_id: str, digest: bytes, seconds: float) -> str:
     checks: list[tuple[Any, str]] = [
-        (len(key) == _ID and _HEXADECIMAL.issuperset(key), "found a bad id of a token"),
+        (len(token_id) == _ID and _HEXADECIMAL.issuperset(token_id), "found a bad id of a token"),
         (len(digest) == _DIGEST, "found a hash or key of a token that does not have 32 bytes"),
         (
             0 < seconds <= limits.TOKEN_LONGEST,
             f"found a lifetime of {seconds:g} s, at most {limits.TOKEN_LONGEST:g} s are allowed",
         ),
     ]
-    return next((text for good, text in checks if not good), "")
+    return next((problem for passed, problem in checks if not passed), "")
 
 
-def _who(draft: Draft) -> str:
-    caller = draft.context.caller
+def _who(transaction: Draft) -> str:
+    caller = transaction.context.caller
     return answers.clip(caller.name, limits.NAME) if caller is not None else ""
 
 
-def is_good(draft: Draft, token: str) -> bool:
-    """Whether the API token with this id may be used now. Another one with its name is another one."""
-    known = draft.access.tokens.get(token)
-    return known is not None and known.expires_ms > draft.context.wall_ms
+def is_good(transaction: Draft, token_id: str) -> bool:
+    """Return whether the API token with this ID exists and has not expired."""
+    token = transaction.access.tokens.get(token_id)
+    return token is not None and token.expires_ms > transaction.context.wall_ms
 
 
-def refuse_caller(draft: Draft) -> Answer | None:
-    """A revoked or expired token cannot write, whichever peer takes the request and however far it lags."""
-    caller = draft.context.caller
-    if caller is None or not caller.token or is_good(draft, caller.token):
+def refuse_caller(transaction: Draft) -> Answer | None:
+    """Refuse a command whose caller's token was revoked or has expired.
+
+    The check is repeated here because the peer that accepted the request may lag behind the log.
+    """
+    caller = transaction.context.caller
+    if caller is None or not caller.token or is_good(transaction, caller.token):
         return None
     return answers.refuse(answers.UNAUTHENTICATED, f"the token {caller.name} was revoked or has expired")

@@ -1,7 +1,8 @@
-"""`apply`: the only way in which the replicated state changes.
+"""Dispatches each command to its handler. This is the only way in which the replicated state changes.
 
-It reads no clock, uses no randomness, and calls no library whose answers differ between releases; it iterates in sorted
-order only. A bad command is answered, never raised: an exception here would kill every replica in turn.
+Handlers must be deterministic: they read no clock, use no randomness, iterate in sorted order, and call no library
+whose results differ between releases. They refuse a bad command instead of raising, because an exception would crash
+every replica in turn.
 """
 
 from __future__ import annotations
@@ -73,7 +74,7 @@ HANDLERS: dict[type[Command], Handler] = {
 
 
 class Applied(NamedTuple):
-    """The result of a command."""
+    """The new state, the result for the proposer, and the events of an applied command."""
 
     state: ClusterState
     result: Answer
@@ -81,20 +82,20 @@ class Applied(NamedTuple):
 
 
 def apply(state: ClusterState, command: Command, context: Context) -> Applied:
-    """The state after a command, the answer to its proposer, and its events.
+    """Apply a command to a state.
 
-    A refused command changes nothing, except a request for a run: the state notes what the run waits for, and skips it
-    if its node has no target for it.
+    A refused command changes nothing. The exception is `StartRun`, which records what the run is waiting for, or skips
+    the run if its node has no target for it.
     """
-    newest = max(state.term, context.term)
-    if isinstance(command, commands.LeaderCommand) and command.term < newest:
-        told = f"the command has term {command.term}, the current one is {newest}"
-        return Applied(state, answers.refuse(answers.STALE_TERM, told), ())
-    draft = Draft(state, context)
+    current_term = max(state.term, context.term)
+    if isinstance(command, commands.LeaderCommand) and command.term < current_term:
+        message = f"the command has term {command.term}, the current one is {current_term}"
+        return Applied(state, answers.refuse(answers.STALE_TERM, message), ())
+    transaction = Draft(state, context)
     # A halt was obeyed when it was requested, so it is logged even if its caller's token has expired meanwhile.
-    refused = access.refuse_caller(draft) if not isinstance(command, commands.Halt) else None
-    if refused is not None:
-        return Applied(state, refused, ())
-    result = HANDLERS[type(command)](draft, command)
-    outbox.collect(draft)
-    return Applied(draft.freeze(), result, tuple(draft.events))
+    refusal = access.refuse_caller(transaction) if not isinstance(command, commands.Halt) else None
+    if refusal is not None:
+        return Applied(state, refusal, ())
+    result = HANDLERS[type(command)](transaction, command)
+    outbox.collect(transaction)
+    return Applied(transaction.freeze(), result, tuple(transaction.events))

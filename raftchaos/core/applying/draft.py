@@ -1,4 +1,7 @@
-"""The next state while a command builds it: the command's changes and events."""
+"""A transaction on the replicated state, which collects the changes and events of one command.
+
+The previous state is never modified. Each of its dicts is copied when the command first changes it.
+"""
 
 from __future__ import annotations
 
@@ -28,19 +31,19 @@ V = TypeVar("V")
 
 
 class Context(Struct, frozen=True):
-    """Where a command stands in the log."""
+    """The metadata of the log entry that carries a command."""
 
     index: int
     wall_ms: int
-    """Read by the leader that appended it."""
+    """The time at which the leader appended the entry."""
     term: int
-    """Of that leader."""
+    """The term of that leader."""
     caller: Caller | None = None
-    """Who asked for it; None if a peer did by itself."""
+    """The caller that sent the command, or None if a peer issued it on its own."""
 
 
 class Table(Mapping[K, V], Generic[K, V]):
-    """A dict of a published state that is copied on its first change."""
+    """A view of a published dict, which is copied on the first change."""
 
     __slots__ = ("_changed", "_items")
 
@@ -58,7 +61,7 @@ class Table(Mapping[K, V], Generic[K, V]):
         return len(self._items)
 
     def put(self, key: K, value: V) -> None:
-        """Set an item; a new one comes last."""
+        """Set an item. A new key is added at the end."""
         self._own()[key] = value
 
     def drop(self, key: K) -> None:
@@ -67,7 +70,7 @@ class Table(Mapping[K, V], Generic[K, V]):
             del self._own()[key]
 
     def items_now(self) -> dict[K, V]:
-        """The dict to publish."""
+        """Return the dict to publish, which is the original if nothing was changed."""
         return self._items
 
     def _own(self) -> dict[K, V]:
@@ -78,7 +81,7 @@ class Table(Mapping[K, V], Generic[K, V]):
 
 
 class Draft:
-    """One command's changes. `base` is the state before it; `freeze` gives the one after it."""
+    """The changes of one command. `base` is the state before it, and `commit` returns the state after it."""
 
     nodes: Table[str, Node]
     tasks: Table[str, Task]
@@ -102,10 +105,10 @@ class Draft:
         self.events: list[Event] = []
         self._tables: dict[str, Table[Any, Any]] = {}
 
-    if not TYPE_CHECKING:  # a type checker would accept any name
+    if not TYPE_CHECKING:  # A type checker that saw `__getattr__` would accept any attribute name.
 
         def __getattr__(self, name):
-            """Tables are made on first use: most commands need one or two."""
+            """Create a table on first use, since most commands need only one or two."""
             if name not in TABLES:
                 raise AttributeError(name)
             table = self._tables[name] = Table(getattr(self.base, name))
@@ -113,14 +116,14 @@ class Draft:
             return table
 
     def tell(self, kind: EventType, data: dict[str, Any], *, task: str = "", run: str = "", node: str = "") -> None:
-        """Record an event of this command, with who asked for it."""
-        place = len(self.events)
+        """Record an event of this command, together with its caller."""
+        number = len(self.events)
         if self.context.caller is not None:
             data = {**data, "by": to_plain(self.context.caller)}
-        self.events.append(Event(self.context.index, place, kind, self.context.wall_ms, task, run, node, data))
+        self.events.append(Event(self.context.index, number, kind, self.context.wall_ms, task, run, node, data))
 
     def runs_of(self, task: str) -> list[Run]:
-        """The runs of a task as they are now, sorted by id."""
+        """Return the current runs of a task, sorted by ID."""
         return [self.runs[key] for key in sorted(key for key in self.runs if key.task == task)]
 
     def plan_run(self, run: Run) -> None:
@@ -129,34 +132,42 @@ class Draft:
         self.runs.put(run.id, run)
         self._tell_run(run, "")
 
-    def move_run(self, run: Run, cause: str, after: RunStatus, **changes: Any) -> Run:
-        """Move a run along the table. Raises `IllegalMove` if the table has no such move."""
-        transitions.check_run(run.status, cause, after)
+    def move_run(self, run: Run, cause: str, status: RunStatus, **changes: Any) -> Run:
+        """Change a run's status and other fields, and emit the event.
+
+        Raises:
+            IllegalTransitionError: If the transition table does not allow the change.
+        """
+        transitions.check_run(run.status, cause, status)
         if "reason" in changes:
             changes["reason"] = clip(changes["reason"], limits.RUN_REASON)
-        moved = replace(run, status=after, **changes)
-        if moved.ended:
-            # Its targets matter only while the run counts; without them a finished run is small.
-            targets = moved.targets if after is RunStatus.REVERT_FAILED else ()
-            moved = replace(moved, ended_ms=self.context.wall_ms, targets=targets)
-        self.runs.put(run.id, moved)
-        if after is RunStatus.REVERT_FAILED:
-            self.unreverted.put(run.id, moved)
-        self._tell_run(moved, str(run.status))
-        return moved
+        updated = replace(run, status=status, **changes)
+        if updated.ended:
+            # Targets matter only while faults may be active, and dropping them keeps an ended run small.
+            targets = updated.targets if status is RunStatus.REVERT_FAILED else ()
+            updated = replace(updated, ended_ms=self.context.wall_ms, targets=targets)
+        self.runs.put(run.id, updated)
+        if status is RunStatus.REVERT_FAILED:
+            self.unreverted.put(run.id, updated)
+        self._tell_run(updated, str(run.status))
+        return updated
 
-    def move_task(self, task: Task, cause: str, after: TaskStatus, **changes: Any) -> Task:
-        """Move a task along the table. Raises `IllegalMove` if the table has no such move."""
-        transitions.check_task(task.status, cause, after)
-        moved = replace(task, status=after, **changes)
-        self.tasks.put(task.id, moved)
-        reason = clip(describe_explanation(moved.explanation), limits.REASON)
-        data = {"from": str(task.status), "to": str(after), "reason": reason}
+    def move_task(self, task: Task, cause: str, status: TaskStatus, **changes: Any) -> Task:
+        """Change a task's status and other fields, and emit the event.
+
+        Raises:
+            IllegalTransitionError: If the transition table does not allow the change.
+        """
+        transitions.check_task(task.status, cause, status)
+        updated = replace(task, status=status, **changes)
+        self.tasks.put(task.id, updated)
+        reason = clip(describe_explanation(updated.explanation), limits.REASON)
+        data = {"from": str(task.status), "to": str(status), "reason": reason}
         self.tell(EventType.TASK_STATUS, data, task=task.id)
-        return moved
+        return updated
 
     def freeze(self) -> ClusterState:
-        """The state after the command."""
+        """Return the state after the command."""
         term, leader, leader_ms = self.leadership
         return replace(
             self.base,
@@ -168,8 +179,13 @@ class Draft:
             notices_dropped=self.notices_dropped,
         )
 
-    def _tell_run(self, run: Run, before: str) -> None:
-        data: dict[str, Any] = {"from": before, "to": str(run.status), "step": run.id.step, "reason": run.reason}
+    def _tell_run(self, run: Run, previous_status: str) -> None:
+        data: dict[str, Any] = {
+            "from": previous_status,
+            "to": str(run.status),
+            "step": run.id.step,
+            "reason": run.reason,
+        }
         if run.effects:
             data["effects"] = [dict(effect) for effect in run.effects]
         self.tell(EventType.RUN_STATUS, data, task=run.id.task, run=str(run.id), node=run.node)

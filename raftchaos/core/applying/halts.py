@@ -1,4 +1,4 @@
-"""Halt and resume."""
+"""Handlers for the commands that halt the cluster and lift halts."""
 
 from __future__ import annotations
 
@@ -13,37 +13,39 @@ from raftchaos.model.reasons.execution import HaltRequested
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.statuses import TaskStatus
 
+_MAX_LISTED_HALTS = 20  # This bounds the result, which is cached in the replicated state.
 
-def halt(draft: Draft, command: commands.Halt) -> Answer:
-    """Stop everything. A halt that was lifted, or that is in force, changes nothing."""
+
+def halt(transaction: Draft, command: commands.Halt) -> Answer:
+    """Halt the cluster and wind down all tasks. A halt that is in effect or was lifted changes nothing."""
     if not 0 < len(command.id.encode()) <= limits.TASK_ID:
         return answers.refuse(answers.USAGE, f"invalid halt id, expected 1 to {limits.TASK_ID} bytes")
-    if command.id in draft.lifted:
+    if command.id in transaction.lifted:
         return answers.ok(id=command.id, lifted=True)
-    if command.id in draft.halts:
+    if command.id in transaction.halts:
         return answers.ok(id=command.id, existing=True)
-    if len(draft.halts) >= limits.HALTS:
-        return answers.refuse(answers.REFUSED, f"{len(draft.halts)} halts are already in force, the maximum")
+    if len(transaction.halts) >= limits.HALTS:
+        return answers.refuse(answers.REFUSED, f"{len(transaction.halts)} halts are already in force, the maximum")
     reason = answers.clip(command.reason, limits.REASON)
     origin = answers.clip(command.origin, limits.NAME)
-    draft.halts.put(command.id, HaltRecord(command.id, reason, origin, draft.context.wall_ms))
-    draft.tell(EventType.HALTED, {"id": command.id, "reason": reason}, node=origin)
+    transaction.halts.put(command.id, HaltRecord(command.id, reason, origin, transaction.context.wall_ms))
+    transaction.tell(EventType.HALTED, {"id": command.id, "reason": reason}, node=origin)
     explanation = Explanation.of(None, HaltRequested(reason))
-    for key in sorted(draft.tasks):
-        task = draft.tasks[key]
+    for key in sorted(transaction.tasks):
+        task = transaction.tasks[key]
         if task.status is not TaskStatus.REVERTING:
-            wind_down(draft, task, command.kind, TaskStatus.HALTED, explanation, reasons.HALTED)
+            wind_down(transaction, task, command.kind, TaskStatus.HALTED, explanation, reasons.HALTED)
     return answers.ok(id=command.id)
 
 
-def resume(draft: Draft, command: commands.Resume) -> Answer:
-    """Lift the named halts; others stay. Halted tasks are not taken up again."""
-    lifted = sorted({name for name in command.halts if name in draft.halts})
+def resume(transaction: Draft, command: commands.Resume) -> Answer:
+    """Lift the named halts and keep the others. Halted tasks are not resumed."""
+    lifted = sorted({name for name in command.halts if name in transaction.halts})
     for name in lifted:
-        draft.halts.drop(name)
-        draft.lifted.put(name, None)
-    while len(draft.lifted) > limits.HALTS_LIFTED:
-        draft.lifted.drop(next(iter(draft.lifted)))
+        transaction.halts.drop(name)
+        transaction.lifted.put(name, None)
+    while len(transaction.lifted) > limits.HALTS_LIFTED:
+        transaction.lifted.drop(next(iter(transaction.lifted)))
     if lifted:
-        draft.tell(EventType.RESUMED, {"halts": lifted, "remaining": len(draft.halts)})
-    return answers.ok(lifted=lifted[:20], remaining=sorted(draft.halts)[:20])
+        transaction.tell(EventType.RESUMED, {"halts": lifted, "remaining": len(transaction.halts)})
+    return answers.ok(lifted=lifted[:_MAX_LISTED_HALTS], remaining=sorted(transaction.halts)[:_MAX_LISTED_HALTS])

@@ -1,9 +1,8 @@
-"""Notices, kept in the replicated state until every receiver has them.
+"""A transactional outbox, which keeps notices in the replicated state until every receiver has them.
 
-`apply` puts a notice into the outbox for each event that must not be missed; the leader delivers it to the receivers,
-and `NoticesDelivered` removes it. If a leader dies between the two, the next one delivers it again: a receiver gets it
-at least once, always with the same id. Notices are kept only for receivers that some node of the registry names, so
-that a cluster without any keeps none.
+`apply` adds a notice for each event that must not be missed. The leader delivers it, and `NoticesDelivered` removes it.
+If a leader dies in between, the next one delivers it again, so delivery is at least once, always with the same ID.
+Notices are kept only for receivers that a registered node names, so a cluster without receivers keeps none.
 """
 
 from __future__ import annotations
@@ -29,62 +28,62 @@ _MAX_REASON_CODES: Final = 4  # bounds the size of a notice; later reasons only 
 
 
 def receivers(nodes: Iterable[Node]) -> tuple[str, ...]:
-    """The names of all receivers that nodes have, sorted."""
+    """Return the sorted names of all receivers that these nodes have."""
     return tuple(sorted({name for node in nodes for name in node.notifiers}))
 
 
-def collect(draft: Draft) -> None:
-    """Put a notice into the outbox for each event of this command that must not be missed. If it is full, the oldest
-    are dropped and counted."""
-    if not draft.events:
+def collect(transaction: Draft) -> None:
+    """Add a notice for each important event of a command. If the outbox is full, drop and count the oldest."""
+    if not transaction.events:
         return
-    found = [(event, kind) for event in draft.events if (kind := _kind(event)) is not None]
-    if not found:
+    important_events = [(event, kind) for event in transaction.events if (kind := _kind(event)) is not None]
+    if not important_events:
         return
-    names = receivers(draft.nodes.values())
+    names = receivers(transaction.nodes.values())
     if not names:
         return
-    for event, kind in found:
+    for event, kind in important_events:
         notice = _notice(event, kind, names)
         if kind is NoticeKind.VERDICT:
-            notice = _with_explanation(notice, history.load(draft.finished[event.task]).explanation)
-        draft.notices.put(notice.id, notice)
-    while len(draft.notices) > limits.NOTICES:
-        draft.notices.drop(next(iter(draft.notices)))
-        draft.notices_dropped += 1
+            notice = _with_explanation(notice, history.load(transaction.finished[event.task]).explanation)
+        transaction.notices.put(notice.id, notice)
+    while len(transaction.notices) > limits.NOTICES:
+        transaction.notices.drop(next(iter(transaction.notices)))
+        transaction.notices_dropped += 1
 
 
-def retain(draft: Draft) -> None:
-    """The receivers in the registry have changed: drop what waits for those that no node has any more."""
-    known = frozenset(receivers(draft.nodes.values()))
-    for notice in list(draft.notices.values()):
-        _keep(draft, notice, tuple(name for name in notice.waiting if name in known))
+def retain(transaction: Draft) -> None:
+    """Stop waiting for receivers that no registered node has anymore."""
+    registered = frozenset(receivers(transaction.nodes.values()))
+    for notice in list(transaction.notices.values()):
+        _keep(transaction, notice, tuple(name for name in notice.waiting if name in registered))
 
 
-def delivered(draft: Draft, command: NoticesDelivered) -> Answer:
-    """Remove notices that a receiver has got."""
+def delivered(transaction: Draft, command: NoticesDelivered) -> Answer:
+    """Record that a receiver has these notices, and remove those that every receiver has."""
     count = 0
     for key in command.ids[: limits.NOTICES]:
-        notice = draft.notices.get(key)
+        notice = transaction.notices.get(key)
         if notice is not None and command.notifier in notice.waiting:
-            _keep(draft, notice, tuple(name for name in notice.waiting if name != command.notifier))
+            _keep(transaction, notice, tuple(name for name in notice.waiting if name != command.notifier))
             count += 1
     return ok(delivered=count)
 
 
-def _keep(draft: Draft, notice: Notice, waiting: tuple[str, ...]) -> None:
+def _keep(transaction: Draft, notice: Notice, waiting: tuple[str, ...]) -> None:
     if not waiting:
-        draft.notices.drop(notice.id)
+        transaction.notices.drop(notice.id)
     elif waiting != notice.waiting:
-        draft.notices.put(notice.id, replace(notice, waiting=waiting))
+        transaction.notices.put(notice.id, replace(notice, waiting=waiting))
 
 
 def _kind(event: Event) -> NoticeKind | None:
     if event.type is EventType.HALTED:
         return NoticeKind.HALTED
     if event.type is EventType.RUN_STATUS:
-        failed = str(RunStatus.REVERT_FAILED)
-        return NoticeKind.REVERT_FAILED if event.data["to"] == failed != event.data["from"] else None
+        revert_failed = str(RunStatus.REVERT_FAILED)
+        has_just_failed = event.data["to"] == revert_failed and event.data["from"] != revert_failed
+        return NoticeKind.REVERT_FAILED if has_just_failed else None
     return NoticeKind.VERDICT if event.type is EventType.TASK_STATUS and "verdict" in event.data else None
 
 

@@ -1,4 +1,4 @@
-"""A saved state as the beginning of a new cluster, without everything that belonged to the old cluster's peers."""
+"""Turns a saved state into the initial state of a new cluster, without anything tied to the old cluster's peers."""
 
 from __future__ import annotations
 
@@ -21,50 +21,52 @@ _RESTORED: Final = Explanation.of(None, RestoredFromBackup())
 
 @dataclass(frozen=True, slots=True)
 class Restored:
-    """The state that a new cluster begins with."""
+    """The initial state of a new cluster, and what was removed to produce it."""
 
     state: bytes
-    """A snapshot."""
+    """The encoded snapshot."""
     index: int
-    """The Raft index that it belongs to: one after that of the saved state."""
+    """The snapshot's Raft index, which is one more than that of the saved state."""
     ended: tuple[str, ...]
-    """Ids of the tasks that were unfinished."""
+    """The IDs of the tasks that were unfinished."""
     dropped: tuple[str, ...]
-    """Names of the nodes that were in it."""
+    """The names of the old cluster's nodes."""
 
 
 def restored(data: bytes, wall_ms: int) -> Restored:
-    """The state that a new cluster begins with. Raises ValueError if the saved state is invalid.
+    """Return the initial state of a new cluster, given a snapshot of an old one.
 
-    Every node is dropped: the new cluster's nodes register anew. Unfinished tasks end as halted (or with the status
-    that they were about to get), with the reason. History, halts in force and the ids of earlier tasks are kept; tokens
-    and CAs belong to the old cluster, and are dropped. The audit trail continues.
+    All nodes, tokens and CAs are dropped. Unfinished tasks end as halted, or with the final status that they were about
+    to get. The history, the halts in effect and the IDs of earlier tasks are kept, and the audit trail continues.
+
+    Raises:
+        ValueError: If the snapshot is invalid.
     """
     saved = snapshot.unpack(data)
     index = saved.applied + 1
-    draft = Draft(saved.state, Context(index, wall_ms, 0))
-    unfinished = tuple(sorted(draft.tasks))
-    for key in unfinished:
-        _end(draft, key)
-    nodes = tuple(sorted(draft.nodes))
-    for run in sorted(draft.unreverted):
-        draft.unreverted.drop(run)
+    transaction = Draft(saved.state, Context(index, wall_ms, 0))
+    unfinished = tuple(sorted(transaction.tasks))
+    for task_id in unfinished:
+        _end(transaction, task_id)
+    nodes = tuple(sorted(transaction.nodes))
+    for run in sorted(transaction.unreverted):
+        transaction.unreverted.drop(run)
     for name in nodes:
-        draft.nodes.drop(name)
-    outbox.retain(draft)
-    draft.leadership = (0, "", 0)
-    draft.access = Access()
-    state = draft.freeze()
+        transaction.nodes.drop(name)
+    outbox.retain(transaction)
+    transaction.leadership = (0, "", 0)
+    transaction.access = Access()
+    state = transaction.freeze()
     packed = snapshot.pack(snapshot.Snapshot(index, state, RequestWindow(), saved.audited))
     return Restored(packed, index, unfinished, nodes)
 
 
-def _end(draft: Draft, key: str) -> None:
-    task = draft.tasks[key]
+def _end(transaction: Draft, task_id: str) -> None:
+    task = transaction.tasks[task_id]
     if task.status is not TaskStatus.REVERTING:
-        wind_down(draft, task, commands.Halt.kind, TaskStatus.HALTED, _RESTORED, reasons.HALTED)
-    for run in draft.runs_of(key):
+        wind_down(transaction, task, commands.Halt.kind, TaskStatus.HALTED, _RESTORED, reasons.HALTED)
+    for run in transaction.runs_of(task_id):
         if run.live:
-            draft.move_run(run, commands.NodeFailed.kind, RunStatus.INTERRUPTED, reason=reasons.NODE_FAILED)
-    task = draft.tasks[key]
-    finish(draft, task, commands.FinishTask.kind)
+            transaction.move_run(run, commands.NodeFailed.kind, RunStatus.INTERRUPTED, reason=reasons.NODE_FAILED)
+    task = transaction.tasks[task_id]
+    finish(transaction, task, commands.FinishTask.kind)

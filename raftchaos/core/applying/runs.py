@@ -1,4 +1,8 @@
-"""Commands about runs: planned, skipped, granted, active, finished."""
+"""Handlers for the life cycle of a run.
+
+The leader *plans* a run. A node requests it, and the run is *granted* if the blast radius allows. The node then reports
+it as *active*, and finally as *finished*. A planned run that cannot take place is *skipped*.
+"""
 
 from __future__ import annotations
 
@@ -19,102 +23,104 @@ from raftchaos.model.runs import ANY_NODE, ON_PROXY, TOUCHED, Effect, Run, RunId
 from raftchaos.model.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.tasks import Task
 
-_TARGET: Final = 256  # characters of one target: a path, a network, a command
+_TARGET: Final = 256  # A target can be a path, a network or a command.
 
 
-def plan_runs(draft: Draft, command: commands.PlanRuns | commands.OmitRuns) -> Answer:
-    """Add the planner's next runs to a task: all of them, or none. Those that are omitted are skipped at once."""
+def plan_runs(transaction: Draft, command: commands.PlanRuns | commands.OmitRuns) -> Answer:
+    """Add the planner's next runs to a task, either all or none. Omitted runs are skipped immediately."""
     omitted = isinstance(command, commands.OmitRuns)
-    task = draft.tasks.get(command.task)
+    task = transaction.tasks.get(command.task)
     if task is None:
         return answers.no_task(command.task)
     if task.status not in (TaskStatus.PENDING, TaskStatus.RUNNING):
         return answers.refuse(answers.REFUSED, f"the task {task.id} is {task.status}")
-    progress = Progress(task, draft.runs_of(task.id))
+    progress = Progress(task, transaction.runs_of(task.id))
     planned: dict[RunId, float] = {}
-    filled: set[tuple[int, int, str]] = set()
+    filled_slots: set[tuple[int, int, str]] = set()
     for text, seconds in command.runs:
-        run = _parse(text)
-        wrong = "it is not a run id" if run is None else _not_next(progress.at(run.iteration), run, seconds)
-        if run is None or wrong:
-            return answers.refuse(answers.REFUSED, f"{answers.clip(text, 120)} cannot be planned: {wrong}")
-        place = (run.iteration, run.step, slot_of(task, run))
-        if place in filled:
+        run_id = _parse(text)
+        problem = "it is not a run id" if run_id is None else _not_next(progress.at(run_id.iteration), run_id, seconds)
+        if run_id is None or problem:
+            return answers.refuse(answers.REFUSED, f"{answers.clip(text, 120)} cannot be planned: {problem}")
+        slot = (run_id.iteration, run_id.step, slot_of(task, run_id))
+        if slot in filled_slots:
             return answers.refuse(answers.REFUSED, f"{answers.clip(text, 120)} cannot be planned: it is listed twice")
-        filled.add(place)
-        planned[run] = float(seconds)
+        filled_slots.add(slot)
+        planned[run_id] = float(seconds)
     if not planned:
         return answers.refuse(answers.REFUSED, "the command names no runs")
     if task.status is TaskStatus.PENDING:
-        started = task.started_ms or draft.context.wall_ms
-        draft.move_task(task, transitions.PLAN, TaskStatus.RUNNING, started_ms=started)
+        started_ms = task.started_ms or transaction.context.wall_ms
+        transaction.move_task(task, transitions.PLAN, TaskStatus.RUNNING, started_ms=started_ms)
     elif not omitted and task.resting_ms:
-        draft.tasks.put(task.id, replace(task, resting_ms=0))
-    for run, seconds in planned.items():
-        planned_ms = draft.context.wall_ms
-        new = Run(run, RunStatus.PLANNED, run.node, planned_ms=planned_ms, duration_seconds=seconds)
-        draft.plan_run(new)
+        transaction.tasks.put(task.id, replace(task, resting_ms=0))
+    for run_id, seconds in planned.items():
+        planned_ms = transaction.context.wall_ms
+        run = Run(run_id, RunStatus.PLANNED, run_id.node, planned_ms=planned_ms, duration_seconds=seconds)
+        transaction.plan_run(run)
         if omitted:
-            draft.move_run(new, command.kind, RunStatus.SKIPPED, reason=reasons.NOT_WANTED)
+            transaction.move_run(run, command.kind, RunStatus.SKIPPED, reason=reasons.NOT_WANTED)
     return answers.ok(planned=len(planned))
 
 
-def skip_run(draft: Draft, command: commands.SkipRun) -> Answer:
+def skip_run(transaction: Draft, command: commands.SkipRun) -> Answer:
     """Skip a planned run."""
-    run = _run(draft, command.run)
+    run = _run(transaction, command.run)
     if run is None:
         return _no_run(command.run)
     if run.status is not RunStatus.PLANNED:
         return answers.refuse(answers.REFUSED, f"the run is {run.status}")
-    draft.move_run(run, command.kind, RunStatus.SKIPPED, reason=command.reason)
+    transaction.move_run(run, command.kind, RunStatus.SKIPPED, reason=command.reason)
     return answers.ok()
 
 
-def start_run(draft: Draft, command: commands.StartRun) -> Answer:
-    """Grant a run to the node that asks, or refuse: `retryable` says whether a new request may be granted later."""
-    run = _run(draft, command.run)
-    task = None if run is None else draft.tasks.get(run.id.task)
+def start_run(transaction: Draft, command: commands.StartRun) -> Answer:
+    """Grant a run to the requesting node. A refusal with `retryable` means that a later request may succeed."""
+    run = _run(transaction, command.run)
+    task = None if run is None else transaction.tasks.get(run.id.task)
     if run is None or task is None:
         return _no_run(command.run)
-    refused = _not_allowed(draft, task, run, command)
-    if refused is not None:
-        return refused
+    refusal = _not_allowed(transaction, task, run, command)
+    if refusal is not None:
+        return refusal
     if not command.targets and task.orchestration.mode in ASSIGNED:
-        if run.node != ANY_NODE:  # an offer stays open for other nodes
-            draft.move_run(run, command.kind, RunStatus.SKIPPED, reason=reasons.NO_TARGET)
+        if run.node != ANY_NODE:  # An offer to any node stays open for the others.
+            transaction.move_run(run, command.kind, RunStatus.SKIPPED, reason=reasons.NO_TARGET)
         return answers.refuse(answers.REFUSED, f"{command.node} has no target for it: another node must take it")
-    wait = counting.BlastRadius(draft.base).must_wait(task, run, command.node, command.targets)
-    if wait:
-        # The planner must not skip a run that a node still asks for.
-        noted = replace(run, asked_ms=draft.context.wall_ms, reason=answers.clip(wait, limits.RUN_REASON))
-        draft.runs.put(run.id, noted)
-        return answers.refuse(answers.REFUSED, wait, retryable=True)
-    draft.move_run(
+    wait_reason = counting.BlastRadius(transaction.base).must_wait(task, run, command.node, command.targets)
+    if wait_reason:
+        # Recording the request keeps the planner from skipping a run that a node is waiting for.
+        waiting_run = replace(
+            run, asked_ms=transaction.context.wall_ms, reason=answers.clip(wait_reason, limits.RUN_REASON)
+        )
+        transaction.runs.put(run.id, waiting_run)
+        return answers.refuse(answers.REFUSED, wait_reason, retryable=True)
+    transaction.move_run(
         run,
         command.kind,
         RunStatus.GRANTED,
         node=command.node,
         incarnation=command.incarnation,
         targets=tuple(sorted(set(command.targets))),
-        granted_ms=draft.context.wall_ms,
+        granted_ms=transaction.context.wall_ms,
         reason="",
     )
     services = _services(task, command)
     if services != task.services:
-        draft.tasks.put(task.id, replace(task, services=services))
+        transaction.tasks.put(task.id, replace(task, services=services))
     return answers.ok(granted=True, run=str(run.id), durationSeconds=run.duration_seconds)
 
 
 def _services(task: Task, command: commands.StartRun) -> tuple[str, ...]:
-    """The services of a task with those of this run: the first `limits.TASK_SERVICES` by name."""
+    """Return a task's services together with those of this run, limited to the first ones by name."""
     proxies = {name.removeprefix(ON_PROXY) for name in command.targets if name.startswith(ON_PROXY)}
     names = {answers.clip(name, limits.PROXY_NAME) for name in proxies or {f"node:{command.node}"}}
     return tuple(sorted(names.union(task.services))[: limits.TASK_SERVICES])
 
 
-def run_active(draft: Draft, command: commands.RunActive) -> Answer:
-    """The fault of a granted run is active."""
-    run = _run(draft, command.run)
+def run_active(transaction: Draft, command: commands.RunActive) -> Answer:
+    """Record that the faults of a granted run are active."""
+    run = _run(transaction, command.run)
     if run is None:
         return _no_run(command.run)
     if (run.node, run.incarnation) != (command.node, command.incarnation):
@@ -123,49 +129,55 @@ def run_active(draft: Draft, command: commands.RunActive) -> Answer:
         return answers.ok(existing=True)
     if run.status is not RunStatus.GRANTED:
         return answers.refuse(answers.REFUSED, f"the run is {run.status}")
-    draft.move_run(run, command.kind, RunStatus.ACTIVE, active_ms=draft.context.wall_ms)
+    transaction.move_run(run, command.kind, RunStatus.ACTIVE, active_ms=transaction.context.wall_ms)
     return answers.ok()
 
 
-def run_finished(draft: Draft, command: commands.RunFinished) -> Answer:
-    """A node reports the end of one of its runs. If the run had already ended, only its effects are added."""
-    run = _run(draft, command.run)
-    stuck = None if (parsed := _parse(command.run)) is None else draft.unreverted.get(parsed)
-    if run is None and stuck is None:
+def run_finished(transaction: Draft, command: commands.RunFinished) -> Answer:
+    """Record the end of a run. If the cluster has already ended the run, only its effects are added."""
+    run = _run(transaction, command.run)
+    unreverted_run = None if (run_id := _parse(command.run)) is None else transaction.unreverted.get(run_id)
+    if run is None and unreverted_run is None:
         return _no_run(command.run)
-    known = run if run is not None else stuck
-    assert known is not None
-    if known.node != command.node or command.incarnation < known.incarnation or not known.incarnation:
+    reported_run = run if run is not None else unreverted_run
+    assert reported_run is not None
+    if (
+        reported_run.node != command.node
+        or command.incarnation < reported_run.incarnation
+        or not reported_run.incarnation
+    ):
         return answers.refuse(answers.REFUSED, f"the run was not granted to this start of {command.node}")
     if command.status not in transitions.REPORTED:
         return answers.refuse(answers.USAGE, f"{answers.quoted(command.status)} is not a final status of a run")
     status = RunStatus(command.status)
-    if stuck is not None and status is not RunStatus.REVERT_FAILED:
-        return _reverted_late(draft, stuck, run, command)
+    if unreverted_run is not None and status is not RunStatus.REVERT_FAILED:
+        return _reverted_late(transaction, unreverted_run, run, command)
     if run is None:
         return answers.ok(existing=True)
-    effects = _effects(draft, run, command)
+    effects = _effects(transaction, run, command)
     if run.live:
-        reason = run.reason if run.status is RunStatus.REVERTING and run.reason else command.reason
-        keep = reason if status in (RunStatus.INTERRUPTED, RunStatus.DONE) else command.reason
-        if status is RunStatus.INTERRUPTED and keep == reasons.SEARCHED and run.active_ms:
-            status = RunStatus.SUCCEEDED  # it has done all that it was to do
-        draft.move_run(run, command.kind, status, reason=keep, effects=effects)
+        reason = command.reason
+        was_stopped_by_cluster = run.status is RunStatus.REVERTING and run.reason
+        if was_stopped_by_cluster and status in (RunStatus.INTERRUPTED, RunStatus.DONE):
+            reason = run.reason
+        if status is RunStatus.INTERRUPTED and reason == reasons.SEARCHED and run.active_ms:
+            status = RunStatus.SUCCEEDED  # The end of an exploration is the normal end of its runs.
+        transaction.move_run(run, command.kind, status, reason=reason, effects=effects)
         return answers.ok()
     if run.ended and not run.effects and effects:
-        _fill_effects(draft, run, effects)
+        _fill_effects(transaction, run, effects)
         return answers.ok(late=True)
     if run.ended:
         return answers.ok(existing=True)
     return answers.refuse(answers.REFUSED, f"the run is {run.status}")
 
 
-def _not_allowed(draft: Draft, task: Task, run: Run, command: commands.StartRun) -> Answer | None:
-    """The refusal of a request that waiting will not help (except for a degraded node), or None."""
-    node = draft.nodes.get(command.node)
-    if len(command.targets) > limits.RUN_TARGETS or any(len(item) > _TARGET for item in command.targets):
+def _not_allowed(transaction: Draft, task: Task, run: Run, command: commands.StartRun) -> Answer | None:
+    """Return a refusal if the node may not start this run, regardless of the blast radius."""
+    node = transaction.nodes.get(command.node)
+    if len(command.targets) > limits.RUN_TARGETS or any(len(target) > _TARGET for target in command.targets):
         return answers.refuse(answers.USAGE, f"expected at most {limits.RUN_TARGETS} targets with shorter names")
-    if draft.halts:
+    if transaction.halts:
         return answers.refuse(answers.HALTED, "the cluster is halted")
     if node is None or (node.incarnation, node.directory) != (command.incarnation, command.directory):
         return answers.refuse(answers.REFUSED, f"this start of {answers.clip(command.node, 80)} is not registered")
@@ -183,24 +195,24 @@ def _not_allowed(draft: Draft, task: Task, run: Run, command: commands.StartRun)
 
 
 def _cannot(node: Node, task: Task, run: Run) -> Answer | None:
-    lacking = capability.why_not(node, [task.orchestration.steps[run.id.step]])
-    if lacking:
-        return answers.refuse(answers.REFUSED, f"{node.name} cannot run it: {answers.listing(lacking, 3)}")
-    # its peer may have got another environment since the submit
+    unsupported = capability.why_not(node, [task.orchestration.steps[run.id.step]])
+    if unsupported:
+        return answers.refuse(answers.REFUSED, f"{node.name} cannot run it: {answers.listing(unsupported, 3)}")
+    # The peer's environment may have changed since the task was submitted.
     return next(iter(admission.for_others({node.name: node}, (node.name,), task.orchestration)), None)
 
 
 def _not_next(progress: Progress, run: RunId, seconds: float) -> str:
-    """Why a run cannot be planned now; empty if it is the next attempt of its slot."""
+    """Return why a run cannot be planned now, or an empty string if it is the next attempt of its slot."""
     task = progress.task
-    offered = task.orchestration.mode is CoordinationMode.PEER_TO_PEER
+    is_peer_to_peer = task.orchestration.mode is CoordinationMode.PEER_TO_PEER
     if run.task != task.id or not 1 <= run.iteration <= task.iterations or run.attempt < 1:
         return "it does not belong to the task"
     if not 0 <= run.step < len(task.orchestration.steps):
         return "the task has no such step"
     if not 0 < seconds <= limits.STEP_DURATION:
         return "its duration is out of range"
-    if (run.node == ANY_NODE) is not offered or (not offered and run.node not in task.targets):
+    if (run.node == ANY_NODE) is not is_peer_to_peer or (not is_peer_to_peer and run.node not in task.targets):
         return "its node is not a target"
     slot = slot_of(task, run)
     if slot not in slots(task, run.step, run.iteration):
@@ -212,51 +224,51 @@ def _not_next(progress: Progress, run: RunId, seconds: float) -> str:
     return "" if run == expected else f"the next attempt is {expected.attempt}"
 
 
-def _effects(draft: Draft, run: Run, command: commands.RunFinished) -> tuple[Effect, ...]:
-    """The reported effects within their bounds: one per fault of the step, few and short counts, none negative."""
-    task = draft.tasks.get(run.id.task)
-    most = 0 if task is None else len(task.orchestration.steps[run.id.step].faults)
-    kept = []
-    for effect in command.effects[:most]:
+def _effects(transaction: Draft, run: Run, command: commands.RunFinished) -> tuple[Effect, ...]:
+    """Return the reported effects within their limits: one per fault, with few, short, non-negative counters."""
+    task = transaction.tasks.get(run.id.task)
+    fault_count = 0 if task is None else len(task.orchestration.steps[run.id.step].faults)
+    bounded = []
+    for effect in command.effects[:fault_count]:
         names = sorted(effect, key=lambda name: (name != TOUCHED, name))
-        good = [name for name in names if len(name.encode()) <= limits.EFFECT_NAME and effect[name] >= 0]
-        kept.append({name: effect[name] for name in sorted(good[: limits.EFFECT_COUNTS])})
-    return tuple(kept)
+        valid_names = [name for name in names if len(name.encode()) <= limits.EFFECT_NAME and effect[name] >= 0]
+        bounded.append({name: effect[name] for name in sorted(valid_names[: limits.EFFECT_COUNTS])})
+    return tuple(bounded)
 
 
-def _fill_effects(draft: Draft, run: Run, effects: tuple[Effect, ...]) -> None:
-    filled = replace(run, effects=effects)
-    draft.runs.put(run.id, filled)
+def _fill_effects(transaction: Draft, run: Run, effects: tuple[Effect, ...]) -> None:
+    updated = replace(run, effects=effects)
+    transaction.runs.put(run.id, updated)
     status = str(run.status)
     data: dict[str, Any] = {"from": status, "to": status, "step": run.id.step, "reason": run.reason}
     data["effects"] = [dict(effect) for effect in effects]
-    draft.tell(EventType.RUN_STATUS, data, task=run.id.task, run=str(run.id), node=run.node)
+    transaction.tell(EventType.RUN_STATUS, data, task=run.id.task, run=str(run.id), node=run.node)
 
 
-def _reverted_late(draft: Draft, stuck: Run, run: Run | None, command: commands.RunFinished) -> Answer:
-    """A fault that could not be reverted before is reverted now: it no longer counts. Its task stays revertFailed."""
-    draft.unreverted.drop(stuck.id)
+def _reverted_late(transaction: Draft, unreverted_run: Run, run: Run | None, command: commands.RunFinished) -> Answer:
+    """Record that a failed revert has now succeeded. The run leaves the blast radius, but its task stays failed."""
+    transaction.unreverted.drop(unreverted_run.id)
     if run is not None:
         cleared = replace(run, targets=())
-        draft.runs.put(run.id, cleared)
-        effects = _effects(draft, run, command)
+        transaction.runs.put(run.id, cleared)
+        effects = _effects(transaction, run, command)
         if effects and not run.effects:
-            _fill_effects(draft, cleared, effects)
+            _fill_effects(transaction, cleared, effects)
     return answers.ok(reverted=True)
 
 
 def _parse(text: str) -> RunId | None:
     try:
-        run = RunId.parse(text)
+        run_id = RunId.parse(text)
     except UsageError:
         return None
-    # Only the canonical text: int() takes "+1", " 1" and "1_0" too, and not every integer fits.
-    return run if str(run) == text and len(text) <= limits.REASON else None
+    # Only the canonical form is accepted: int() also parses "+1", " 1" and "1_0", and not every integer can be stored.
+    return run_id if str(run_id) == text and len(text) <= limits.REASON else None
 
 
-def _run(draft: Draft, text: str) -> Run | None:
-    run = _parse(text)
-    return None if run is None else draft.runs.get(run)
+def _run(transaction: Draft, text: str) -> Run | None:
+    run_id = _parse(text)
+    return None if run_id is None else transaction.runs.get(run_id)
 
 
 def _no_run(text: str) -> Answer:

@@ -1,4 +1,4 @@
-"""Commands about the search for weak spots of a task: what it has found, and its end."""
+"""Handlers for the commands that record the findings of an exploration and end it."""
 
 from __future__ import annotations
 
@@ -18,44 +18,44 @@ from raftchaos.model.weak_spots import Findings
 from raftchaos.records.record import pack
 
 
-def record_findings(draft: Draft, command: commands.RecordFindings) -> Answer:
-    """Keep what a search knows. The last findings may come after its runs were ended."""
-    task = draft.tasks.get(command.id)
+def record_findings(transaction: Draft, command: commands.RecordFindings) -> Answer:
+    """Store the findings of an exploration. The last ones may arrive after its runs have ended."""
+    task = transaction.tasks.get(command.id)
     findings = command.findings
     if task is None:
         return answers.no_task(command.id)
     exploration = task.orchestration.explore
-    searched = task.searched
-    if exploration is None or any(place >= len(exploration.candidates) for place in _places(findings)):
+    exploration_state = task.searched
+    if exploration is None or any(index >= len(exploration.candidates) for index in _places(findings)):
         return answers.refuse(answers.REFUSED, f"the task {task.id} does not search among these faults")
     if (size := len(pack(findings))) > limits.EXPLORE_FINDINGS:
         return answers.refuse(answers.REFUSED, f"found findings of {size} bytes, expected {limits.EXPLORE_FINDINGS}")
-    before = {spot.faults for spot in searched.findings.weak_spots}
+    known_weak_spots = {spot.faults for spot in exploration_state.findings.weak_spots}
     for spot in findings.weak_spots:
-        if spot.faults not in before:
-            data = {"faults": [str(exploration.candidates[place]) for place in spot.faults]}
-            draft.tell(EventType.WEAK_SPOT_FOUND, {**data, "endpoints": list(spot.endpoints)}, task=task.id)
+        if spot.faults not in known_weak_spots:
+            data = {"faults": [str(exploration.candidates[index]) for index in spot.faults]}
+            transaction.tell(EventType.WEAK_SPOT_FOUND, {**data, "endpoints": list(spot.endpoints)}, task=task.id)
     if findings.turn is not None:
-        searched = replace(searched, last_turn=findings.turn, turn_ended_ms=0)
-    elif searched.findings.turn is not None and task.final is None and not searched.over:
-        searched = replace(searched, turn_ended_ms=draft.context.wall_ms)
-    draft.tasks.put(task.id, replace(task, searched=replace(searched, findings=findings)))
+        exploration_state = replace(exploration_state, last_turn=findings.turn, turn_ended_ms=0)
+    elif exploration_state.findings.turn is not None and task.final is None and not exploration_state.over:
+        exploration_state = replace(exploration_state, turn_ended_ms=transaction.context.wall_ms)
+    transaction.tasks.put(task.id, replace(task, searched=replace(exploration_state, findings=findings)))
     return answers.ok(task=task.id)
 
 
 def _places(findings: Findings) -> Iterator[int]:
-    """Of all candidates that they name."""
+    """Yield the index of every candidate fault that the findings refer to."""
     for spot in findings.weak_spots:
         yield from spot.faults
-        yield from (place for arm in spot.arms for place in arm.faults)
-    yield from (place for cell in findings.cells for place in cell.faults)
+        yield from (index for arm in spot.arms for index in arm.faults)
+    yield from (index for fault_set in findings.cells for index in fault_set.faults)
     yield from (strain.fault for strain in findings.strains)
     yield findings.turn or 0
 
 
-def end_search(draft: Draft, command: commands.EndSearch) -> Answer:
-    """No proxy takes part any more. The task continues: its service is judged, and has time to recover."""
-    task = draft.tasks.get(command.id)
+def end_search(transaction: Draft, command: commands.EndSearch) -> Answer:
+    """End an exploration and revert its runs. The task continues, so that the recovery can be evaluated."""
+    task = transaction.tasks.get(command.id)
     if task is None:
         return answers.no_task(command.id)
     if task.searched.over:
@@ -63,7 +63,9 @@ def end_search(draft: Draft, command: commands.EndSearch) -> Answer:
     if task.orchestration.explore is None or task.status is not TaskStatus.RUNNING or not command.reason:
         return answers.refuse(answers.REFUSED, f"the task {task.id} is {task.status}, or is no search")
     reason = answers.clip(command.reason, limits.RUN_REASON)
-    searched = replace(task.searched, over=reason, absent=absent(task.orchestration.explore, draft.runs_of(task.id)))
-    draft.tasks.put(task.id, replace(task, searched=searched))
-    stop_runs(draft, task.id, command.kind, reason)
+    exploration_state = replace(
+        task.searched, over=reason, absent=absent(task.orchestration.explore, transaction.runs_of(task.id))
+    )
+    transaction.tasks.put(task.id, replace(task, searched=exploration_state))
+    stop_runs(transaction, task.id, command.kind, reason)
     return answers.ok(task=task.id)

@@ -1,4 +1,8 @@
-"""Commands about tasks: submit, cancel, pause, resume, wind down, finish."""
+"""Handlers for the life cycle of a task, from its submission until it moves to the history.
+
+A task that ends early is first *wound down*: its planned runs are skipped, its live runs are reverted, and its final
+status is remembered. It *finishes* once all runs have ended.
+"""
 
 from __future__ import annotations
 
@@ -28,92 +32,102 @@ from raftchaos.model.statuses import TaskStatus
 from raftchaos.model.tasks import Called, Task
 
 WIND_DOWN_FINALS = frozenset({TaskStatus.FAILED, TaskStatus.ABORTED, TaskStatus.REVERT_FAILED})
-"""What the planner may end a task as."""
+"""The final statuses that the planner may give a task that it winds down."""
 _UNJUDGED = Judged()
 _ENDING = (TaskStatus.RUNNING, TaskStatus.REVERTING, TaskStatus.RECOVERING)
 
 
-def submit_task(draft: Draft, command: commands.SubmitTask, by: Schedule | None = None) -> Answer:
-    """Accept an orchestration, or answer with the task of that id if there is or was one. If no caller
-    submits it, whoever saved the schedule `by` does."""
-    wrong = admission.bad_task_id(command.id)
-    if wrong:
-        return answers.refuse(answers.USAGE, wrong)
+def submit_task(transaction: Draft, command: commands.SubmitTask, schedule: Schedule | None = None) -> Answer:
+    """Accept an experiment as a task, or return the task that already has this ID.
+
+    Args:
+        schedule: The schedule that starts the task, if any. Its owner counts as the submitter.
+    """
+    problem = admission.bad_task_id(command.id)
+    if problem:
+        return answers.refuse(answers.USAGE, problem)
     orchestration = command.orchestration
-    known = known_task(draft, command.id, orchestration)
-    if known is not None:
-        return known
-    admitted = admission.admit(draft.base, command.id, orchestration, draft.context.wall_ms)
+    existing = known_task(transaction, command.id, orchestration)
+    if existing is not None:
+        return existing
+    admitted = admission.admit(transaction.base, command.id, orchestration, transaction.context.wall_ms)
     task = admitted.accepted
     if task is None:
-        first = dict(admitted.refusals[0])
-        rest = [str(item["error"]) for item in admitted.refusals[1:]]
-        if rest:
-            first["error"] = answers.clip("; ".join([str(first["error"]), *rest]), limits.ANSWER_TEXT)
-        return first
-    caller = draft.context.caller
-    name, token = (by.saved_by, by.token) if by else (caller.name, caller.token) if caller else ("", "")
-    task = replace(task, submitted_by=name, token=token, led_by=draft.leadership[1])
+        refusal = dict(admitted.refusals[0])
+        other_errors = [str(other["error"]) for other in admitted.refusals[1:]]
+        if other_errors:
+            refusal["error"] = answers.clip("; ".join([str(refusal["error"]), *other_errors]), limits.ANSWER_TEXT)
+        return refusal
+    caller = transaction.context.caller
+    if schedule:
+        task = replace(task, submitted_by=schedule.saved_by, token=schedule.token)
+    elif caller:
+        task = replace(task, submitted_by=caller.name, token=caller.token)
+    _, leader, _ = transaction.leadership
+    task = replace(task, led_by=leader)
     if orchestration.require_approval and task.targets:
         task = replace(task, status=TaskStatus.AWAITING_APPROVAL)
-    draft.tasks.put(task.id, task)
+    transaction.tasks.put(task.id, task)
     data = {
         "name": orchestration.name,
         "mode": str(orchestration.mode),
         "targets": len(task.targets),
         "steps": len(orchestration.steps),
     }
-    draft.tell(EventType.TASK_SUBMITTED, data, task=task.id)
+    transaction.tell(EventType.TASK_SUBMITTED, data, task=task.id)
     status = task.status
     if not task.targets:
-        # onNoTargets: skip. There is nothing to wait for.
-        status = finish(draft, task, command.kind)
+        # With `onNoTargets: skip`, there is nothing to wait for.
+        status = finish(transaction, task, command.kind)
     return answers.ok(task=task.id, status=str(status), targets=len(task.targets), maxNodes=task.max_nodes)
 
 
-def approve_task(draft: Draft, command: commands.ApproveTask) -> Answer:
-    """Let a task begin. Neither its submitter nor the user on whose behalf it was submitted may."""
-    task = draft.tasks.get(command.id)
+def approve_task(transaction: Draft, command: commands.ApproveTask) -> Answer:
+    """Approve a task. Neither its submitter nor the user on whose behalf it was submitted may do so."""
+    task = transaction.tasks.get(command.id)
     if task is None:
         return answers.no_task(command.id)
     if task.approved_by:
         return answers.ok(task=task.id, status=str(task.status), existing=True)
     if task.status is not TaskStatus.AWAITING_APPROVAL:
         return answers.refuse(answers.REFUSED, f"the task {task.id} is {task.status} and waits for no approval")
-    name = draft.context.caller.name if draft.context.caller else ""
-    mandate = task.orchestration.mandate
-    if name in ("", task.submitted_by, mandate and mandate.user):
+    approver = transaction.context.caller.name if transaction.context.caller else ""
+    impersonation = task.orchestration.mandate
+    if approver in ("", task.submitted_by, impersonation and impersonation.user):
         return answers.refuse(
             answers.REFUSED,
             f"the task {task.id} was submitted by {answers.quoted(task.submitted_by)}, and needs another person",
             hint="someone else approves it, with a token of their own (`raftchaos token create`)",
         )
-    if frozen := admission.frozen(draft.base, draft.context.wall_ms):
-        return frozen
-    now_ms = draft.context.wall_ms
-    deadline_ms = now_ms + int(task.orchestration.deadline_seconds * 1000)  # it has all its time, however late it is
-    approved = replace(task, approved_by=name, approved_ms=now_ms, deadline_ms=deadline_ms)
-    draft.move_task(approved, command.kind, TaskStatus.PENDING)
+    if freeze_refusal := admission.frozen(transaction.base, transaction.context.wall_ms):
+        return freeze_refusal
+    now_ms = transaction.context.wall_ms
+    # The time spent waiting for approval does not count toward the deadline.
+    deadline_ms = now_ms + int(task.orchestration.deadline_seconds * 1000)
+    approved = replace(task, approved_by=approver, approved_ms=now_ms, deadline_ms=deadline_ms)
+    transaction.move_task(approved, command.kind, TaskStatus.PENDING)
     return answers.ok(task=task.id, status=str(TaskStatus.PENDING))
 
 
-def cancel_task(draft: Draft, command: commands.CancelTask) -> Answer:
-    """Revert what is active and end the task as cancelled. A task that has ended stays as it is."""
-    task = draft.tasks.get(command.id)
+def cancel_task(transaction: Draft, command: commands.CancelTask) -> Answer:
+    """Revert a task's faults and end it as cancelled. A finished task is left unchanged."""
+    task = transaction.tasks.get(command.id)
     if task is None:
-        return known_task(draft, command.id) or answers.no_task(command.id)
+        return known_task(transaction, command.id) or answers.no_task(command.id)
     if task.status is TaskStatus.REVERTING:
-        if task.final is TaskStatus.ABORTED:  # as for one that is watched already: the watch is over
-            draft.tasks.put(task.id, replace(task, recovering_ms=task.recovering_ms or draft.context.wall_ms))
+        if task.final is TaskStatus.ABORTED:  # Canceling an aborted task skips the wait for recovery.
+            transaction.tasks.put(
+                task.id, replace(task, recovering_ms=task.recovering_ms or transaction.context.wall_ms)
+            )
     else:
         explanation = Explanation.of(None, CancelRequested(answers.clip(command.reason, limits.REASON)))
-        wind_down(draft, task, command.kind, TaskStatus.CANCELLED, explanation, reasons.CANCELLED)
+        wind_down(transaction, task, command.kind, TaskStatus.CANCELLED, explanation, reasons.CANCELLED)
     return answers.ok(task=task.id, status=str(TaskStatus.REVERTING))
 
 
-def pause_task(draft: Draft, command: commands.PauseTask) -> Answer:
-    """Revert what is active and plan nothing until the task is resumed. Its deadline stays."""
-    task = draft.tasks.get(command.id)
+def pause_task(transaction: Draft, command: commands.PauseTask) -> Answer:
+    """Revert a task's faults and plan nothing until it is resumed. Its deadline does not move."""
+    task = transaction.tasks.get(command.id)
     if task is None:
         return answers.no_task(command.id)
     if task.status is TaskStatus.PAUSED:
@@ -122,23 +136,25 @@ def pause_task(draft: Draft, command: commands.PauseTask) -> Answer:
         return answers.refuse(answers.REFUSED, f"the task {task.id} has not begun: it waits for approval")
     if task.status in (TaskStatus.REVERTING, TaskStatus.RECOVERING) or task.hooks_at is HookAt.END:
         return _too_late(task)
-    runs = draft.runs_of(task.id)
-    cut = sum(1 for run in runs if run.reason == reasons.PAUSED or not run.ended)
-    if cut > max(limits.PAUSED_RUNS, len(task.targets)):
+    runs = transaction.runs_of(task.id)
+    interrupted_runs = sum(1 for run in runs if run.reason == reasons.PAUSED or not run.ended)
+    if interrupted_runs > max(limits.PAUSED_RUNS, len(task.targets)):
         return answers.refuse(
-            answers.REFUSED, f"the task {task.id} was paused too often: {cut} of its runs were interrupted"
+            answers.REFUSED, f"the task {task.id} was paused too often: {interrupted_runs} of its runs were interrupted"
         )
-    grown = admission.pause_growth(task, (run for run in runs if not run.ended))
-    if grown > admission.free(draft.base):
-        return answers.refuse(answers.REFUSED, f"the replicated state has no room for {grown} bytes of new attempts")
-    draft.move_task(task, command.kind, TaskStatus.PAUSED, reserved=task.reserved + grown)
-    stop_runs(draft, task.id, command.kind, reasons.PAUSED)
+    extra_bytes = admission.pause_growth(task, (run for run in runs if not run.ended))
+    if extra_bytes > admission.free(transaction.base):
+        return answers.refuse(
+            answers.REFUSED, f"the replicated state has no room for {extra_bytes} bytes of new attempts"
+        )
+    transaction.move_task(task, command.kind, TaskStatus.PAUSED, reserved=task.reserved + extra_bytes)
+    stop_runs(transaction, task.id, command.kind, reasons.PAUSED)
     return answers.ok(task=task.id, status=str(TaskStatus.PAUSED))
 
 
-def resume_task(draft: Draft, command: commands.ResumeTask) -> Answer:
-    """Take up a paused task: the planner gives its runs new attempts for the time that is left."""
-    task = draft.tasks.get(command.id)
+def resume_task(transaction: Draft, command: commands.ResumeTask) -> Answer:
+    """Resume a paused task. The planner gives its runs new attempts for their remaining time."""
+    task = transaction.tasks.get(command.id)
     if task is None:
         return answers.no_task(command.id)
     if task.status in (TaskStatus.PENDING, TaskStatus.RUNNING):
@@ -147,51 +163,51 @@ def resume_task(draft: Draft, command: commands.ResumeTask) -> Answer:
         return answers.refuse(answers.REFUSED, f"the task {task.id} waits for approval: `raftchaos task approve`")
     if task.status is not TaskStatus.PAUSED:
         return _too_late(task)
-    after = TaskStatus.RUNNING if task.started_ms else TaskStatus.PENDING
-    draft.move_task(task, command.kind, after, resting_ms=draft.context.wall_ms)
-    return answers.ok(task=task.id, status=str(after))
+    status = TaskStatus.RUNNING if task.started_ms else TaskStatus.PENDING
+    transaction.move_task(task, command.kind, status, resting_ms=transaction.context.wall_ms)
+    return answers.ok(task=task.id, status=str(status))
 
 
-def replace_pods(draft: Draft, command: commands.ReplacePods) -> Answer:
-    """Let the next runs of a task be done to these pods."""
-    task = draft.tasks.get(command.id)
+def replace_pods(transaction: Draft, command: commands.ReplacePods) -> Answer:
+    """Point a task's next runs at the current pods."""
+    task = transaction.tasks.get(command.id)
     if task is None:
         return answers.no_task(command.id)
     steps = task.orchestration.steps
     if task.status is not TaskStatus.RUNNING or len(command.pods) != len(steps) or not all(command.pods):
         return answers.refuse(answers.REFUSED, f"the task {task.id} is {task.status}, or has other steps")
-    progress = Progress(task, draft.runs_of(task.id))
+    progress = Progress(task, transaction.runs_of(task.id))
     progress = progress if first_failure(progress) else progress.coming
     steps = tuple(
         replace(step, pods=progress.after_replacing(index, command.pods[index])) for index, step in enumerate(steps)
     )
-    changed = replace(
+    updated = replace(
         task,
         orchestration=replace(task.orchestration, steps=steps),
         targets=tuple(sorted({*task.targets, *(node for step in steps for node in step.nodes)})),
         pods_ms=command.ended_ms,
         iteration=progress.iteration,
     )
-    # The runs that there are stay, and each node may have as many as if it were the first.
-    there = sum(admission.run_size(changed, run.id.step) for run in progress.runs)
-    grown = max(admission.reserve(changed, draft.base.nodes) + there - task.reserved, 0)
-    if grown > admission.free(draft.base):
-        return answers.refuse(answers.REFUSED, f"the replicated state has no room for {grown} bytes of new runs")
-    draft.tasks.put(task.id, replace(changed, reserved=task.reserved + grown))
+    # The existing runs stay, and each node may still get its full number of attempts.
+    existing_run_bytes = sum(admission.run_size(updated, run.id.step) for run in progress.runs)
+    extra_bytes = max(admission.reserve(updated, transaction.base.nodes) + existing_run_bytes - task.reserved, 0)
+    if extra_bytes > admission.free(transaction.base):
+        return answers.refuse(answers.REFUSED, f"the replicated state has no room for {extra_bytes} bytes of new runs")
+    transaction.tasks.put(task.id, replace(updated, reserved=task.reserved + extra_bytes))
     return answers.ok(task=task.id)
 
 
 def _too_late(task: Task) -> Answer:
-    waits = "its last hooks" if task.hooks_at is HookAt.END else "its service to recover"
-    told = f"the faults of the task {task.id} are reverted: it only waits for {waits}"
+    awaited = "its last hooks" if task.hooks_at is HookAt.END else "its service to recover"
+    message = f"the faults of the task {task.id} are reverted: it only waits for {awaited}"
     if task.final is not None:
-        told = f"the task {task.id} is ending as {task.final}"
-    return answers.refuse(answers.REFUSED, told, hint=InspectWith(f"raftchaos task watch {task.id}", "how it ends"))
+        message = f"the task {task.id} is ending as {task.final}"
+    return answers.refuse(answers.REFUSED, message, hint=InspectWith(f"raftchaos task watch {task.id}", "how it ends"))
 
 
-def wind_down_task(draft: Draft, command: commands.WindDownTask) -> Answer:
-    """The planner ends a task."""
-    task = draft.tasks.get(command.id)
+def wind_down_task(transaction: Draft, command: commands.WindDownTask) -> Answer:
+    """Wind down a task at the planner's request."""
+    task = transaction.tasks.get(command.id)
     if task is None:
         return answers.no_task(command.id)
     if task.status is TaskStatus.REVERTING:
@@ -199,189 +215,205 @@ def wind_down_task(draft: Draft, command: commands.WindDownTask) -> Answer:
     if command.final not in WIND_DOWN_FINALS:
         return answers.refuse(answers.USAGE, f"{answers.quoted(command.final)} is not a final status of a task")
     run_reason = reasons.for_category(command.explanation.category)
-    wind_down(draft, task, command.kind, TaskStatus(command.final), command.explanation, run_reason)
+    wind_down(transaction, task, command.kind, TaskStatus(command.final), command.explanation, run_reason)
     return answers.ok(task=task.id)
 
 
-def judge_step(draft: Draft, command: commands.JudgeStep) -> Answer:
-    """Note what came of the service under a step. If a stage of a search broke it, the runs that are still active are
-    reverted, and the task continues."""
-    task = draft.tasks.get(command.id)
+def judge_step(transaction: Draft, command: commands.JudgeStep) -> Answer:
+    """Record how the service fared under a step.
+
+    If a stage of a bisection or exploration broke the service, its active runs are reverted and the task continues.
+    """
+    task = transaction.tasks.get(command.id)
     if task is None:
         return answers.no_task(command.id)
     steps = task.orchestration.steps
     if task.status is not TaskStatus.RUNNING or command.step >= len(steps):
         return answers.refuse(answers.REFUSED, f"the task {task.id} is {task.status}, or has no such step")
-    broke = command.survival is Survival.BROKE and steps[command.step].stage is not None
-    runs = draft.runs_of(task.id)
+    ends_stage = command.survival is Survival.BROKE and steps[command.step].stage is not None
+    runs = transaction.runs_of(task.id)
     if steps[command.step].drawn:
         runs = [run for run in runs if run.id.step == command.step and run.survival is None]
         task, command = judged_set(task, runs, command)
-        broke = broke or (command.rest and any(run.live for run in runs))  # customers suffer, whatever is to blame
+        # Users are affected, so the faults stop even if they may not be the cause.
+        ends_stage = ends_stage or (command.rest and any(run.live for run in runs))
     for run in runs:
         if (run.id.iteration, run.id.step) == (command.iteration, command.step) and command.node in ("", run.id.node):
-            over = run.status in (RunStatus.SUCCEEDED, RunStatus.DONE) or run.reason == reasons.REPLACED
-            reason = reasons.BROKE if broke and over else run.reason
-            draft.runs.put(run.id, replace(run, survival=command.survival, reason=reason))
-    judged = replace(
+            is_complete = run.status in (RunStatus.SUCCEEDED, RunStatus.DONE) or run.reason == reasons.REPLACED
+            reason = reasons.BROKE if ends_stage and is_complete else run.reason
+            transaction.runs.put(run.id, replace(run, survival=command.survival, reason=reason))
+    evaluation = replace(
         task.judged,
         unknown=task.judged.unknown or command.doubt,
         probes=_added(task, command.under),
         broke_in=task.judged.broke_in or command.broke_in,
     )
-    off_ms = max(
-        (run.ended_ms or draft.context.wall_ms for run in runs if run.active_ms), default=draft.context.wall_ms
-    )
-    resting_ms = max(task.resting_ms, off_ms * command.rest)  # its time to recover does not begin with its judgement
-    draft.tasks.put(task.id, replace(task, judged=abridge_judged(judged), resting_ms=resting_ms))
-    if broke:
-        stop_runs(draft, task.id, command.kind, reasons.BROKE)
+    resting_ms = task.resting_ms
+    if command.rest:
+        # The time to recover counts from the end of the faults, not from this evaluation.
+        now_ms = transaction.context.wall_ms
+        faults_ended_ms = max((run.ended_ms or now_ms for run in runs if run.active_ms), default=now_ms)
+        resting_ms = max(resting_ms, faults_ended_ms)
+    transaction.tasks.put(task.id, replace(task, judged=abridge_judged(evaluation), resting_ms=resting_ms))
+    if ends_stage:
+        stop_runs(transaction, task.id, command.kind, reasons.BROKE)
     return answers.ok(task=task.id)
 
 
-def _added(task: Task, under: tuple[Under, ...]) -> tuple[ProbeSeen, ...]:
-    """What the probes of a task have seen under faults, with those of one more step."""
+def _added(task: Task, step_counts: tuple[Under, ...]) -> tuple[ProbeSeen, ...]:
+    """Return the task's probe counts under faults, with those of one more step added."""
     probes = task.judged.probes or tuple(ProbeSeen(probe.name) for probe in task.orchestration.steady_state)
-    if len(under) != len(probes):
+    if len(step_counts) != len(probes):
         return probes
-    return tuple(replace(probe, under=probe.under.plus(more)) for probe, more in zip(probes, under, strict=True))
+    return tuple(
+        replace(probe, under=probe.under.plus(counts)) for probe, counts in zip(probes, step_counts, strict=True)
+    )
 
 
-def call_hooks(draft: Draft, command: commands.CallHooks) -> Answer:
-    """Let a node call the hooks of a task."""
-    task = draft.tasks.get(command.id)
+def call_hooks(transaction: Draft, command: commands.CallHooks) -> Answer:
+    """Mark a task's hooks as due, so that a node calls them."""
+    task = transaction.tasks.get(command.id)
     if task is None:
         return answers.no_task(command.id)
     if task.status is TaskStatus.PAUSED:
         return answers.refuse(answers.REFUSED, f"the task {task.id} is {task.status}")
     if task.hooks_at is not command.at:
-        called = replace(
-            task, hooks_at=command.at, hooks_ms=draft.context.wall_ms, judged=abridge_judged(command.judged)
+        updated = replace(
+            task, hooks_at=command.at, hooks_ms=transaction.context.wall_ms, judged=abridge_judged(command.judged)
         )
-        draft.tasks.put(task.id, called)
+        transaction.tasks.put(task.id, updated)
     return answers.ok(task=task.id)
 
 
-def hook_called(draft: Draft, command: commands.HookCalled) -> Answer:
-    """Note what came of a hook. Only the first answer counts."""
-    task = draft.tasks.get(command.id)
+def hook_called(transaction: Draft, command: commands.HookCalled) -> Answer:
+    """Record the result of a hook. Only the first report counts."""
+    task = transaction.tasks.get(command.id)
     if task is None:
         return answers.no_task(command.id)
     hooks = task.orchestration.hooks
     if command.at is not task.hooks_at or command.hook >= len(hooks) or command.at not in hooks[command.hook].at:
         return answers.refuse(answers.REFUSED, f"the task {task.id} has no such hook that is due")
-    if any((one.hook, one.at) == (command.hook, command.at) for one in task.called):
+    if any((earlier_call.hook, earlier_call.at) == (command.hook, command.at) for earlier_call in task.called):
         return answers.ok(task=task.id, existing=True)
-    called = Called(command.hook, command.at, command.failure)
-    draft.tasks.put(task.id, replace(task, called=(*task.called, called)))
+    call = Called(command.hook, command.at, command.failure)
+    transaction.tasks.put(task.id, replace(task, called=(*task.called, call)))
     data = {"hook": hooks[command.hook].asks.name, "at": str(command.at), "reason": ""}
     if command.failure is not None:
         data |= {"reason": describe_failure(command.failure), "code": command.failure.code}
-    draft.tell(EventType.HOOK_CALLED, data, task=task.id)
+    transaction.tell(EventType.HOOK_CALLED, data, task=task.id)
     return answers.ok(task=task.id)
 
 
-def watch_recovery(draft: Draft, command: commands.WatchRecovery) -> Answer:
-    """The faults are reverted: the task waits until the service has recovered, or has had its time."""
-    task = draft.tasks.get(command.id)
+def watch_recovery(transaction: Draft, command: commands.WatchRecovery) -> Answer:
+    """Let a task whose faults are reverted wait until the service recovers or the time for that runs out."""
+    task = transaction.tasks.get(command.id)
     if task is None:
         return answers.no_task(command.id)
-    progress = Progress(task, draft.runs_of(task.id))
+    progress = Progress(task, transaction.runs_of(task.id))
     if task.status not in (TaskStatus.RUNNING, TaskStatus.REVERTING) or not progress.all_ended:
         return answers.refuse(answers.REFUSED, f"the task {task.id} is {task.status} and has not ended")
-    if draft.halts:
+    if transaction.halts:
         return answers.refuse(answers.HALTED, f"the cluster is halted: the task {task.id} ends without being watched")
-    ends = (run.ended_ms for run in progress.runs if run.active_ms)  # a step that was skipped gives no more time
-    off_ms = max(ends, default=progress.off_ms) or draft.context.wall_ms
-    draft.move_task(
-        task, command.kind, TaskStatus.RECOVERING, recovering_ms=off_ms, judged=abridge_judged(command.judged)
+    # Skipped steps do not extend the time to recover.
+    end_times_ms = (run.ended_ms for run in progress.runs if run.active_ms)
+    faults_ended_ms = max(end_times_ms, default=progress.off_ms) or transaction.context.wall_ms
+    transaction.move_task(
+        task, command.kind, TaskStatus.RECOVERING, recovering_ms=faults_ended_ms, judged=abridge_judged(command.judged)
     )
     return answers.ok(task=task.id)
 
 
-def finish_task(draft: Draft, command: commands.FinishTask) -> Answer:
-    """Every run has ended: the task gets its final status and its verdict, and moves to the history."""
-    task = draft.tasks.get(command.id)
+def finish_task(transaction: Draft, command: commands.FinishTask) -> Answer:
+    """Give a task whose runs have all ended its final status and verdict, and move it to the history."""
+    task = transaction.tasks.get(command.id)
     if task is None:
         return answers.no_task(command.id)
-    progress = Progress(task, draft.runs_of(task.id))
+    progress = Progress(task, transaction.runs_of(task.id))
     if task.status not in _ENDING or not progress.all_ended:
         return answers.refuse(answers.REFUSED, f"the task {task.id} is {task.status} and has not ended")
-    status = finish(draft, task, command.kind, abridge_judged(command.judged))
+    status = finish(transaction, task, command.kind, abridge_judged(command.judged))
     return answers.ok(task=task.id, status=str(status))
 
 
 def wind_down(
-    draft: Draft, task: Task, cause: str, final: TaskStatus, explanation: Explanation, run_reason: str
+    transaction: Draft, task: Task, cause: str, final: TaskStatus, explanation: Explanation, run_reason: str
 ) -> None:
-    """Skip what is planned, revert what is live, and remember what the task becomes once that is done. What it was to
-    become already stays: cancelling an aborted task only ends the watch over its service."""
+    """Stop a task's runs, and record the status that it gets once they have ended.
+
+    A final status that is already set is kept, so canceling an aborted task only ends the wait for recovery.
+    """
     if task.final is not None:
         final = task.final
         explanation = task.explanation
-    draft.move_task(task, cause, TaskStatus.REVERTING, final=final, explanation=abridge_explanation(explanation))
-    stop_runs(draft, task.id, cause, run_reason)
+    transaction.move_task(task, cause, TaskStatus.REVERTING, final=final, explanation=abridge_explanation(explanation))
+    stop_runs(transaction, task.id, cause, run_reason)
 
 
-def stop_runs(draft: Draft, task: str, cause: str, reason: str) -> None:
-    """Skip what is planned, and revert what is live."""
-    for run in draft.runs_of(task):
+def stop_runs(transaction: Draft, task: str, cause: str, reason: str) -> None:
+    """Skip a task's planned runs, and begin to revert its live ones."""
+    for run in transaction.runs_of(task):
         if run.status is RunStatus.PLANNED:
-            draft.move_run(run, cause, RunStatus.SKIPPED, reason=reason)
+            transaction.move_run(run, cause, RunStatus.SKIPPED, reason=reason)
         elif run.status in (RunStatus.GRANTED, RunStatus.ACTIVE):
-            draft.move_run(run, cause, RunStatus.REVERTING, reason=reason)
+            transaction.move_run(run, cause, RunStatus.REVERTING, reason=reason)
 
 
-def finish(draft: Draft, task: Task, cause: str, judged: Judged = _UNJUDGED) -> TaskStatus:
-    """Move a task whose runs have all ended to the history."""
-    progress = Progress(task, draft.runs_of(task.id))
-    if task.orchestration.one_by_one:  # a cancel or a halt may come before the leader has recorded the last of them
+def finish(transaction: Draft, task: Task, cause: str, evaluation: Judged = _UNJUDGED) -> TaskStatus:
+    """Move a task whose runs have all ended to the history, and return its final status."""
+    progress = Progress(task, transaction.runs_of(task.id))
+    # A cancellation or halt may arrive before the leader has recorded the last findings.
+    if task.orchestration.one_by_one:
         task = replace(task, searched=replace(task.searched, findings=findings_of(progress)))
         progress = Progress(task, progress.runs)
-    end = conclude(progress, judged) if task.orchestration.explore is None else conclude_search(progress, judged)
+    conclusion = (
+        conclude(progress, evaluation) if task.orchestration.explore is None else conclude_search(progress, evaluation)
+    )
     hook_failures = [
         EndHookFailed(task.orchestration.hooks[call.hook].asks.name, call.failure)
         for call in task.called
         if call.failure is not None and call.at is HookAt.END
     ]
-    end = end._replace(explanation=abridge_explanation(end.explanation.extended(*hook_failures)))
-    draft.move_task(task, cause, end.status, explanation=end.explanation)
-    # The event of `move_task` lacks the verdict.
-    last = draft.events.pop()
-    draft.events.append(replace(last, data={**last.data, "verdict": str(end.verdict)}))
-    draft.finished.put(task.id, history.summarize(progress, end, judged, draft.context.wall_ms))
-    draft.tasks.drop(task.id)
+    conclusion = conclusion._replace(explanation=abridge_explanation(conclusion.explanation.extended(*hook_failures)))
+    transaction.move_task(task, cause, conclusion.status, explanation=conclusion.explanation)
+    # The event that the transition emitted lacks the verdict.
+    status_event = transaction.events.pop()
+    transaction.events.append(replace(status_event, data={**status_event.data, "verdict": str(conclusion.verdict)}))
+    transaction.finished.put(task.id, history.summarize(progress, conclusion, evaluation, transaction.context.wall_ms))
+    transaction.tasks.drop(task.id)
     for run in progress.runs:
-        draft.runs.drop(run.id)
-    word = str(end.verdict) if end.status is TaskStatus.COMPLETED else str(end.status)
-    key = f"{word}/{task.orchestration.mode}"
-    draft.completed.put(key, draft.completed.get(key, 0) + 1)
-    _forget_oldest(draft)
-    return end.status
+        transaction.runs.drop(run.id)
+    outcome = str(conclusion.verdict) if conclusion.status is TaskStatus.COMPLETED else str(conclusion.status)
+    key = f"{outcome}/{task.orchestration.mode}"
+    transaction.completed.put(key, transaction.completed.get(key, 0) + 1)
+    _forget_oldest(transaction)
+    return conclusion.status
 
 
-def _forget_oldest(draft: Draft) -> None:
-    while len(draft.finished) > limits.TASKS_FINISHED:
-        oldest = next(iter(draft.finished))
-        draft.finished.drop(oldest)
-        draft.forgotten.put(history.hash_of(oldest), None)
-    while len(draft.forgotten) > limits.TASK_IDS_REMEMBERED:
-        draft.forgotten.drop(next(iter(draft.forgotten)))
+def _forget_oldest(transaction: Draft) -> None:
+    while len(transaction.finished) > limits.TASKS_FINISHED:
+        oldest = next(iter(transaction.finished))
+        transaction.finished.drop(oldest)
+        transaction.forgotten.put(history.hash_of(oldest), None)
+    while len(transaction.forgotten) > limits.TASK_IDS_REMEMBERED:
+        transaction.forgotten.drop(next(iter(transaction.forgotten)))
 
 
-def known_task(state: Draft | ClusterState, task_id: str, wanted: ResolvedOrchestration | None = None) -> Answer | None:
-    """The answer about a task that exists or existed; None for an id that was never seen.
+def known_task(
+    state: Draft | ClusterState, task_id: str, orchestration: ResolvedOrchestration | None = None
+) -> Answer | None:
+    """Return the result for an ID that already belongs to a task, or None if the ID is unknown.
 
-    A `wanted` orchestration must be the one of the task."""
+    If `orchestration` is given and differs from the task's, the result is a conflict.
+    """
     task = state.tasks.get(task_id)
     if task is not None:
-        if wanted is not None and task.orchestration.digest != wanted.digest:
+        if orchestration is not None and task.orchestration.digest != orchestration.digest:
             return _other_orchestration(task_id, task.orchestration.name)
         return answers.ok(task=task.id, status=str(task.status), existing=True)
-    data = state.finished.get(task_id)
-    if data is not None:
-        summary = history.load(data)
-        if wanted is not None and summary.fingerprint != history.fingerprint(wanted):
+    encoded = state.finished.get(task_id)
+    if encoded is not None:
+        summary = history.load(encoded)
+        if orchestration is not None and summary.fingerprint != history.fingerprint(orchestration):
             return _other_orchestration(task_id, summary.name)
         return answers.ok(task=task_id, status=str(summary.status), verdict=str(summary.verdict), existing=True)
     if history.hash_of(task_id) in state.forgotten:

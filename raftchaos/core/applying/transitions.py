@@ -1,6 +1,6 @@
-"""The life cycles of runs and tasks as data: every move that `apply` may make is in these tables.
+"""The state transition tables of runs and tasks, which list every status change that `apply` may make.
 
-docs/statuses.md is generated from them. A cause is the kind of the command that moves.
+The *cause* of a transition is the kind of the command that makes it. `docs/statuses.md` is generated from the tables.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ JUDGE = commands.JudgeStep.kind
 END_SEARCH = commands.EndSearch.kind
 
 STOPPING = (CANCEL, PAUSE, WIND_DOWN, HALT, JUDGE, END_SEARCH)
-"""Commands that end a task or a stage of it, or interrupt it: its planned runs are skipped, its live ones revert."""
+"""The commands that end or interrupt a task or one of its stages. They skip planned runs and revert live ones."""
 
 
 class RunMove(NamedTuple):
-    """A run may go from one status to another because of a command. `before` is None when it is created."""
+    """An allowed change of a run's status. `before` is None when the run is created."""
 
     before: RunStatus | None
     cause: str
@@ -46,7 +46,7 @@ class RunMove(NamedTuple):
 
 
 class TaskMove(NamedTuple):
-    """A task may go from one status to another because of a command. `before` is None when it is created."""
+    """An allowed change of a task's status. `before` is None when the task is created."""
 
     before: TaskStatus | None
     cause: str
@@ -60,7 +60,7 @@ REPORTED = (
     RunStatus.INTERRUPTED,
     RunStatus.REVERT_FAILED,
 )
-"""What a node may report about a run of its own when it is over."""
+"""The final statuses that a node may report for one of its runs."""
 
 _SKIPPING = (SKIP, START, *STOPPING, NODE_FAILED, REMOVE, OMIT)
 _LIVE = tuple(status for status in RunStatus if status in LIVE)
@@ -119,26 +119,26 @@ _TASK_MOVES = frozenset(TASK_MOVES)
 
 
 class IllegalMove(Exception):
-    """A move that is in no table: a defect of `apply`, which checks before it moves."""
+    """A transition is not in the tables. This is a bug in a handler, which should have refused the command."""
 
 
 def run_may(before: RunStatus | None, cause: str, after: RunStatus) -> bool:
-    """Whether a run may make this move."""
+    """Return whether a run may make this transition."""
     return RunMove(before, cause, after) in _RUN_MOVES
 
 
 def task_may(before: TaskStatus | None, cause: str, after: TaskStatus) -> bool:
-    """Whether a task may make this move."""
+    """Return whether a task may make this transition."""
     return TaskMove(before, cause, after) in _TASK_MOVES
 
 
 def check_run(before: RunStatus | None, cause: str, after: RunStatus) -> None:
-    """Raises `IllegalMove` if a run may not make this move."""
+    """Raise `IllegalTransitionError` unless a run may make this transition."""
     if not run_may(before, cause, after):
         raise IllegalMove(f"a run cannot go from {before} to {after} because of {cause}")
 
 
 def check_task(before: TaskStatus | None, cause: str, after: TaskStatus) -> None:
-    """Raises `IllegalMove` if a task may not make this move."""
+    """Raise `IllegalTransitionError` unless a task may make this transition."""
     if not task_may(before, cause, after):
         raise IllegalMove(f"a task cannot go from {before} to {after} because of {cause}")

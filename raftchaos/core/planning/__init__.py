@@ -1,1 +1,20 @@
-"""What the leader does next for each task."""
+"""Planning: decides whether an experiment is accepted, where it runs, and what each task does next.
+
+Everything here is a pure function of the replicated state, the time, and the leader's evaluation of the services. The
+planner has no memory of its own, so a new leader continues where the old one stopped.
+
+At submission:
+
+- `admission` accepts or refuses an experiment, and reserves space for it in the state.
+- `targeting` selects its nodes, and `capability` checks that they can run its steps.
+- `dry_run` shows what a submission would do.
+
+While a task runs:
+
+- `planner` is the entry point, which returns the commands that the leader should propose.
+- `modes` plans the next runs for each coordination mode.
+- `conditions` evaluates a step's `when`, and `hooks` inserts the calls at a task's start and end.
+- `blast_radius` decides whether a planned run may start.
+- `probe_assignment` chooses the nodes that run each probe and load.
+- `estimate` computes the progress that users see.
+"""

@@ -1,4 +1,7 @@
-"""Whether a step takes place: decided once, when it is planned. Its runs then say so to every later leader."""
+"""Evaluates the `when` condition of a step.
+
+A condition is evaluated once, when the step is planned. Later leaders read the result from the step's runs.
+"""
 
 from __future__ import annotations
 
@@ -10,29 +13,30 @@ from raftchaos.model.conditions import StepSeen, holds
 from raftchaos.model.judged import ProbeSeen
 
 
-def takes_place(progress: Progress, step: int, judge: Judge) -> bool | None:
-    """Whether the condition of a step holds, or has held when it was planned; None while unknown.
+def takes_place(progress: Progress, step: int, evaluator: Judge) -> bool | None:
+    """Return whether a step should run, or None if that cannot be decided yet.
 
-    Raises WrongExpression if nobody ever can.
+    Raises:
+        WrongExpression: If the condition can never be evaluated.
     """
-    wanted = progress.task.orchestration
-    when = wanted.steps[step].when
+    orchestration = progress.task.orchestration
+    when = orchestration.steps[step].when
     if when is None:
         return True
-    decided = progress.takes_place(when.of)
-    if decided is not None:
-        return decided is when.holds
-    if when.of != step or not judge.heard(progress.off_ms):
+    earlier_result = progress.takes_place(when.of)
+    if earlier_result is not None:
+        return earlier_result is when.holds
+    if when.of != step or not evaluator.heard(progress.off_ms):
         return None
-    before = [_seen(progress, index) for index in range(step)]
-    probes = {probe.name: ProbeSeen(probe.name) for probe in wanted.steady_state}
-    probes |= {probe.name: probe for probe in judge.judged(progress.task).probes}
-    return holds(when.expression, wanted.variables, before, probes.values())
+    earlier_steps = [_seen(progress, index) for index in range(step)]
+    probes = {probe.name: ProbeSeen(probe.name) for probe in orchestration.steady_state}
+    probes |= {probe.name: probe for probe in evaluator.judged(progress.task).probes}
+    return holds(when.expression, orchestration.variables, earlier_steps, probes.values())
 
 
 def _seen(progress: Progress, index: int) -> StepSeen:
     step = progress.task.orchestration.steps[index]
     runs = [run for run in progress.runs if (run.id.iteration, run.id.step) == (progress.iteration, index)]
-    begun = [progress.state(index, slot) for place, slot in progress.begun if place == index]
-    done = sum(touched(runs, fault) for fault in range(len(step.faults)))
-    return StepSeen(step.name, str(step_status(begun, len(begun))), done)
+    slot_states = [progress.state(index, slot) for slot_step, slot in progress.begun if slot_step == index]
+    touched_count = sum(touched(runs, fault) for fault in range(len(step.faults)))
+    return StepSeen(step.name, str(step_status(slot_states, len(slot_states))), touched_count)

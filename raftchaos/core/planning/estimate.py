@@ -1,4 +1,4 @@
-"""The progress of a task: an estimate for progress bars and metrics, never the basis of a decision."""
+"""Estimates a task's progress for progress bars and metrics. No decision depends on the estimate."""
 
 from __future__ import annotations
 
@@ -11,87 +11,94 @@ from raftchaos.model.runs import Run, RunStatus
 from raftchaos.model.statuses import TaskStatus
 from raftchaos.model.tasks import Task
 
+_MIN_DURATION_SECONDS = 0.001  # Steps without a duration must not cause a division by zero.
+
 
 class StepStatus(StrEnum):
-    """Where a step is, on all nodes together."""
+    """The status of a step across all nodes."""
 
     WAITING = "waiting"
-    """Nothing of it was planned yet."""
+    """No run of the step has been planned yet."""
     RUNNING = "running"
     SUCCEEDED = "succeeded"
     FAILED = "failed"
-    """It failed, or was lost, somewhere; it may still run elsewhere."""
+    """The step failed or was lost on some node. It may still be running on others."""
     SKIPPED = "skipped"
 
 
 class Overview(NamedTuple):
-    """How far a task is."""
+    """The progress of a task and the status of its steps."""
 
     share: float
-    """The progress of the task, from 0 to 1; longer steps weigh more."""
+    """The completed part of the task, from 0 to 1, with steps weighted by their duration."""
     steps: tuple[StepStatus, ...]
 
 
 def share_behind(task: Task, runs: Iterable[Run], now_ms: int) -> float:
-    """The progress of the task; see `overview`."""
+    """Return the completed part of a task, from 0 to 1."""
     return overview(task, runs, now_ms).share
 
 
 def overview(task: Task, runs: Iterable[Run], now_ms: int) -> Overview:
-    """How far a task is, and each step in the present iteration. `runs` are the runs of this task, `now_ms` is the wall
-    clock in milliseconds.
+    """Estimate a task's progress from its runs, and the status of each step in the current iteration.
 
-    Looks only at slots with runs, so the cost grows with their number.
+    Only slots that have runs are visited, so the cost grows with the number of runs.
     """
     progress = Progress(task, runs)
-    places = [len(slots(task, index, progress.iteration)) for index in range(len(task.orchestration.steps))]
-    weights = [max(step.duration_seconds + step.delay_before_seconds, 0.001) for step in task.orchestration.steps]
-    behind = 0.0
+    slot_counts = [len(slots(task, index, progress.iteration)) for index in range(len(task.orchestration.steps))]
+    weights = [
+        max(step.duration_seconds + step.delay_before_seconds, _MIN_DURATION_SECONDS)
+        for step in task.orchestration.steps
+    ]
+    completed_weight = 0.0
     states: list[list[SlotState]] = [[] for _ in weights]
     for index, slot in progress.begun:
         state = progress.state(index, slot)
         states[index].append(state)
-        behind += weights[index] * _share(state, progress.attempts(index, slot), now_ms) / places[index]
-    before = progress.iteration - 1
-    share = (before + min(behind / sum(weights), 1.0)) / task.iterations if task.targets else 1.0
+        completed_weight += weights[index] * _share(state, progress.attempts(index, slot), now_ms) / slot_counts[index]
+    completed_iterations = progress.iteration - 1
+    fraction = (
+        (completed_iterations + min(completed_weight / sum(weights), 1.0)) / task.iterations if task.targets else 1.0
+    )
     findings = task.searched.findings
-    if findings.remaining_seconds is not None and findings.seconds:  # most searches end long before their deadline
-        share = max(share, findings.seconds / (findings.seconds + max(findings.remaining_seconds, 0.0)))
-    return Overview(share, tuple(map(step_status, states, places)))
+    # Most explorations end long before their deadline.
+    if findings.remaining_seconds is not None and findings.seconds:
+        fraction = max(fraction, findings.seconds / (findings.seconds + max(findings.remaining_seconds, 0.0)))
+    return Overview(fraction, tuple(map(step_status, states, slot_counts)))
 
 
-def step_status(states: Sequence[SlotState], places: int) -> StepStatus:
-    """The status of a step with these states of its begun slots, out of `places` slots."""
+def step_status(states: Sequence[SlotState], slot_count: int) -> StepStatus:
+    """Return a step's status, given the states of its started slots and its total number of slots."""
     if not states:
         return StepStatus.WAITING
     if not FAILING.isdisjoint(states):
         return StepStatus.FAILED
-    if len(states) < places or not UNSETTLED.isdisjoint(states):
+    if len(states) < slot_count or not UNSETTLED.isdisjoint(states):
         return StepStatus.RUNNING
     return StepStatus.SUCCEEDED if SlotState.SUCCEEDED in states else StepStatus.SKIPPED
 
 
 def current_step(task: Task, runs: Iterable[Run]) -> int:
-    """The number of the step that the task is at, counted from 1; 0 before the first run is planned."""
+    """Return the number of the task's current step, starting at 1, or 0 before any run is planned."""
     if task.status in (TaskStatus.PENDING, TaskStatus.AWAITING_APPROVAL):
         return 0
-    known = list(runs)
-    newest = max((run.id.iteration for run in known), default=1)
-    known = [run for run in known if run.id.iteration == newest]
-    moving = [run.id.step for run in known if not run.ended]
-    return max(moving or [run.id.step for run in known], default=-1) + 1
+    iteration_runs = list(runs)
+    iteration = max((run.id.iteration for run in iteration_runs), default=1)
+    iteration_runs = [run for run in iteration_runs if run.id.iteration == iteration]
+    open_steps = [run.id.step for run in iteration_runs if not run.ended]
+    return max(open_steps or [run.id.step for run in iteration_runs], default=-1) + 1
 
 
 def _share(state: SlotState, attempts: Sequence[Run], now_ms: int) -> float:
-    """The progress of a slot; a new attempt continues after a pause, or starts again."""
+    """Return the completed part of a slot. A new attempt continues after a pause, and otherwise starts over."""
     if state not in UNSETTLED:
         return 1.0
     if state is SlotState.EMPTY:
         return 0.0
     last = attempts[-1]
-    first = max(attempts[0].duration_seconds, 0.001)
-    before = max(first - last.duration_seconds, 0.0)
+    full_seconds = max(attempts[0].duration_seconds, _MIN_DURATION_SECONDS)
+    earlier_seconds = max(full_seconds - last.duration_seconds, 0.0)
     if last.status is RunStatus.REVERTING:
         return 1.0
-    active = max((last.ended_ms or now_ms) - last.active_ms, 0) / 1000 if last.active_ms else 0.0
-    return min((before + min(active, last.duration_seconds)) / first, 1.0)
+    active_seconds = max((last.ended_ms or now_ms) - last.active_ms, 0) / 1000 if last.active_ms else 0.0
+    return min((earlier_seconds + min(active_seconds, last.duration_seconds)) / full_seconds, 1.0)

@@ -1,4 +1,7 @@
-"""When the hooks of a task are due. The leader says so in the log; a node calls them (`agent.hooks`) and tells it."""
+"""Decides when a task's start and end hooks are due.
+
+The leader marks them as due in the log. A node then calls them (`raftchaos.agent.hooks`) and reports the results.
+"""
 
 from __future__ import annotations
 
@@ -15,31 +18,36 @@ from raftchaos.model.resolved import HookAt
 from raftchaos.model.statuses import ReasonCategory, TaskStatus
 
 _PATIENCE: Final = 300.0
-"""Seconds until a task ends although its last hooks have not been called: no node may be there that could."""
+"""How long a task waits for its end hooks. There may be no node left that can call them."""
 
 
-def after_hooks(round_: Round, progress: Progress, found: list[Command]) -> list[Command]:
-    """These next commands of a task, or what comes before them: its hooks."""
+def after_hooks(round_: Round, progress: Progress, planned: list[Command]) -> list[Command]:
+    """Return a task's planned commands, or hold them back while hooks have to be called first.
+
+    In their place, the result is the command that makes the hooks due, nothing while calls are outstanding, or the
+    command that aborts the task if a start hook has failed.
+    """
     task = progress.task
     term = round_.state.term
-    begun = task.started_ms or task.hooks_at is not None  # a hook of the start may have silenced alerts
-    end = next((command for command in found if isinstance(command, FinishTask)), None)
-    untouched = all(run.reason == reasons.NOT_WANTED for run in progress.runs)
-    if untouched and any(isinstance(command, PlanRuns) for command in found):
+    # A start hook may have silenced alerts, so the end hooks must follow even if no fault did.
+    has_begun = task.started_ms or task.hooks_at is not None
+    finish_command = next((command for command in planned if isinstance(command, FinishTask)), None)
+    no_step_ran = all(run.reason == reasons.NOT_WANTED for run in progress.runs)
+    if no_step_ran and any(isinstance(command, PlanRuns) for command in planned):
         at = HookAt.START
-    elif end is not None and begun and not round_.state.halted:
+    elif finish_command is not None and has_begun and not round_.state.halted:
         at = HookAt.END
     else:
-        return found
-    places = [place for place, hook in enumerate(task.orchestration.hooks) if at in hook.at]
-    if not places:
-        return found
+        return planned
+    hook_indexes = [index for index, hook in enumerate(task.orchestration.hooks) if at in hook.at]
+    if not hook_indexes:
+        return planned
     if task.hooks_at is not at:
-        return [CallHooks(term, task.id, at, Judged() if end is None else end.judged)]
+        return [CallHooks(term, task.id, at, Judged() if finish_command is None else finish_command.judged)]
     called = {call.hook: call.failure for call in task.called if call.at is at}
     for hook, failure in called.items():
         if at is HookAt.START and failure is not None:
             reason = StartHookFailed(task.orchestration.hooks[hook].asks.name, failure)
             return [WindDownTask(term, task.id, str(TaskStatus.ABORTED), Explanation.of(ReasonCategory.HOOK, reason))]
-    waited = round_.now_ms - task.hooks_ms >= _PATIENCE * 1000
-    return found if len(called) == len(places) or (at is HookAt.END and waited) else []
+    timed_out = round_.now_ms - task.hooks_ms >= _PATIENCE * 1000
+    return planned if len(called) == len(hook_indexes) or (at is HookAt.END and timed_out) else []

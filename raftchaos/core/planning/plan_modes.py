@@ -1,4 +1,9 @@
-"""What comes next in a running task, mode by mode: the planner's decisions about runs."""
+"""Plans the next runs of a task according to its coordination mode.
+
+The modes are parallel, sequential, leaderAssigned and peerToPeer. They differ in which node gets a slot (see
+`raftchaos.core.progress`) and in which failures end the task. A mode's function returns the commands that are due, an
+empty list while the task waits, or None once the iteration is over.
+"""
 
 from __future__ import annotations
 
@@ -38,27 +43,31 @@ from raftchaos.records.record import INTEGER
 
 @dataclass(slots=True)
 class Round:
-    """The state as the leader sees it in one round of planning."""
+    """The inputs of one round of planning."""
 
     state: ClusterState
     now_ms: int
     load: dict[str, int] = field(default_factory=dict)
-    """How many runs each node has, those included that this round gives it."""
+    """The number of runs on each node, including those planned in this round."""
     judge: Judge = field(default_factory=Judge)
-    """Of the tasks' services."""
+    """The leader's evaluation of the tasks' services."""
 
 
 def next_commands(round_: Round, progress: Progress) -> list[Command]:
-    """The next commands for a running task; none while it waits. An iteration with a failure is the last one, and so is
-    a stage of a rollout of which it is unknown whether the service survived it."""
+    """Return the next commands for a running task, or an empty list while it waits.
+
+    An iteration with a failure is the last one. So is a rollout stage that the service is not known to have survived.
+    """
     task = progress.task
     if task.orchestration.explore is not None:
-        return (_one_by_one if task.orchestration.one_by_one else _searching)(round_, progress)
-    found = _MODES[task.orchestration.mode](round_, progress)
-    if found is not None:
-        return found
-    unsure = task.orchestration.rollout is not None and bool(task.judged.unknown)
-    if progress.iteration == task.iterations or unsure or first_failure(progress):
+        if task.orchestration.one_by_one:
+            return _one_by_one(round_, progress)
+        return _searching(round_, progress)
+    commands = _MODES[task.orchestration.mode](round_, progress)
+    if commands is not None:
+        return commands
+    stage_is_inconclusive = task.orchestration.rollout is not None and bool(task.judged.unknown)
+    if progress.iteration == task.iterations or stage_is_inconclusive or first_failure(progress):
         return finish(round_, progress)
     if not _held(round_, progress):
         return []
@@ -66,7 +75,7 @@ def next_commands(round_: Round, progress: Progress) -> list[Command]:
 
 
 def _searching(round_: Round, progress: Progress) -> list[Command]:
-    """Each target takes part in a search for weak spots whenever it can, until the search is over."""
+    """Give each target a run whenever it can take one, until the exploration is over."""
     task = progress.task
     nodes = round_.state.nodes
     if task.searched.over:
@@ -84,7 +93,7 @@ def _searching(round_: Round, progress: Progress) -> list[Command]:
 
 
 def _one_by_one(round_: Round, progress: Progress) -> list[Command]:
-    """All requests get one set of a search after another, while time and the failures that are allowed last."""
+    """Apply one set of faults after another to all requests, until the deadline or the failure budget is reached."""
     task = progress.task
     exploration = progress.task.orchestration.explore
     assert exploration is not None
@@ -92,55 +101,60 @@ def _one_by_one(round_: Round, progress: Progress) -> list[Command]:
         return finish(round_, progress)
     if task.touched and round_.now_ms >= task.deadline_ms:
         return [EndSearch(round_.state.term, task.id, reasons.SEARCHED)]
-    failed = max(round_.judge.failed(task), task.searched.findings.failed) if task.touched else 0
-    if failed >= exploration.failures_at_most:
+    failed_requests = max(round_.judge.failed(task), task.searched.findings.failed) if task.touched else 0
+    if failed_requests >= exploration.failures_at_most:
         return [EndSearch(round_.state.term, task.id, reasons.SPENT)]
     return _parallel(round_, progress) or []
 
 
 def _held(round_: Round, progress: Progress) -> bool:
-    """Whether a rollout may continue: the last fault is off for long enough, and no probe is in doubt. Nobody looked
-    while the task was paused."""
+    """Return whether the hold time has passed and the service is known to be healthy.
+
+    The hold time restarts after a pause, during which the service was not observed.
+    """
     rollout = progress.task.orchestration.rollout
-    judge = round_.judge
+    evaluator = round_.judge
     if rollout is None:
         return True
     since_ms = max(progress.off_ms, progress.task.resting_ms)
-    over = round_.now_ms - since_ms >= rollout.hold_seconds * 1000
-    return over and judge.heard(progress.off_ms) and not judge.judgement(progress.task).waits
+    hold_is_over = round_.now_ms - since_ms >= rollout.hold_seconds * 1000
+    return hold_is_over and evaluator.heard(progress.off_ms) and not evaluator.judgement(progress.task).waits
 
 
 def unable(nodes: Mapping[str, Node], name: str) -> str:
-    """Why a run for this node will certainly not take place; empty if it may. A degraded node may soon recover."""
+    """Return why a run on this node certainly cannot take place, or an empty string.
+
+    A degraded node has no such reason, because it may soon recover.
+    """
     node = nodes.get(name)
     if node is None:
         return reasons.NODE_REMOVED
-    if node.drained:  # also while its peer is down: it was drained for that
+    if node.drained:  # This takes precedence over a failure, since nodes are drained in order to stop them.
         return reasons.NODE_DRAINED
     return reasons.NODE_FAILED if node.status is NodeStatus.FAILED else ""
 
 
 def _parallel(round_: Round, progress: Progress) -> list[Command] | None:
-    """Every target runs each step at the same time; the next step begins when all of them have ended."""
+    """Run each step on all targets at once. The next step begins when all of them have ended."""
     return _steps(round_, progress, lambda _step, slot: slot, frozenset({SlotState.FAILED}))
 
 
 def _leader_assigned(round_: Round, progress: Progress) -> list[Command] | None:
-    """Each step goes to one capable node, the least loaded; after a loss to another one."""
+    """Assign each step to the least loaded capable node, and to another one if that node is lost."""
     return _steps(round_, progress, lambda step, slot: _least_loaded(round_, progress, step, slot), FAILING)
 
 
 def _peer_to_peer(round_: Round, progress: Progress) -> list[Command] | None:
-    """Each step is offered; nodes ask for it themselves."""
+    """Offer each step to all nodes, which request it themselves."""
     return _steps(round_, progress, lambda _step, _slot: ANY_NODE, FAILING)
 
 
 def _sequential(round_: Round, progress: Progress) -> list[Command] | None:
-    """One node at a time, in name order, runs the whole list. The list of a lost node is not moved to another one."""
+    """Run all steps on one node at a time, in name order. The steps of a lost node are not reassigned."""
     for node in progress.task.targets:
-        found = _steps(round_, progress, lambda _step, slot: slot, frozenset({SlotState.FAILED}), only=node)
-        if found is not None:
-            return found
+        commands = _steps(round_, progress, lambda _step, slot: slot, frozenset({SlotState.FAILED}), only_node=node)
+        if commands is not None:
+            return commands
     return None
 
 
@@ -148,61 +162,82 @@ def _steps(
     round_: Round,
     progress: Progress,
     node_for: Callable[[int, str], str],
-    stopping: frozenset[SlotState],
+    fatal_states: frozenset[SlotState],
     *,
-    only: str = "",
+    only_node: str = "",
 ) -> list[Command] | None:
-    """Step after step with a barrier between them, or all side by side; None once all of them are over. A slot in a
-    `stopping` state ends the task unless the step says `continueOnFailure`. With `only` the list of this one node."""
-    together = progress.task.orchestration.steps_in_parallel
-    found: list[Command] = []
-    waits = False
-    for index in (one_by_one if progress.task.orchestration.one_by_one else search).order(progress):
-        mine = [slot for slot in slots(progress.task, index, progress.iteration) if only in ("", slot)]
-        states = {slot: progress.state(index, slot) for slot in mine}
-        ended = _stop(round_, progress, index, states, stopping)
-        if ended:
-            return ended
-        due = [
+    """Plan the steps of an iteration, or return None once all of them are over.
+
+    Each step waits for the previous one, unless the task sets `stepsInParallel`.
+
+    Args:
+        node_for: Returns the node that gets a slot, given the step and the slot.
+        fatal_states: The slot states that end the task, unless the step sets `continueOnFailure`.
+        only_node: If it is set, only this node's slots are planned.
+    """
+    orchestration = progress.task.orchestration
+    concurrent = orchestration.steps_in_parallel
+    step_order = one_by_one.order(progress) if orchestration.one_by_one else search.order(progress)
+    commands: list[Command] = []
+    has_unsettled_steps = False
+    for index in step_order:
+        states = {slot: progress.state(index, slot) for slot in _step_slots(progress, index, only_node)}
+        wind_down = _stop(round_, progress, index, states, fatal_states)
+        if wind_down:
+            return wind_down
+        due_slots = [
             slot
             for slot, state in states.items()
             if state in (SlotState.EMPTY, SlotState.AGAIN) and round_.now_ms >= progress.due_ms(index, slot)
         ]
-        fresh = all(state is SlotState.EMPTY for state in states.values())
-        never = only and unable(round_.state.nodes, only)
-        before_ms = _began_ms(progress, index, only) if together and due and fresh else progress.off_ms
-        if due and (not fresh or never or _delay_is_over(round_, progress, index, before_ms)):
-            found += _plan(round_, progress, [(index, slot, node_for(index, slot)) for slot in due])
-        open_ = not UNSETTLED.isdisjoint(states.values())
-        waits = waits or open_
-        if together:
+        if due_slots:
+            has_started = any(state is not SlotState.EMPTY for state in states.values())
+            will_be_skipped = only_node and unable(round_.state.nodes, only_node)
+            origin_ms = _began_ms(progress, index, only_node) if concurrent and not has_started else progress.off_ms
+            if has_started or will_be_skipped or _delay_is_over(round_, progress, index, origin_ms):
+                commands += _plan(round_, progress, [(index, slot, node_for(index, slot)) for slot in due_slots])
+        is_unsettled = not UNSETTLED.isdisjoint(states.values())
+        has_unsettled_steps = has_unsettled_steps or is_unsettled
+        if concurrent:
             continue
-        if open_:
+        if is_unsettled:
             break
-        if only and states.get(only) in (SlotState.LOST, SlotState.SKIPPED):
-            break  # the rest of its list, too
-    return found if waits else None
+        if only_node and states.get(only_node) in (SlotState.LOST, SlotState.SKIPPED):
+            break  # The node's remaining steps are left out as well.
+    return commands if has_unsettled_steps else None
 
 
-def _began_ms(progress: Progress, step: int, only: str) -> int:
-    """When steps that run side by side have begun to wait for their delays, as far as this one is concerned. They keep
-    their distances, whatever has held one of them back: each follows the earlier ones, and what a pause has cut short.
+def _step_slots(progress: Progress, step: int, only_node: str) -> list[str]:
+    return [slot for slot in slots(progress.task, step, progress.iteration) if only_node in ("", slot)]
+
+
+def _began_ms(progress: Progress, step: int, only_node: str) -> int:
+    """Return the time from which a step's delay counts when steps run concurrently.
+
+    Concurrent steps keep their relative offsets even if one of them was held up. Each run that started a step, or
+    resumed it after a pause, implies a common origin, and the latest origin counts. The result lies in the far future
+    while a step with a shorter delay has not been planned, or a paused run has not been resumed.
     """
     steps = progress.task.orchestration.steps
-    began: list[int] = []
-    for index, one in enumerate(steps):
-        mine = [slot for slot in slots(progress.task, index, progress.iteration) if only in ("", slot)]
-        tried = [runs for slot in mine if (runs := progress.attempts(index, slot))]
-        due = mine and not tried and one.when is None and one.delay_before_seconds < steps[step].delay_before_seconds
-        cut = (slot for slot in mine if progress.state(index, slot) is SlotState.AGAIN)
-        if due or any(progress.attempts(index, slot)[-1].reason == reasons.PAUSED for slot in cut):
+    origins_ms: list[int] = []
+    for index, other in enumerate(steps):
+        other_slots = _step_slots(progress, index, only_node)
+        attempts_by_slot = [runs for slot in other_slots if (runs := progress.attempts(index, slot))]
+        is_unconditional = other.when is None
+        is_earlier = other.delay_before_seconds < steps[step].delay_before_seconds
+        if other_slots and not attempts_by_slot and is_unconditional and is_earlier:
             return INTEGER
-        firsts = [run for runs in tried for before, run in pairwise(runs) if before.reason == reasons.PAUSED]
-        if tried and one.when is None:
-            firsts.append(min((runs[0] for runs in tried), key=lambda run: run.planned_ms))
-        ends = one.delay_before_seconds + one.duration_seconds
-        began += [run.planned_ms - int(1000 * (ends - run.duration_seconds)) for run in firsts]
-    return max(began, default=progress.off_ms)
+        retrying_slots = (slot for slot in other_slots if progress.state(index, slot) is SlotState.AGAIN)
+        if any(progress.attempts(index, slot)[-1].reason == reasons.PAUSED for slot in retrying_slots):
+            return INTEGER
+        anchor_runs = [
+            run for runs in attempts_by_slot for previous, run in pairwise(runs) if previous.reason == reasons.PAUSED
+        ]
+        if attempts_by_slot and is_unconditional:
+            anchor_runs.append(min((runs[0] for runs in attempts_by_slot), key=lambda run: run.planned_ms))
+        end_offset_seconds = other.delay_before_seconds + other.duration_seconds
+        origins_ms += [run.planned_ms - int(1000 * (end_offset_seconds - run.duration_seconds)) for run in anchor_runs]
+    return max(origins_ms, default=progress.off_ms)
 
 
 _MODES: dict[CoordinationMode, Callable[[Round, Progress], list[Command] | None]] = {
@@ -214,14 +249,14 @@ _MODES: dict[CoordinationMode, Callable[[Round, Progress], list[Command] | None]
 
 
 def _stop(
-    round_: Round, progress: Progress, step: int, states: Mapping[str, SlotState], stopping: frozenset[SlotState]
+    round_: Round, progress: Progress, step: int, states: Mapping[str, SlotState], fatal_states: frozenset[SlotState]
 ) -> list[Command]:
-    """The command that ends the task, if this step has failed and must not."""
+    """Return the command that fails the task if a slot is in a fatal state, and otherwise nothing."""
     task = progress.task
     if task.orchestration.steps[step].continue_on_failure:
         return []
     for slot, state in states.items():
-        if state in stopping:
+        if state in fatal_states:
             failure = step_failure(progress, step, slot, state)
             explanation = Explanation.of(ReasonCategory.STEP_FAILED, failure, progress.rollout_position)
             return [WindDownTask(round_.state.term, task.id, str(TaskStatus.FAILED), explanation)]
@@ -229,48 +264,59 @@ def _stop(
 
 
 def finish(round_: Round, progress: Progress) -> list[Command]:
-    """What ends a task that starts nothing more, once its runs have ended. If faults were active and the service was to
-    be well, the task first waits until it is again."""
+    """Return the commands that finish a task that starts no more runs, once its runs have ended.
+
+    If faults were active and the task checks the service afterward, it first waits for the recovery.
+    """
     task = progress.task
     term = round_.state.term
     if not progress.all_ended:
         return []
     if task.status is TaskStatus.RECOVERING:
-        over = round_.judge.judgement(task).over
-        return [FinishTask(term, task.id, round_.judge.judged(task))] if over else []
-    judged = task.touched and not task.recovering_ms and task.final in (None, TaskStatus.ABORTED)
-    if judged and not round_.judge.heard(progress.off_ms):
-        return []  # the verdict says what was seen until the last fault was off
-    watched = judged and not round_.state.halted
-    wanted = task.orchestration
-    after = any(Phase.AFTER in probe.during for probe in wanted.steady_state)
-    if watched and (after or any(one.claim in (Claim.ANOMALIES, Claim.LEDGER) for one in wanted.assertions)):
+        recovery_is_decided = round_.judge.judgement(task).over
+        return [FinishTask(term, task.id, round_.judge.judged(task))] if recovery_is_decided else []
+    needs_evaluation = task.touched and not task.recovering_ms and task.final in (None, TaskStatus.ABORTED)
+    if needs_evaluation and not round_.judge.heard(progress.off_ms):
+        return []  # The verdict needs all samples up to the end of the last fault.
+    may_watch_recovery = needs_evaluation and not round_.state.halted
+    orchestration = task.orchestration
+    has_recovery_probes = any(Phase.AFTER in probe.during for probe in orchestration.steady_state)
+    has_late_assertions = any(
+        assertion.claim in (Claim.ANOMALIES, Claim.LEDGER) for assertion in orchestration.assertions
+    )
+    if may_watch_recovery and (has_recovery_probes or has_late_assertions):
         return [WatchRecovery(term, task.id, round_.judge.judged(task))]
     return [FinishTask(term, task.id, round_.judge.judged(task))]
 
 
 def _waits_for_health(round_: Round, progress: Progress, step: int) -> bool:
-    """Whether the service has to be seen healthy first. Not so amid a step whose fault follows its target, nor beside
-    a fault that this one is to meet: a one-shot fault is felt for some time."""
+    """Return whether a step has to wait until the service is known to be healthy.
+
+    A concurrent step does not wait while a fault that it is meant to overlap is in effect, and a one-shot fault stays
+    in effect for some time. A step that continues on a replaced target does not wait for recovery either.
+    """
     task = progress.task
     steps = progress.task.orchestration.steps
-    here = [run for run in progress.runs if run.id.iteration == progress.iteration]
-    felt = (
+    iteration_runs = [run for run in progress.runs if run.id.iteration == progress.iteration]
+    lingering_one_shots = (
         not steps[run.id.step].lasts and round_.now_ms - run.ended_ms < 1000 * WATCHED
-        for run in here
+        for run in iteration_runs
         if run.active_ms and run.id.step != step
     )
-    if task.orchestration.steps_in_parallel and (any(run.live for run in here) or any(felt)):
+    if task.orchestration.steps_in_parallel and (any(run.live for run in iteration_runs) or any(lingering_one_shots)):
         return False
     health = round_.judge.judgement(task)
-    follows = any(run.id.step == step and run.reason == reasons.REPLACED for run in here)
-    return (health.ill and not follows) or bool(health.waits and (task.resting_ms or not task.touched))
+    was_retargeted = any(run.id.step == step and run.reason == reasons.REPLACED for run in iteration_runs)
+    return (health.ill and not was_retargeted) or bool(health.waits and (task.resting_ms or not task.touched))
 
 
 def _plan(round_: Round, progress: Progress, due: list[tuple[int, str, str]]) -> list[Command]:
-    """Plan the next attempts of slots, each a step, a slot and a node. A run that its node certainly cannot take is
-    still planned, and skipped at once, so that the report has every node. Nothing is planned for a service that is not
-    known to be healthy, before replaced pods are found, or if it is unknown yet whether the step is to take place."""
+    """Plan the next attempts of one step's slots, each given as (step, slot, node).
+
+    A run that its node certainly cannot take is planned and immediately skipped, so that the report covers every node.
+    Nothing is planned until the service is known to be healthy, replaced pods have been looked up, and the step's
+    condition is decided.
+    """
     term = round_.state.term
     task = progress.task
     if _waits_for_health(round_, progress, due[0][0]):
@@ -278,72 +324,86 @@ def _plan(round_: Round, progress: Progress, due: list[tuple[int, str, str]]) ->
     if progress.seeks_pods:
         return []
     try:
-        wanted = takes_place(progress, due[0][0], round_.judge)
+        should_run = takes_place(progress, due[0][0], round_.judge)
     except WrongExpression as error:
         failure = ConditionNotEvaluated(task.orchestration.steps[due[0][0]].name, str(error))
         explanation = Explanation.of(ReasonCategory.STEP_FAILED, failure)
         return [WindDownTask(term, task.id, str(TaskStatus.FAILED), explanation)]
-    if wanted is None or (not wanted and _may_still_hold(round_, progress, due[0][0])):
+    if should_run is None or (not should_run and _may_still_hold(round_, progress, due[0][0])):
         return []
     planned: list[tuple[str, float]] = []
-    idle: list[tuple[str, float]] = []
-    skipped: list[Command] = []
-    assigned = task.orchestration.mode is CoordinationMode.LEADER_ASSIGNED
+    omitted: list[tuple[str, float]] = []
+    skip_commands: list[Command] = []
+    is_leader_assigned = task.orchestration.mode is CoordinationMode.LEADER_ASSIGNED
     for step, slot, node in due:
         run, seconds = progress.next_run(step, slot, node)
         if _has_no_part(task.orchestration.steps[step], round_.state.nodes.get(node)):
-            idle.append((str(run), seconds))
+            omitted.append((str(run), seconds))
             continue
         planned.append((str(run), seconds))
         if node != ANY_NODE:
             round_.load[node] = round_.load.get(node, 0) + 1
-        why = "" if assigned or node == ANY_NODE else unable(round_.state.nodes, node)
-        if why:
-            skipped.append(SkipRun(term, str(run), why))
-    if not wanted:
+        reason = "" if is_leader_assigned or node == ANY_NODE else unable(round_.state.nodes, node)
+        if reason:
+            skip_commands.append(SkipRun(term, str(run), reason))
+    if not should_run:
         return [OmitRuns(term, task.id, planned)]
-    runs: list[Command] = [PlanRuns(term, task.id, planned)] if planned else []
-    return [*runs, *skipped, *([OmitRuns(term, task.id, idle)] if idle else [])]
+    commands: list[Command] = []
+    if planned:
+        commands.append(PlanRuns(term, task.id, planned))
+    commands += skip_commands
+    if omitted:
+        commands.append(OmitRuns(term, task.id, omitted))
+    return commands
 
 
 def _has_no_part(step: ResolvedStep, node: Node | None) -> bool:
-    """Whether all proxies of a search's set are on other nodes."""
+    """Return whether all proxies of an exploration's set of faults are on other nodes."""
     return node is not None and all(step.is_elsewhere(fault, node.proxies) for fault in step.faults)
 
 
 def _may_still_hold(round_: Round, progress: Progress, step: int) -> bool:
-    """Whether a step still waits for its condition, which does not hold yet."""
+    """Return whether a step whose condition is false still has time to wait for it to become true."""
     task = progress.task
-    wanted = progress.task.orchestration.steps[step]
-    if wanted.when is None or not wanted.when.holds or progress.takes_place(wanted.when.of) is not None:
+    step_spec = progress.task.orchestration.steps[step]
+    if step_spec.when is None or not step_spec.when.holds or progress.takes_place(step_spec.when.of) is not None:
         return False
     since_ms = progress.off_ms or task.approved_ms or task.submitted_ms
-    return round_.now_ms - since_ms < (wanted.delay_before_seconds + wanted.when.wait_seconds) * 1000
+    return round_.now_ms - since_ms < (step_spec.delay_before_seconds + step_spec.when.wait_seconds) * 1000
 
 
-def _delay_is_over(round_: Round, progress: Progress, step: int, before_ms: int) -> bool:
-    """Whether `delayBeforeSeconds` have passed since what came before ended, or since the task may begin."""
+def _delay_is_over(round_: Round, progress: Progress, step: int, origin_ms: int) -> bool:
+    """Return whether the step's delay has passed since `origin_ms` or, if that is 0, since the task could begin."""
     task = progress.task
     delay = task.orchestration.steps[step].delay_before_seconds
-    return delay <= 0 or round_.now_ms - (before_ms or task.approved_ms or task.submitted_ms) >= delay * 1000
+    return delay <= 0 or round_.now_ms - (origin_ms or task.approved_ms or task.submitted_ms) >= delay * 1000
 
 
 def _least_loaded(round_: Round, progress: Progress, step: int, slot: str) -> str:
-    """The node that gets a step: none that found no target, now or in an earlier iteration, and not the one that has
-    just lost it if there is another, then the fewest runs, then the name. If no target can take it now, the first one
-    that could: it may come back before the run is skipped."""
+    """Choose the node for a step in leaderAssigned.
+
+    A run whose target was replaced stays on its node. Otherwise the choice avoids nodes that found no target, in this
+    or an earlier iteration, then avoids the node that just lost the run, and then prefers the fewest runs and the first
+    name. If no capable node is schedulable, one is chosen anyway, since it may return before the run is skipped.
+    """
     task = progress.task
     nodes = round_.state.nodes
-    wanted = [task.orchestration.steps[step]]
-    able = [name for name in task.targets if name in nodes and not capability.why_not(nodes[name], wanted)]
-    candidates = [name for name in able if nodes[name].schedulable] or able or list(task.targets)
+    steps = [task.orchestration.steps[step]]
+    capable = [name for name in task.targets if name in nodes and not capability.why_not(nodes[name], steps)]
+    candidates = [name for name in capable if nodes[name].schedulable] or capable or list(task.targets)
     attempts = progress.attempts(step, slot)
     if attempts and attempts[-1].reason == reasons.REPLACED and attempts[-1].node in candidates:
         return attempts[-1].node
-    lost_by = attempts[-1].node if attempts and attempts[-1].reason != reasons.PAUSED else ""
-    without = {run.node for run in attempts if run.reason == reasons.NO_TARGET}
-    before = {run.node for run in progress.runs if run.id.step == step and run.reason == reasons.NO_TARGET}
+    last_failed_node = attempts[-1].node if attempts and attempts[-1].reason != reasons.PAUSED else ""
+    no_target_now = {run.node for run in attempts if run.reason == reasons.NO_TARGET}
+    no_target_ever = {run.node for run in progress.runs if run.id.step == step and run.reason == reasons.NO_TARGET}
     return min(
         candidates,
-        key=lambda name: (name in without, name in before, name == lost_by, round_.load.get(name, 0), name),
+        key=lambda name: (
+            name in no_target_now,
+            name in no_target_ever,
+            name == last_failed_node,
+            round_.load.get(name, 0),
+            name,
+        ),
     )

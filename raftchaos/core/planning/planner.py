@@ -1,8 +1,8 @@
-"""`plan`: what the leader does next for every task.
+"""The planner: decides which commands the leader proposes next for every task.
 
-A pure function of the state and the leader's clock, so that a new leader continues where the old one stopped. It may be
-called any number of times: `apply` refuses what has been done already. It reads in sorted order only; equal states give
-equal plans.
+`plan` is a pure function of the state, the time and the evaluation of the services, so a new leader continues where the
+old one stopped. It may be called any number of times, because `apply` refuses what has already been done. It iterates
+in sorted order, so equal states give equal plans.
 """
 
 from __future__ import annotations
@@ -30,25 +30,26 @@ from raftchaos.model.tasks import Task
 _UNJUDGED = Judge()
 
 
-def plan(state: ClusterState, now_ms: int, judge: Judge = _UNJUDGED) -> list[Command]:
-    """The commands that are due, in the order in which they are to be proposed, with the term of the state.
+def plan(state: ClusterState, now_ms: int, evaluator: Judge = _UNJUDGED) -> list[Command]:
+    """Return the commands that are due, in the order in which to propose them, with the state's term.
 
-    `now_ms` is the leader's wall clock, `judge` knows how their services do. A run that cannot take
-    place is planned and skipped in the same plan.
+    Args:
+        now_ms: The leader's log time.
+        evaluator: The leader's evaluation of the tasks' services.
     """
-    runs_of: dict[str, list[Run]] = {}
+    runs_by_task: dict[str, list[Run]] = {}
     for run in state.runs.values():
-        runs_of.setdefault(run.id.task, []).append(run)
-    round_ = Round(state, now_ms, load_of(state), judge)
-    found: list[Command] = []
-    for key in sorted(state.tasks):
-        progress = Progress(state.tasks[key], runs_of.get(key, []))
-        found += _news(round_, progress) + _plan_task(round_, progress)
-    return found
+        runs_by_task.setdefault(run.id.task, []).append(run)
+    round_ = Round(state, now_ms, load_of(state), evaluator)
+    commands: list[Command] = []
+    for task_id in sorted(state.tasks):
+        progress = Progress(state.tasks[task_id], runs_by_task.get(task_id, []))
+        commands += _news(round_, progress) + _plan_task(round_, progress)
+    return commands
 
 
 def _news(round_: Round, progress: Progress) -> list[Command]:
-    """What a search has found whose sets are steps, if the task does not have that yet."""
+    """Record the findings of an exploration that tries one set of faults per step, if they have changed."""
     task = progress.task
     if not (task.orchestration.one_by_one and task.started_ms):
         return []
@@ -62,8 +63,9 @@ def _plan_task(round_: Round, progress: Progress) -> list[Command]:
         return after_hooks(round_, progress, [FinishTask(round_.state.term, task.id, task.judged)])
     if task.status in (TaskStatus.REVERTING, TaskStatus.RECOVERING):
         return after_hooks(round_, progress, finish(round_, progress))
-    searches = task.orchestration.explore is not None and task.touched and task.status is TaskStatus.RUNNING
-    if round_.now_ms >= task.deadline_ms and not searches:  # for a search that is a normal end
+    is_exploring = task.orchestration.explore is not None and task.touched and task.status is TaskStatus.RUNNING
+    # The deadline is the normal end of an exploration.
+    if round_.now_ms >= task.deadline_ms and not is_exploring:
         return [_wind_down(round_, task, TaskStatus.FAILED, _explain_deadline(round_, progress))]
     if task.status in (TaskStatus.PAUSED, TaskStatus.AWAITING_APPROVAL):
         return []
@@ -73,8 +75,8 @@ def _plan_task(round_: Round, progress: Progress) -> list[Command]:
     if unreverted:
         explanation = Explanation.of(ReasonCategory.STEP_FAILED, not_reverted(unreverted[0]))
         return [_wind_down(round_, task, TaskStatus.REVERT_FAILED, explanation)]
-    if (found := _outcomes(round_, progress)) is not None:
-        return found
+    if (evaluations := _outcomes(round_, progress)) is not None:
+        return evaluations
     breach = round_.judge.judgement(task).breach
     if breach:
         return [_wind_down(round_, task, TaskStatus.ABORTED, breach.extended(progress.rollout_position))]
@@ -82,70 +84,90 @@ def _plan_task(round_: Round, progress: Progress) -> list[Command]:
 
 
 def _outcomes(round_: Round, progress: Progress) -> list[Command] | None:
-    """What came of the steps that are over, or have broken the service already; None if there is nothing new. Empty:
-    what comes next waits for it."""
+    """Return the commands that record the results of steps that are over or have already broken the service.
+
+    None means that there is nothing to record. An empty list means that the task has to wait for a result.
+    """
     task = progress.task
     term = round_.state.term
     if not any(Phase.CHAOS in probe.during for probe in task.orchestration.steady_state):
         return None
-    found: list[Command] = []
-    waits = False
-    for part in parts_of(progress):
-        outcome = round_.judge.outcome(task, part)
-        waits = waits or (outcome is None and part.over)
+    commands: list[Command] = []
+    awaits_result = False
+    for window in parts_of(progress):
+        outcome = round_.judge.outcome(task, window)
+        awaits_result = awaits_result or (outcome is None and window.over)
         if outcome is None:
             continue
         survival = outcome.survival
-        ends = survival is Survival.BROKE and task.orchestration.steps[part.step].stage is None
+        ends_task = survival is Survival.BROKE and task.orchestration.steps[window.step].stage is None
         if survival is Survival.BROKE and outcome.confounded:
             survival = Survival.UNCLEAR
-        rest = outcome.ill or outcome.survival is Survival.BROKE
-        place = task.id, part.iteration, part.step, survival, part.node
-        unclear = outcome.reason if survival is Survival.UNCLEAR else None
-        broke_in = outcome.broke_in if ends and not unclear else None
-        found.append(JudgeStep(term, *place, unclear, outcome.under, rest, broke_in))
-        if ends:
+        needs_recovery = outcome.ill or outcome.survival is Survival.BROKE
+        inconclusive_reason = outcome.reason if survival is Survival.UNCLEAR else None
+        broke_in = outcome.broke_in if ends_task and not inconclusive_reason else None
+        commands.append(
+            JudgeStep(
+                term,
+                task.id,
+                window.iteration,
+                window.step,
+                survival,
+                window.node,
+                inconclusive_reason,
+                outcome.under,
+                needs_recovery,
+                broke_in,
+            )
+        )
+        if ends_task:
             category = ReasonCategory.UNKNOWN if outcome.confounded else ReasonCategory.STEADY_STATE
             explanation = Explanation.of(category, outcome.reason, progress.rollout_position)
-            return [*found, _wind_down(round_, task, TaskStatus.ABORTED, explanation)]
-    return found if found or (waits and not _more_beside(progress)) else None
+            return [*commands, _wind_down(round_, task, TaskStatus.ABORTED, explanation)]
+    return commands if commands or (awaits_result and not _more_beside(progress)) else None
 
 
 def _more_beside(progress: Progress) -> bool:
-    """Whether steps are still to begin beside those that have. They keep their time, and wait for no judgement."""
-    wanted = progress.task.orchestration
-    begun = {slot for _, slot in progress.begun}
-    states = (progress.states(step) for step in range(len(wanted.steps)) if wanted.steps_in_parallel)
-    return any(state is SlotState.EMPTY and slot in begun for some in states for slot, state in some.items())
+    """Return whether concurrent steps have yet to begin. They start on time, without waiting for an evaluation."""
+    orchestration = progress.task.orchestration
+    if not orchestration.steps_in_parallel:
+        return False
+    slots_in_use = {slot for _, slot in progress.begun}
+    return any(
+        state is SlotState.EMPTY and slot in slots_in_use
+        for step in range(len(orchestration.steps))
+        for slot, state in progress.states(step).items()
+    )
 
 
 def _halt_follows(round_: Round, progress: Progress) -> bool:
-    """Whether a node has ended a run because it was told to halt, and the halt itself is still on its way to the log.
+    """Return whether a node has reported a run as halted while the halt itself has not reached the log.
 
-    A node obeys a halt before the log has it, so its report may come first. The halt then ends the task as halted.
+    A node obeys a halt before it is logged, so its report may arrive first. The planner waits briefly, so that the task
+    ends as halted.
     """
-    since = round_.now_ms - int(limits.HALT_FOLLOWS * 1000)
+    since_ms = round_.now_ms - int(limits.HALT_FOLLOWS * 1000)
     return any(
-        run.status is RunStatus.INTERRUPTED and run.reason == reasons.HALTED and run.ended_ms > since
+        run.status is RunStatus.INTERRUPTED and run.reason == reasons.HALTED and run.ended_ms > since_ms
         for run in progress.runs
     )
 
 
 def _skips(round_: Round, progress: Progress) -> list[Command]:
-    """The planned runs that will not take place: no node asked for them in time, or theirs cannot run them."""
-    found: list[Command] = []
-    assigned = progress.task.orchestration.mode is CoordinationMode.LEADER_ASSIGNED
+    """Skip the planned runs that no node requested in time, or that their node cannot take."""
+    commands: list[Command] = []
+    is_leader_assigned = progress.task.orchestration.mode is CoordinationMode.LEADER_ASSIGNED
     for run in progress.runs:
         if run.status is not RunStatus.PLANNED:
             continue
-        why = "" if assigned or run.node == ANY_NODE else unable(round_.state.nodes, run.node)
-        if not why and timing.nobody_asks(round_.state, round_.now_ms, run):
+        reason = "" if is_leader_assigned or run.node == ANY_NODE else unable(round_.state.nodes, run.node)
+        if not reason and timing.nobody_asks(round_.state, round_.now_ms, run):
             step = progress.task.orchestration.steps[run.id.step]
-            moved = step.retarget and step.pods and run.id.attempt <= limits.REPLACEMENTS
-            why = reasons.REPLACED if moved else reasons.NOBODY_ASKED
-        if why:
-            found.append(SkipRun(round_.state.term, str(run.id), why))
-    return found
+            may_retarget = step.retarget and step.pods and run.id.attempt <= limits.REPLACEMENTS
+            reason = reasons.REPLACED if may_retarget else reasons.NOBODY_ASKED
+        if reason:
+            commands.append(SkipRun(round_.state.term, str(run.id), reason))
+    return commands
 
 
 def _wind_down(round_: Round, task: Task, final: TaskStatus, explanation: Explanation) -> WindDownTask:
@@ -168,9 +190,9 @@ def _explain_deadline(round_: Round, progress: Progress) -> Explanation:
 
 
 def load_of(state: ClusterState) -> dict[str, int]:
-    """How many runs each node has or is about to have."""
-    load: dict[str, int] = {}
-    waiting = [run for run in state.runs.values() if run.status is RunStatus.PLANNED and run.node != ANY_NODE]
-    for run in counted(state) + waiting:
-        load[run.node] = load.get(run.node, 0) + 1
-    return load
+    """Return how many runs each node has or is about to have."""
+    counts: dict[str, int] = {}
+    planned = [run for run in state.runs.values() if run.status is RunStatus.PLANNED and run.node != ANY_NODE]
+    for run in counted(state) + planned:
+        counts[run.node] = counts.get(run.node, 0) + 1
+    return counts

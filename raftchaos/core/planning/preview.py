@@ -1,6 +1,6 @@
-"""A dry run: what a submit would do now, without doing it. Shown by `--dry-run`.
+"""Dry runs: what submitting an experiment would do now, as shown by `--dry-run`.
 
-It uses the same functions as `apply` and the planner, so that it cannot differ from what they do.
+A dry run calls the same admission and planning functions as a real submission, so the two cannot disagree.
 """
 
 from __future__ import annotations
@@ -36,31 +36,32 @@ from raftchaos.model.tasks import Task
 from raftchaos.records.record import from_plain
 
 TASK = "preview"
-"""The id of the task in a preview."""
 
 
 def told(state: ClusterState) -> bytes:
-    """What `foretell` needs of a state."""
+    """Return a snapshot of the parts of the state that `dry_run_from_plain` needs."""
     state = replace(state, finished={}, forgotten={}, lifted={}, completed={}, notices={}, access=Access())
     return snapshot.pack(snapshot.Snapshot(0, state, RequestWindow()))
 
 
 def foretell(state: str, orchestration: object, now_ms: int) -> PreviewAnswer:
-    """A preview from plain data, for another process: it plans as many runs as a task may have."""
-    known = snapshot.unpack(from_plain(state, bytes)).state
-    return preview(known, from_plain(orchestration, ResolvedOrchestration), now_ms)
+    """Perform a dry run on plain data. This runs in another process, because a task may have very many runs."""
+    cluster_state = snapshot.unpack(from_plain(state, bytes)).state
+    return preview(cluster_state, from_plain(orchestration, ResolvedOrchestration), now_ms)
 
 
 def preview(state: ClusterState, orchestration: ResolvedOrchestration, now_ms: int) -> PreviewAnswer:
-    """What would happen to an orchestration that is submitted now."""
+    """Return what would happen if an experiment were submitted now."""
     admitted = admission.admit(state, TASK, orchestration, now_ms)
     task = admitted.task
-    rule = orchestration.limits
-    active = len(targeting.available(state.nodes))
-    at_once = min(targeting.max_nodes(rule, active), max(active, 1))
+    safety_limits = orchestration.limits
+    active_nodes = len(targeting.available(state.nodes))
+    max_concurrent = min(targeting.max_nodes(safety_limits, active_nodes), max(active_nodes, 1))
     return PreviewAnswer(
         accepted=admitted.accepted is not None,
-        refusals=tuple(Refusal(one["code"], one["error"], one.get("hint", "")) for one in admitted.refusals),
+        refusals=tuple(
+            Refusal(refusal["code"], refusal["error"], refusal.get("hint", "")) for refusal in admitted.refusals
+        ),
         name=orchestration.name,
         mode=orchestration.mode,
         deadline_seconds=orchestration.deadline_seconds,
@@ -68,7 +69,7 @@ def preview(state: ClusterState, orchestration: ResolvedOrchestration, now_ms: i
         targets=() if task is None else task.targets,
         takers=0 if task is None else width(task),
         stages=() if task is None else tuple(map(task.targets_in, range(1, max(task.joins, default=0) + 1))),
-        limits=Bounds(active, rule.max_nodes, rule.max_percent, at_once),
+        limits=Bounds(active_nodes, safety_limits.max_nodes, safety_limits.max_percent, max_concurrent),
         steps=tuple(_steps(state, orchestration, admitted.accepted, now_ms)),
         load=tuple(_loads(state, orchestration, task)),
     )
@@ -77,9 +78,13 @@ def preview(state: ClusterState, orchestration: ResolvedOrchestration, now_ms: i
 def _loads(state: ClusterState, orchestration: ResolvedOrchestration, task: Task | None) -> Iterator[PlannedLoad]:
     for load in orchestration.load:
         nodes = () if task is None else tuple(askers(load.sent_by, task, state.nodes))
-        sent = load_for_people(load.sends)
-        target = f"{sent.method} {sent.url}" if (sent.url or "").startswith("http") else sent.url or sent.address or ""
-        yield PlannedLoad(load.name, target, sent.requests_per_second, nodes)
+        request = load_for_people(load.sends)
+        target = (
+            f"{request.method} {request.url}"
+            if (request.url or "").startswith("http")
+            else request.url or request.address or ""
+        )
+        yield PlannedLoad(load.name, target, request.requests_per_second, nodes)
 
 
 def _steps(
@@ -87,11 +92,13 @@ def _steps(
 ) -> Iterator[PlannedStep]:
     runs: list[list[PlannedRun]] = [[] for _ in orchestration.steps]
     if task is not None and task.targets:
-        alone = orchestration.mode is CoordinationMode.SEQUENTIAL  # each target has the whole list for itself
-        for targets in zip(task.targets) if alone else [task.targets]:
+        target_groups = [task.targets]
+        if orchestration.mode is CoordinationMode.SEQUENTIAL:  # Each target runs all steps on its own.
+            target_groups = [(name,) for name in task.targets]
+        for targets in target_groups:
             for run, seconds in _planned(state, replace(task, targets=targets), now_ms):
                 runs[run.step].append(PlannedRun(str(run), run.node, seconds))
-    for step, found in zip(orchestration.steps, runs, strict=True):
+    for step, step_runs in zip(orchestration.steps, runs, strict=True):
         yield PlannedStep(
             name=step.name,
             scenario=step.scenario,
@@ -100,31 +107,34 @@ def _steps(
             delay_before_seconds=step.delay_before_seconds,
             continue_on_failure=step.continue_on_failure,
             pods=tuple(map(str, step.pods)),
-            runs=tuple(found),
+            runs=tuple(step_runs),
             when="" if step.when is None else str(step.when),
             stage=convert(None if step.drawn else step.stage, SearchStage | None, from_attributes=True),
         )
 
 
 def _planned(state: ClusterState, task: Task, now_ms: int) -> list[tuple[RunId, float]]:
-    """The runs of the first iteration that the planner would plan one after another if each of them succeeded and no
-    delay was left."""
+    """Return the runs that the planner would plan in the first iteration if all succeeded without delays."""
     steps = tuple(replace(step, delay_before_seconds=0.0, when=None) for step in task.orchestration.steps)
-    once = replace(task.orchestration, steps=steps, iterations=1)
-    task = replace(task, status=TaskStatus.RUNNING, orchestration=once, joins=())
-    done: list[Run] = []
-    found: list[tuple[RunId, float]] = []
+    single_iteration = replace(task.orchestration, steps=steps, iterations=1)
+    task = replace(task, status=TaskStatus.RUNNING, orchestration=single_iteration, joins=())
+    ended_runs: list[Run] = []
+    simulated: list[tuple[RunId, float]] = []
     for _ in range(sum(len(slots(task, index)) for index in range(len(steps))) + 1):
-        commands = next_commands(Round(state, now_ms, load_of(state)), Progress(task, done))
-        planned = [command for command in commands if isinstance(command, PlanRuns)]
-        if not planned:
+        commands = next_commands(Round(state, now_ms, load_of(state)), Progress(task, ended_runs))
+        plan_commands = [command for command in commands if isinstance(command, PlanRuns)]
+        if not plan_commands:
             break
-        for text, seconds in planned[0].runs:
-            run = RunId.parse(text)
-            found.append((run, seconds))
-            did = ({TOUCHED: 1},) * len(steps[run.step].faults)
-            ended = Run(run, RunStatus.SUCCEEDED, run.node, ended_ms=now_ms, effects=did, survival=Survival.SURVIVED)
-            done.append(ended)
-        idle = (RunId.parse(text) for one in commands if isinstance(one, OmitRuns) for text, _ in one.runs)
-        done += [Run(run, RunStatus.SKIPPED, run.node, reason=reasons.NOT_WANTED) for run in idle]
-    return found
+        for run_id, seconds in plan_commands[0].runs:
+            run = RunId.parse(run_id)
+            simulated.append((run, seconds))
+            effects = ({TOUCHED: 1},) * len(steps[run.step].faults)
+            ended = Run(
+                run, RunStatus.SUCCEEDED, run.node, ended_ms=now_ms, effects=effects, survival=Survival.SURVIVED
+            )
+            ended_runs.append(ended)
+        omitted = (
+            RunId.parse(run_id) for command in commands if isinstance(command, OmitRuns) for run_id, _ in command.runs
+        )
+        ended_runs += [Run(run, RunStatus.SKIPPED, run.node, reason=reasons.NOT_WANTED) for run in omitted]
+    return simulated

@@ -1,4 +1,4 @@
-"""How long a planned run waits for somebody to ask for it."""
+"""A planned run is an *offer*, which expires if no node requests it in time."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from raftchaos.model.runs import Run
 
 
 def nobody_asks(state: ClusterState, now_ms: int, run: Run) -> bool:
-    """Whether a planned run has waited long enough without a node asking for it. Without a leader no node could ask, so
-    a new leader gives every run the full time again."""
+    """Return whether a planned run has waited too long for a node to request it.
+
+    Nodes cannot request runs while there is no leader, so the timeout restarts with each new leader.
+    """
     return now_ms - max(run.planned_ms, run.asked_ms, state.leader_ms) > limits.OFFER_TIMEOUT * 1000

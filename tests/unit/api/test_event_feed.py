@@ -30,7 +30,7 @@ async def take(feed: EventFeed, after: EventId | None, count: int) -> list[Event
 
 @pytest.fixture
 def log() -> EventLog:
-    return EventLog(kept=10)
+    return EventLog(capacity=10)
 
 
 @pytest.fixture

@@ -287,7 +287,7 @@ def test_events_tell_what_happened_in_order() -> None:
 
 
 def test_the_event_log_knows_what_it_no_longer_has() -> None:
-    log = EventLog(kept=3)
+    log = EventLog(capacity=3)
     log.add(Event(index, 0, EventType.HALTED, 0) for index in range(1, 6))
     assert log.floor == (2, 0)
     assert [event.index for event in log.after(3, 0)] == [4, 5]
