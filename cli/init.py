@@ -85,7 +85,7 @@ def command(
       raftchaos init
       raftchaos init --service http://127.0.0.1:8080/cart --depends-on 127.0.0.1:6379 --below-ms 500
     """
-    from raftchaos.cli import init_questions as questions
+    from raftchaos.cli.init_questions import ask_dependencies, ask_healthy, ask_service
     from raftchaos.first_steps import searches
     from raftchaos.first_steps.clusters import clusters_among
     from raftchaos.first_steps.experiments import Healthy, experiments, read_dependency, read_status
@@ -106,9 +106,9 @@ def command(
     if service:
         target, first_response = asyncio.run(look(read_service(service)))
     else:
-        target, first_response = questions.ask_service()
-    named_dependencies = named_dependencies or questions.ask_dependencies(target)
-    healthy = healthy or questions.ask_healthy(target, first_response, status)
+        target, first_response = ask_service()
+    named_dependencies = named_dependencies or ask_dependencies(target)
+    healthy = healthy or ask_healthy(target, first_response, status)
 
     clusters = asyncio.run(clusters_among(address for _, address in named_dependencies))
     unsupported_reason = searches.why_not(target, [address for _, address in named_dependencies])

@@ -202,8 +202,8 @@ MUTANTS = (
     Mutant("the local user's socket is of a namespace", "identity.local:_file", "_NAMESPACE",
            "unit/identity/test_local.py", 'namespace = Path("/").stat()'),
     Mutant("a living peer keeps its socket", "identity.local:show_socket", "listens", "unit/identity/test_local.py"),
-    Mutant("a login says which cluster is meant", "cli.contexts:credentials_for", "candidate", "unit/cli/test_contexts.py",
-           "login = None"),
+    Mutant("a login says which cluster is meant", "cli.contexts:credentials_for", "candidate",
+           "unit/cli/test_contexts.py", "login = None"),
     # ---- upgrades
     Mutant("nothing is proposed that a member does not know", "core.releases:check", "version",
            "unit/core/test_releases.py simulation/test_releases_side_by_side.py"),
