@@ -72,17 +72,17 @@ class AssertionWatch:
         self._analysed: dict[str, Reading] = {}  # The latest sample of each node.
         self._began_ms = 0  # The start of the wait for the baseline.
 
-    def hear(self, node: str, sample: Sent) -> None:
+    def hear(self, node: str, task_sample: Sent) -> None:
         """Record a sample that a node took for this task."""
-        match sample.source:
+        match task_sample.source:
             case ProbeSource(index) if index in self._answers:
-                self._answers[index].hear(node, sample.reading)
+                self._answers[index].hear(node, task_sample.reading)
             case AssertionSource(index) if index in self._arrivals:
-                self._arrivals[index].hear(sample.reading)
-            case AssertionSource(index) if index in self._ledgers and sample.reading.tally is not None:
-                self._ledgers[index].hear(node, sample.reading.at_ms, sample.reading.tally)
+                self._arrivals[index].hear(task_sample.reading)
+            case AssertionSource(index) if index in self._ledgers and task_sample.reading.tally is not None:
+                self._ledgers[index].hear(node, task_sample.reading.at_ms, task_sample.reading.tally)
             case AssertionSource(index) if index < len(self._wanted):
-                self._analysed[node] = sample.reading
+                self._analysed[node] = task_sample.reading
 
     def rest(self, now_ms: int) -> None:
         """Restart the wait for the baseline, because no requests are expected while the task is paused."""

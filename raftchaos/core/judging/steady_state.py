@@ -172,11 +172,11 @@ class _TaskWatch:
         self.well_ms = 0
         """The last time at which the service was healthy while no fault was active."""
 
-    def hear(self, now_ms: int, node: str, sample: Sent) -> None:
+    def hear(self, now_ms: int, node: str, task_sample: Sent) -> None:
         """Pass a sample to the assertions and to its probe. An index that the task does not have is ignored."""
-        self.assertions.hear(node, sample)
-        if isinstance(sample.source, ProbeSource) and sample.source.index < len(self.probes):
-            self.probes[sample.source.index].hear(now_ms, node, sample.reading)
+        self.assertions.hear(node, task_sample)
+        if isinstance(task_sample.source, ProbeSource) and task_sample.source.index < len(self.probes):
+            self.probes[task_sample.source.index].hear(now_ms, node, task_sample.reading)
 
     def during(self, phase: Phase) -> list[ProbeWatch]:
         """Return the series of the probes that apply in a phase."""
@@ -281,12 +281,12 @@ class SteadyStates(Judge):
 
     def hear(self, now_ms: int, state: ClusterState, node: str, samples: Iterable[Sent]) -> None:
         """Record new samples of a node, which must be in their original order."""
-        for sample in samples:
-            task = state.tasks.get(sample.task)
-            if isinstance(sample.source, ClientTrafficSource) and (task is not None or not sample.task):
-                self._clients.setdefault(sample.task, ClientTraffic()).hear(node, sample.reading)
+        for task_sample in samples:
+            task = state.tasks.get(task_sample.task)
+            if isinstance(task_sample.source, ClientTrafficSource) and (task is not None or not task_sample.task):
+                self._clients.setdefault(task_sample.task, ClientTraffic()).hear(node, task_sample.reading)
             elif task is not None:
-                self._watch(task).hear(now_ms, node, sample)
+                self._watch(task).hear(now_ms, node, task_sample)
 
     def look(self, now_ms: int, state: ClusterState) -> None:
         """Process the buffered samples, and set the time and the state to which the planner's next calls refer."""
