@@ -1,7 +1,8 @@
-"""The agent: makes the runs on this node match the replicated state, for as long as the peer lives.
+"""The reconciliation loop that makes the runs on this node match the replicated state.
 
-It decides (`reconcile`), then acts: asks for runs, injects and reverts them through the executor, and reports to the
-cluster. Work on the machine never waits for a report.
+In each iteration, `raftchaos.agent.reconcile` decides what to do, and the agent carries it out: it requests runs from
+the cluster, injects and reverts their faults through the executor, and reports their progress. Injecting and reverting
+never wait for a report.
 """
 
 from __future__ import annotations
@@ -30,17 +31,17 @@ from raftchaos.model.resolved import ResolvedStep
 from raftchaos.model.runs import TOUCHED, RunId, RunStatus
 from raftchaos.model.statuses import InterruptReason
 
-_AGENT_TICK: Final = 0.25  # the agent looks at the clock at least this often
-_ASK_INTERVAL: Final = 1.0  # seconds until a refused run is asked for again
-_REPORT_INTERVAL: Final = 0.7  # seconds until a report is repeated that was answered but is not in the state yet
-_REVERT_RETRY: Final = 0.2  # the first pause before a revert is tried again; doubles
-_LAST_WORDS: Final = 1.0  # a peer that stops waits this long for the cluster to take the end of its runs
+_AGENT_TICK: Final = 0.25  # The longest pause between two iterations while there are runs.
+_ASK_INTERVAL: Final = 1.0  # The delay before a refused run is requested again.
+_REPORT_INTERVAL: Final = 0.7  # The delay before a report that is not yet in the state is repeated.
+_REVERT_RETRY: Final = 0.2  # It doubles after each failed attempt.
+_LAST_WORDS: Final = 1.0  # How long a stopping peer waits to report the end of its runs.
 
 log = logging.getLogger("raftchaos.agent")
 
 
 class Agent:
-    """One node's agent. It is a lease listener: `LeaseKeeper.add_listener(agent)`."""
+    """The reconciler of one node. Register it as a listener with `LeaseRenewer.add_listener`."""
 
     def __init__(self, peer: ThisPeer, *, lease: Lease, executor: RunExecutor, halts: LocalHalts) -> None:
         self._peer = peer
@@ -56,30 +57,30 @@ class Agent:
         self._replayed = False
         self._stopping = False
         self._look_again = asyncio.Event()
-        self._quiet = asyncio.Event()  # stopping, and no fault is active
-        self._told = asyncio.Event()  # stopping, and the cluster knows
+        self._quiet = asyncio.Event()  # Set during shutdown, once no fault is active.
+        self._told = asyncio.Event()  # Set during shutdown, once the cluster knows how all runs ended.
         self._group: asyncio.TaskGroup | None = None
         peer.log.on_applied(self.wake)
         peer.log.on_change(self.wake)
         halts.on_change(self.wake)
 
-    # ---- for the rest of the peer
+    # ---- Public interface
 
     def wake(self) -> None:
-        """Look again, because something has changed. Cheap; may be called at any time from the loop's thread."""
+        """Schedule another reconciliation. This is cheap, and safe at any time on the event loop's thread."""
         self._look_again.set()
 
     def on_renewed(self, end: float, epoch: int) -> None:
-        """The lease keeper's listener."""
+        """Reconcile after a renewal of the lease, unless there are no runs."""
         if not self._idle:
             self.wake()
 
     def on_lapsed(self, epoch: int) -> None:
-        """The lease keeper's listener: every fault under that lease is reverted."""
+        """Reconcile after the lease has expired, which reverts every fault that was injected under it."""
         self.wake()
 
     def active_faults(self) -> tuple[ActiveFault, ...]:
-        """The faults that are, or may still be, active on this node."""
+        """Return the faults that are, or may still be, active on this node."""
         return tuple(
             ActiveFault(str(run), fault, target, local.problem)
             for run, local in sorted(self._runs.items())
@@ -88,7 +89,7 @@ class Agent:
         )
 
     def uses_target(self, target: str) -> bool:
-        """Whether a run on this node uses this target (such as `proxy:payments`), or is about to."""
+        """Return whether a run on this node uses, or is about to use, a target such as `proxy:payments`."""
         if any(local.present and target in local.targets for local in self._runs.values()):
             return True
         return any(
@@ -97,31 +98,36 @@ class Agent:
 
     @property
     def settled(self) -> bool:
-        """The cluster knows how every run of an earlier start of this peer ended. Before that this start is not
-        registered: registering would end them without their results."""
+        """Whether the cluster knows how all runs of this peer's earlier incarnations ended.
+
+        The peer must not register before then, because registering would end those runs without their results.
+        """
         if not self._executor.reverted() and not self._executor.unfinished():
-            return True  # no earlier start has begun a run
+            return True  # No earlier incarnation started a run.
         return self._replayed and not any(
             run.node == self._peer.name and run.live and run.incarnation < self._peer.incarnation
             for run in self._peer.state.runs.values()
         )
 
     def problems(self) -> tuple[str, ...]:
-        """Faults that could not be reverted so far, in plain words."""
+        """Return a message for each run whose revert is stuck."""
         return tuple(
             f"{run} could not be reverted: {local.problem}" for run, local in sorted(self._runs.items()) if local.stuck
         )
 
     def reverting(self) -> tuple[str, ...]:
-        """Ids of the runs whose faults could not be reverted so far; it is still tried."""
+        """Return the IDs of the runs whose revert has failed and is being retried."""
         return tuple(
             str(run) for run, local in sorted(self._runs.items()) if local.problem and local.phase is Phase.REVERTING
         )
 
     async def stop(self, timeout: float = limits.REVERT + limits.LATENESS) -> bool:
-        """Before the peer ends: revert every fault, start no more, and report to the cluster if there is a quorum.
+        """Revert all faults, start no new ones, and report to the cluster if there is a quorum.
 
-        Needs `run` meanwhile. False if a fault is still active after `timeout` seconds: the reaper then continues.
+        `run` must keep running meanwhile.
+
+        Returns:
+            False if a fault is still active after `timeout` seconds. The reaper then takes over.
         """
         self._stopping = True
         self.wake()
@@ -138,7 +144,7 @@ class Agent:
         return True
 
     async def run(self) -> None:
-        """Decide and act until cancelled."""
+        """Reconcile until cancelled."""
         async with asyncio.TaskGroup() as group:
             self._group = group
             while True:
@@ -146,13 +152,14 @@ class Agent:
                 self._look()
                 await woken(self._look_again, self._pause())
 
-    # ---- one look
+    # ---- One iteration
 
     def _look(self) -> None:
         self._replayed = self._replayed or self._peer.log.status().ready
         view = self._view()
         decision = decide.reconcile(view)
-        self._grants, self._offered = decision.grants, decision.offered
+        self._grants = decision.grants
+        self._offered = decision.offered
         for action in decision.actions:
             self._act(action)
         self._statuses.keep_only({*view.state.runs, *self._runs})
@@ -189,18 +196,18 @@ class Agent:
 
     @property
     def _idle(self) -> bool:
-        """There is no run, here or in the cluster: only the log can bring work, and neither clock nor lease."""
+        """Whether there are no runs here or in the cluster, so that only a log entry can bring new work."""
         return self._replayed and not (self._runs or self._peer.state.runs)
 
     def _pause(self) -> float | None:
-        """Seconds until the clock alone makes a difference. Bounded, as timers do not count a suspend."""
+        """Return the time until the next deadline, or None if idle. It is capped because timers ignore a suspend."""
         if self._idle:
             return None
         now = self._peer.clock.boot()
-        instants = [run.started + run.duration for run in self._runs.values() if run.phase is Phase.ON]
-        instants.append(self._lease.end)
-        later = [instant - now for instant in instants if instant > now]
-        return min([_AGENT_TICK, *later])
+        deadlines = [run.started + run.duration for run in self._runs.values() if run.phase is Phase.ON]
+        deadlines.append(self._lease.end)
+        delays = [deadline - now for deadline in deadlines if deadline > now]
+        return min([_AGENT_TICK, *delays])
 
     def _act(self, action: decide.Action) -> None:
         match action:
@@ -222,19 +229,22 @@ class Agent:
                 self._statuses.begin(action.run, RunFinished)
                 self._spawn(action.run, self._report_end(action))
             case _:
-                return  # it is due later, and decided again then
+                return  # The action is not due yet. A later iteration will decide on it again.
 
-    # ---- the world
+    # ---- Injecting and reverting
 
     def _start(self, run: RunId) -> None:
         now = self._peer.clock.boot()
-        starting = sum(1 for local in self._runs.values() if local.phase is Phase.STARTING)
-        if now < self._not_before.get(run, 0.0) or starting >= limits.RUN_ACTIONS:
+        starting_count = sum(1 for local in self._runs.values() if local.phase is Phase.STARTING)
+        if now < self._not_before.get(run, 0.0) or starting_count >= limits.RUN_ACTIONS:
             return
-        wanted = self._peer.state.runs[run]
-        types, (step, _) = types_of(self._peer.state, wanted), self._step_of(run)
-        once = step is not None and not step.lasts
-        local = LocalRun(run, wanted.targets, types, wanted.duration_seconds, self._lease.epoch, once=once)
+        desired = self._peer.state.runs[run]
+        fault_types = types_of(self._peer.state, desired)
+        (step, _) = self._step_of(run)
+        irreversible = step is not None and not step.lasts
+        local = LocalRun(
+            run, desired.targets, fault_types, desired.duration_seconds, self._lease.epoch, once=irreversible
+        )
         self._runs[run] = local
         self._spawn(run, self._inject(local))
 
@@ -244,7 +254,7 @@ class Agent:
             if step is None:
                 raise Refused("its task has ended")
             await self._executor.start(str(local.id), step, local.targets, seed, lambda: self._permit(local))
-        except Refused as error:  # nothing was injected; the next look decides whether to try again
+        except Refused as error:  # Nothing was injected. The next iteration decides whether to retry.
             log.info("did not inject run=%s: %s", local.id, error)
             del self._runs[local.id]
             self._not_before[local.id] = self._peer.clock.boot() + _AGENT_TICK
@@ -252,35 +262,42 @@ class Agent:
             log.warning("could not inject run=%s: %s", local.id, error)
             self._revert(local, *self._why_not_on(local, error, one_shot=step is not None and step.one_shot))
         else:
-            local.phase, local.started = Phase.ON, self._peer.clock.boot()
+            local.phase = Phase.ON
+            local.started = self._peer.clock.boot()
             log.info("injected run=%s targets=%s", local.id, ",".join(local.targets))
             for fault, _ in self._executor.uses(str(local.id)):
                 self._peer.meter.fault_injected(fault)
         self.wake()
 
     def _why_not_on(self, local: LocalRun, error: RaftchaosError, *, one_shot: bool) -> tuple[RunStatus, str]:
-        """The final status of a run that could not be injected: interrupted if it was no longer wanted, else failed. A
-        one-shot run that may have happened has failed, because an interrupted one may be attempted again."""
-        wanted = self._peer.state.runs.get(local.id)
+        """Return the final status and reason of a run whose injection failed.
+
+        The run counts as interrupted if it was no longer wanted, and as failed otherwise. A one-shot run always counts
+        as failed: it may have taken effect, and an interrupted run could be attempted again.
+        """
+        desired = self._peer.state.runs.get(local.id)
         if one_shot:
             return RunStatus.FAILED, str(error)
         if self._halts.halted or self._peer.state.halted:
             return RunStatus.INTERRUPTED, str(InterruptReason.HALT)
         if self._stopping:
             return RunStatus.INTERRUPTED, str(InterruptReason.RESTART)
-        if wanted is not None and wanted.status is RunStatus.REVERTING:
-            return RunStatus.INTERRUPTED, wanted.reason or str(InterruptReason.CANCEL)
+        if desired is not None and desired.status is RunStatus.REVERTING:
+            return RunStatus.INTERRUPTED, desired.reason or str(InterruptReason.CANCEL)
         return RunStatus.FAILED, str(error)
 
     def _permit(self, local: LocalRun) -> float:
-        """Under the undo journal's lock: the end of the lease, if the injection may still begin, or begin again."""
+        """Return the end of the lease if the injection may begin or be repeated, and raise `Refused` otherwise.
+
+        The executor calls this while it holds the undo journal's lock.
+        """
         now = self._peer.clock.boot()
-        wanted = self._peer.state.runs.get(local.id)
+        desired = self._peer.state.runs.get(local.id)
         if self._stopping or self._halts.halted or self._peer.state.halted:
             raise Refused("halted")
-        first = local.phase is Phase.STARTING
-        good = (RunStatus.GRANTED,) if first else (RunStatus.GRANTED, RunStatus.ACTIVE)
-        if wanted is None or wanted.status not in good or wanted.incarnation != self._peer.incarnation:
+        is_first_injection = local.phase is Phase.STARTING
+        allowed_statuses = (RunStatus.GRANTED,) if is_first_injection else (RunStatus.GRANTED, RunStatus.ACTIVE)
+        if desired is None or desired.status not in allowed_statuses or desired.incarnation != self._peer.incarnation:
             raise Refused("the run is no longer granted")
         if not self._lease.running(now) or self._lease.epoch != local.lease:
             raise Refused("the lease under which it was granted has ended")
@@ -289,47 +306,52 @@ class Agent:
         return self._lease.end
 
     def _revert(self, local: LocalRun, status: RunStatus, reason: str) -> None:
-        local.phase, local.status, local.reason = Phase.REVERTING, status, reason
+        local.phase = Phase.REVERTING
+        local.status = status
+        local.reason = reason
         self._spawn(local.id, self._keep_reverting(local))
 
     async def _keep_reverting(self, local: LocalRun) -> None:
-        """Revert it, however long that takes; after a while the cluster is told that it is still active."""
-        began, backoff = self._peer.clock.boot(), Backoff(_REVERT_RETRY, limits.REVERT_RETRY_MAX)
+        """Retry the revert until it succeeds. After `limits.REVERT_GIVE_UP`, the run is reported as stuck."""
+        started_at = self._peer.clock.boot()
+        backoff = Backoff(_REVERT_RETRY, limits.REVERT_RETRY_MAX)
         while True:
-            revert = await self._try_to_revert(local, began)
+            revert = await self._try_to_revert(local, started_at)
             local.effects = revert.effects or local.effects
             if revert.ok:
                 break
-            self._still_active(local, revert.error, began)
+            self._still_active(local, revert.error, started_at)
             await asyncio.sleep(backoff.next())
         assert local.status is not None
-        self._peer.meter.reverted(self._peer.clock.boot() - began)
+        self._peer.meter.reverted(self._peer.clock.boot() - started_at)
         if local.stuck:
             self._end(local, RunStatus.FAILED, local.problem)
         else:
-            good = local.status in (RunStatus.SUCCEEDED, RunStatus.DONE)
-            reason = self._executor.untouched(str(local.id)) if good else local.reason
+            succeeded = local.status in (RunStatus.SUCCEEDED, RunStatus.DONE)
+            reason = self._executor.untouched(str(local.id)) if succeeded else local.reason
             self._end(local, local.status, reason or "")
         self.wake()
 
-    async def _try_to_revert(self, local: LocalRun, began: float) -> Revert:
-        """One attempt. A thread that hangs cannot be ended: it is reported like a failure, and not started again."""
+    async def _try_to_revert(self, local: LocalRun, started_at: float) -> Revert:
+        """Make one attempt to revert. A hanging thread cannot be stopped, so it is reported but not started again."""
         assert self._group is not None
-        work = self._group.create_task(self._executor.revert(str(local.id)))
-        while not (await asyncio.wait([work], timeout=limits.REVERT_LOOK))[0]:
-            self._still_active(local, "reverting it hangs", began)
-        return work.result()
+        attempt = self._group.create_task(self._executor.revert(str(local.id)))
+        while not (await asyncio.wait([attempt], timeout=limits.REVERT_LOOK))[0]:
+            self._still_active(local, "reverting it hangs", started_at)
+        return attempt.result()
 
-    def _still_active(self, local: LocalRun, problem: str, began: float) -> None:
+    def _still_active(self, local: LocalRun, problem: str, started_at: float) -> None:
         if problem != local.problem:
             log.warning("could not revert run=%s yet: %s", local.id, problem)
         local.problem = problem
-        if not local.stuck and self._peer.clock.boot() - began >= limits.REVERT_GIVE_UP:
+        if not local.stuck and self._peer.clock.boot() - started_at >= limits.REVERT_GIVE_UP:
             local.stuck = True
             self.wake()
 
     def _end(self, local: LocalRun, status: RunStatus, reason: str) -> None:
-        local.phase, local.status, local.reason = Phase.OFF, status, reason
+        local.phase = Phase.OFF
+        local.status = status
+        local.reason = reason
         touched = [effect.get(TOUCHED, 0) for effect in local.effects]
         log.info("reverted run=%s status=%s reason=%s touched=%s", local.id, status, reason or "-", touched)
         step, _ = self._step_of(local.id)
@@ -337,7 +359,7 @@ class Agent:
             if index < len(touched):
                 self._peer.meter.fault_effect(fault.type, touched[index])
 
-    # ---- words
+    # ---- Requests and reports to the cluster
 
     def _is_needless(self, run: RunId) -> bool:
         return self._waiting.needless(self._peer.state, run, self._peer.name)
@@ -348,7 +370,8 @@ class Agent:
         if step is not None:
             try:
                 targets = await self._executor.resolve(step)
-            except RaftchaosError as error:  # the cluster checks the same by the registry, and reports it
+            # The cluster performs the same check against the registry, and reports it.
+            except RaftchaosError as error:
                 log.info("this node has no target for run=%s: %s", run, error)
                 if isinstance(error, ApiServerFailed) or (isinstance(error, NotFound) and self._comes_later(run, step)):
                     self._statuses.end(run, StartRun, _ASK_INTERVAL)
@@ -359,10 +382,13 @@ class Agent:
         self.wake()
 
     def _comes_later(self, run: RunId, step: ResolvedStep) -> bool:
-        """Whether the target of a run takes the place of one that has ended, and may still be about to start. Pods that
-        never have a run are looked up again."""
+        """Return whether a missing target is worth waiting for.
+
+        That is the case if it replaces a target that has ended and may still be starting, or if it is a pod: pods that
+        never get a run are looked up again.
+        """
         runs = self._peer.state.runs_of(run.task)
-        restarted = any(one.id.step == run.step and one.reason == reasons.REPLACED for one in runs)
+        restarted = any(other.id.step == run.step and other.reason == reasons.REPLACED for other in runs)
         return step.retarget and (restarted or bool(step.pods))
 
     async def _say(self, run: RunId, command: RunActive | RunFinished) -> bool:
@@ -384,16 +410,16 @@ class Agent:
         if answered and local is not None and local.phase is Phase.OFF:
             local.told = True
 
-    # ---- helpers
+    # ---- Helpers
 
     def _step_of(self, run: RunId) -> tuple[ResolvedStep | None, int]:
-        """The step of a run and the seed of its task; None if the task has left the state."""
+        """Return the step of a run and the seed of its task, or `(None, 0)` if the task has left the state."""
         task = self._peer.state.tasks.get(run.task)
         if task is None or run.step >= len(task.orchestration.steps):
             return None, 0
         return task.orchestration.for_nodes[run.step], task.seed
 
-    def _spawn(self, run: RunId, work: Coroutine[Any, Any, Any]) -> None:
+    def _spawn(self, run: RunId, coroutine: Coroutine[Any, Any, Any]) -> None:
         assert self._group is not None
         with logs.about(task=run.task, run=str(run)):
-            self._group.create_task(work)
+            self._group.create_task(coroutine)

@@ -1,5 +1,9 @@
-"""What this node sees for the assertions of tasks: what reaches its proxies, and which anomalies its analyst finds.
-`core.judging.assertions` judges it."""
+"""Collects samples on this node while tasks run, and delivers them reliably to the leader.
+
+`SampleReporter` starts the probes and loads that are assigned to this node, and samples the traffic of its proxies,
+which arrives in *traffic buckets* of one second. `AssertionSampler` adds the samples that assertions need: the requests
+that arrive at proxies, and the anomalies that the analyst finds. The leader evaluates them all.
+"""
 
 from __future__ import annotations
 
@@ -23,51 +27,60 @@ _MINUTE: Final = 60
 
 
 class Asserting:
-    """Made for one start of a peer."""
+    """Produces samples for the assertions of unfinished tasks."""
 
     def __init__(self, report: Callable[[], AnalystReport]) -> None:
-        """`report` is what the analyst said last of its own accord."""
+        """Create the sampler. `report` returns the analyst's latest periodic report."""
         self._report = report
         self._times = CellTimes(OF_PROXIES)
         self._proxies: dict[tuple[str, int], str] = {}
-        self._tasks: dict[tuple[str, int], Task] = {}  # those that ask for anomalies
+        self._tasks: dict[tuple[str, int], Task] = {}  # Only assertions about anomalies.
         self._examined = 0.0
 
     def look(self, tasks: Iterable[Task], recent: Iterable[tuple[int, bytes]]) -> Iterator[Sent]:
-        """These are the unfinished tasks. For new ones gives what was seen in the last minute, `recent`."""
-        before, self._proxies, self._tasks = self._proxies, {}, {}
-        for task in tasks:
-            for place, one in enumerate(task.orchestration.assertions):
-                if one.claim in (Claim.AMPLIFICATION, Claim.BREAKER):
-                    self._proxies[task.id, place] = one.of
-                elif one.claim is Claim.ANOMALIES:
-                    self._tasks[task.id, place] = task
-        new = {key: proxy for key, proxy in self._proxies.items() if key not in before}
-        return chain.from_iterable(self._arrived(now_ms, cell, new) for now_ms, cell in (recent if new else ()))
+        """Set the unfinished tasks, and return the samples of the last minute for assertions that are new.
 
-    def take(self, now_ms: int, cell: bytes) -> Iterator[Sent]:
-        """One second of the proxies' traffic, and the moment to look at the analyst's report. Raises UsageError."""
+        Args:
+            tasks: All unfinished tasks.
+            recent: The traffic buckets of the last minute, each with its time in milliseconds.
+        """
+        previous = self._proxies
+        self._proxies = {}
+        self._tasks = {}
+        for task in tasks:
+            for index, assertion in enumerate(task.orchestration.assertions):
+                if assertion.claim in (Claim.AMPLIFICATION, Claim.BREAKER):
+                    self._proxies[task.id, index] = assertion.of
+                elif assertion.claim is Claim.ANOMALIES:
+                    self._tasks[task.id, index] = task
+        added = {key: proxy for key, proxy in self._proxies.items() if key not in previous}
+        if not added:
+            return iter(())
+        return chain.from_iterable(self._arrived(now_ms, bucket, added) for now_ms, bucket in recent)
+
+    def take(self, now_ms: int, bucket: bytes) -> Iterator[Sent]:
+        """Yield the samples for a traffic bucket and any new analyst report. Raises `UsageError` for a bad bucket."""
         if self._proxies or self._tasks:
-            yield from self._arrived(now_ms, cell, self._proxies)
+            yield from self._arrived(now_ms, bucket, self._proxies)
         if self._tasks:
             yield from self._found()
 
-    def _arrived(self, now_ms: int, cell: bytes, wanted: Mapping[tuple[str, int], str]) -> Iterator[Sent]:
-        seen = Arrived.of(cell)
-        began_ms = self._times.began(now_ms, seen.at)
-        for (task, place), proxy in wanted.items():
-            if proxy in seen.arrivals:
-                yield Sent(task, AssertionSource(place), Reading(began_ms, (seen.arrivals[proxy],)))
+    def _arrived(self, now_ms: int, bucket: bytes, proxy_by_assertion: Mapping[tuple[str, int], str]) -> Iterator[Sent]:
+        traffic = Arrived.of(bucket)
+        started_ms = self._times.began(now_ms, traffic.at)
+        for (task_id, index), proxy in proxy_by_assertion.items():
+            if proxy in traffic.arrivals:
+                yield Sent(task_id, AssertionSource(index), Reading(started_ms, (traffic.arrivals[proxy],)))
 
     def _found(self) -> Iterator[Sent]:
-        """Once for each minute that the analyst has looked at."""
+        """Yield a sample per anomaly assertion, once for each minute that the analyst has examined."""
         report = self._report()
         if report.examined == self._examined:
             return
         self._examined = report.examined
         at_ms = int(1000 * report.examined) + self._times.ahead_ms
-        for (task, place), one in self._tasks.items():
-            began = (one.started_ms - self._times.ahead_ms) / 1000 // _MINUTE * _MINUTE
-            found = [told for opened, told in report.unexplained if one.started_ms and opened >= began]
-            failure = UnexplainedAnomaly(found[0]) if found else None
-            yield Sent(task, AssertionSource(place), Reading(at_ms, ((1, len(found)),), failure))
+        for (task_id, index), task in self._tasks.items():
+            start_minute = (task.started_ms - self._times.ahead_ms) / 1000 // _MINUTE * _MINUTE
+            anomalies = [text for opened, text in report.unexplained if task.started_ms and opened >= start_minute]
+            failure = UnexplainedAnomaly(anomalies[0]) if anomalies else None
+            yield Sent(task_id, AssertionSource(index), Reading(at_ms, ((1, len(anomalies)),), failure))

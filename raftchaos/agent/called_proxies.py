@@ -1,4 +1,4 @@
-"""Which proxies of this node clients call. It is in the registry: so the cluster knows what a lost peer took along."""
+"""The registry also lists the proxies that have clients, so that the cluster knows the impact of a lost peer."""
 
 from __future__ import annotations
 
@@ -11,11 +11,13 @@ _MINUTE: Final = 60
 
 
 class CalledProxies:
-    """Takes in the proxies' traffic, second by second. A new name counts at once; one that nobody calls any more goes
-    after one to two minutes, so that the registry changes rarely."""
+    """Tracks which proxies have had traffic recently.
+
+    A proxy is added at once, but removed only after one to two idle minutes, so that the registry rarely changes.
+    """
 
     def __init__(self, on_change: Callable[[], None]) -> None:
-        """`on_change` is called when `names` has changed."""
+        """Create the tracker. `on_change` is called whenever `names` changes."""
         self._on_change = on_change
         self._now: frozenset[str] = frozenset()
         self._before: frozenset[str] = frozenset()
@@ -23,14 +25,17 @@ class CalledProxies:
 
     @property
     def names(self) -> list[str]:
-        """The proxies that clients have called lately, sorted."""
+        """The sorted names of the proxies that have had traffic recently."""
         return sorted(self._now | self._before)
 
-    def take(self, cell: bytes) -> None:
-        """One second of traffic."""
-        names, arrived = self.names, Arrived.of(cell)
-        if arrived.at // _MINUTE != self._minute:
-            self._minute, self._before, self._now = arrived.at // _MINUTE, self._now, frozenset()
-        self._now |= {name for name, counts in arrived.arrivals.items() if any(counts)}
-        if self.names != names:
+    def take(self, bucket: bytes) -> None:
+        """Record one second of proxy traffic."""
+        previous_names = self.names
+        traffic = Arrived.of(bucket)
+        if traffic.at // _MINUTE != self._minute:
+            self._minute = traffic.at // _MINUTE
+            self._before = self._now
+            self._now = frozenset()
+        self._now |= {name for name, counts in traffic.arrivals.items() if any(counts)}
+        if self.names != previous_names:
             self._on_change()

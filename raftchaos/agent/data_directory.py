@@ -1,4 +1,7 @@
-"""The data directory of a peer: one owner at a time, and who the peer is."""
+"""The data directory of a peer: its exclusive lock, and the identity that is stored in it.
+
+An *incarnation* is a number that identifies one start of the peer.
+"""
 
 from __future__ import annotations
 
@@ -21,28 +24,33 @@ from raftchaos.records.files import check_format_versions, read_record, write_re
 from raftchaos.records.record import Count, Record
 
 _STEPS: Final = 2**20
-"""Steps that may follow an incarnation whose clock was ahead: two starts from copies of one directory differ."""
+"""The bound of the random increment that is used when the clock is behind the last incarnation.
+
+The randomness gives different incarnations to two peers that start from copies of one directory.
+"""
 
 
 class Identity(Record, frozen=True):
-    """Who the peer is, for as long as its data directory exists."""
+    """The identity of a peer, which lasts as long as its data directory."""
 
     name: str
     cluster: str
-    """Id of the cluster that it founds, joins or belongs to; empty before that."""
+    """The ID of the cluster that the peer is founding, is joining or belongs to. Initially empty."""
     member: bool
-    """Whether its Raft files were made; from then on they must be there."""
+    """Whether the peer's Raft files have been created. From then on, they must exist."""
     voted: bool
-    """Whether it was ever a member, voting or observing. If it no longer is one, it was removed, and does not join
-    again by itself."""
+    """Whether the peer has ever been a voter or an observer.
+
+    If such a peer is no longer a member, it has been removed and does not rejoin by itself.
+    """
     directory: str
-    """Random, made with the directory: tells a peer that lost its data directory from the one that had it."""
+    """The random ID of this directory. It distinguishes the peer from one of the same name that lost its data."""
     incarnation: Count
-    """Of the newest start, by the clock. It grows with each and is never reused, even by a copy of the directory."""
+    """The incarnation of the latest start, based on the clock. It always grows, and even a copy never reuses it."""
 
 
 class DataDirectory:
-    """Opens the directory, holds its lock, and keeps the identity in `identity.msgpack`."""
+    """A locked data directory, with the peer's identity in `identity.msgpack`."""
 
     def __init__(self, path: Path) -> None:
         """Create the directory if needed and lock it.
@@ -57,7 +65,8 @@ class DataDirectory:
             if path.exists():
                 check_writers(path)
                 check_format_versions(path)
-            self._lock = open_lock(path / "lock")  # even if nothing can be written, the reaper still reverts faults
+            # The reaper can still revert faults if the disk is not writable.
+            self._lock = open_lock(path / "lock")
         except OSError as error:
             raise MachineUnusable(
                 f"cannot use the data directory {path}: {error.strerror}",
@@ -73,7 +82,7 @@ class DataDirectory:
             ) from None
         self.identity = self._read()
         self.previous = 0
-        """Incarnation of the start before this one, as far as this directory knows."""
+        """The incarnation of the previous start, according to this directory."""
 
     def _read(self) -> Identity | None:
         file = self.path / "identity.msgpack"
@@ -83,48 +92,51 @@ class DataDirectory:
         return identity
 
     def begin(self, name: str, clock: Clock) -> Identity:
-        """The identity of this start: a new incarnation, on disk before any other peer hears of it.
+        """Create and store a new incarnation, before any other peer can learn of it, and return the identity.
 
-        Raises Conflict if the directory belongs to a peer of another name.
+        Raises:
+            Conflict: If the directory belongs to a peer with another name.
         """
-        old = self.identity
-        self.previous = old.incarnation if old is not None else 0
-        if old is not None and old.name != name:
+        previous = self.identity
+        self.previous = previous.incarnation if previous is not None else 0
+        if previous is not None and previous.name != name:
             raise Conflict(
-                f"the data directory {self.path} belongs to the peer {old.name!r}, found --name {name!r}",
-                hint=f"start it with --name {old.name}, or use another --data-dir",
+                f"the data directory {self.path} belongs to the peer {previous.name!r}, found --name {name!r}",
+                hint=f"start it with --name {previous.name}, or use another --data-dir",
             )
-        started = int(clock.wall() * 1000)
-        if old is None:
-            self._write(Identity(name, "", False, False, uuid.uuid4().hex, started))
+        now_ms = int(clock.wall() * 1000)
+        if previous is None:
+            self._write(
+                Identity(name, cluster="", member=False, voted=False, directory=uuid.uuid4().hex, incarnation=now_ms)
+            )
         else:
-            later = old.incarnation + 1 + secrets.randbelow(_STEPS)
-            self._write(replace(old, incarnation=started if started > old.incarnation else later))
+            later = previous.incarnation + 1 + secrets.randbelow(_STEPS)
+            self._write(replace(previous, incarnation=now_ms if now_ms > previous.incarnation else later))
         assert self.identity is not None
         return self.identity
 
     def outgrow(self, incarnation: int) -> None:
-        """Make the next start later than this incarnation, which another copy of the directory had. Ends the use of
-        this object."""
+        """Ensure that the next start exceeds an incarnation that a copy of this directory has used.
+
+        This object must not be used afterward.
+        """
         assert self.identity is not None
         self._write(replace(self.identity, incarnation=max(self.identity.incarnation, incarnation)))
 
     def adopt_cluster(self, cluster: str, *, founds: bool = False) -> Identity:
-        """Remember the cluster that this peer joins or founds, before its Raft files are made. A founder is a member at
-        once.
-        """
+        """Store the ID of the cluster, before the Raft files are created. A founder is a member immediately."""
         assert self.identity is not None
         self._write(replace(self.identity, cluster=cluster, voted=founds))
         return self.identity
 
     def become_member(self) -> None:
-        """Remember that the Raft files were made: a later start without them is refused, not taken for a new peer."""
+        """Record that the Raft files exist, so that a later start without them is not mistaken for a new peer."""
         assert self.identity is not None
         if not self.identity.member:
             self._write(replace(self.identity, member=True))
 
     def let_in(self) -> None:
-        """Remember that this peer became a member."""
+        """Record that this peer has become a voter or an observer."""
         assert self.identity is not None
         if not self.identity.voted:
             self._write(replace(self.identity, voted=True))
@@ -139,12 +151,12 @@ class DataDirectory:
 
 
 def room_problems(folder: Path) -> list[str]:
-    """Why the disk of a data directory will not take the next files, in plain words. Raises OSError."""
-    found = os.statvfs(folder)
-    if found.f_flag & os.ST_RDONLY:
+    """Return the reasons why a folder's disk cannot accept more files, if any. Raises `OSError`."""
+    stats = os.statvfs(folder)
+    if stats.f_flag & os.ST_RDONLY:
         return ["the disk of its data directory is read-only"]
-    if found.f_bavail * found.f_frsize < limits.DISK_FREE:
+    if stats.f_bavail * stats.f_frsize < limits.DISK_FREE:
         return [f"less than {limits.DISK_FREE // 2**20} MiB are free on the disk of its data directory"]
-    if found.f_files and found.f_favail < limits.INODES_FREE:
+    if stats.f_files and stats.f_favail < limits.INODES_FREE:
         return [f"fewer than {limits.INODES_FREE} more files fit on the disk of its data directory (inodes)"]
     return []

@@ -1,8 +1,8 @@
-"""Halts that this peer obeys whether or not the log knows them.
+"""Emergency stops (halts) that take effect without waiting for the replicated log.
 
-A halt does not wait for the log: a peer that learns of one reverts its own faults at once, stores it on disk, tells the
-others, and puts it into the log as soon as there is a quorum. The peer that receives the request tells the others
-before its own disk has it: theirs may be faster. A halt is dropped when the state has it as lifted.
+A peer that learns of a halt reverts its own faults at once, stores the halt on disk, broadcasts it, and proposes it to
+the log as soon as there is a quorum. The peer that receives the request broadcasts before its own disk write has
+finished, because other disks may be faster. A halt is dropped once the replicated state shows it as lifted.
 """
 
 from __future__ import annotations
@@ -28,84 +28,87 @@ from raftchaos.records.files import read_record, write_record
 from raftchaos.records.record import Message, Text
 from raftchaos.subprocesses.shielded import shielded
 
-_HALT_RETRY: Final = 0.5  # seconds until a halt that is not in the log is sent and proposed again
-_HALT_KEPT_WAIT: Final = 1.0  # seconds that the answer to a halt waits for the log, or without a quorum for the disk
+_HALT_RETRY: Final = 0.5  # How often an uncommitted halt is broadcast and proposed again.
+_HALT_KEPT_WAIT: Final = 1.0  # How long a halt request waits for the log or the disk.
 
 log = logging.getLogger(__name__)
 
 
 class HaltMessage(Message, frozen=True):
-    """Obey this halt at once."""
+    """A broadcast that orders its recipient to halt at once."""
 
     id: str
     reason: Text
     origin: Text
     by: Any = None
-    """Its caller. What another release says in it must not keep a peer from obeying."""
+    """The caller who requested the halt. It is untyped, so that another release's format cannot block a halt."""
 
 
 class LocalHalts:
-    """The halts of this peer. `run` proposes and sends them; the rest may be called from the loop's thread."""
+    """The halts that this peer obeys. All methods must be called on the event loop's thread."""
 
     def __init__(self, data_dir: Path, peer: ThisPeer) -> None:
-        """Reads what the last start remembered. Raises `DataCorrupt`, `MachineUnusable`."""
+        """Load the stored halts. Raises `DataCorrupt` or `HostEnvironmentError` if they cannot be read."""
         self._file = data_dir / "halt.msgpack"
         self._peer = peer
         self._halts = self._read()
         self._requests: dict[str, str] = {}
-        self._callers: dict[str, Caller | None] = {}  # who asked for a halt, as far as this start knows
+        self._callers: dict[str, Caller | None] = {}  # Known only for halts received since the start.
         self._written = set(self._halts)
         self._listeners: list[Callable[[], None]] = []
         self._wake = asyncio.Event()
-        self._kept = asyncio.Event()  # more halts are in the log, or in the file
+        self._kept = asyncio.Event()  # Set when the log or the file may hold more halts.
         peer.mailbox.register(HaltMessage, self._on_message)
         peer.log.on_applied(self._on_applied)
         peer.log.on_change(self._wake.set)
 
-    # ---- for the rest of the peer
+    # ---- Public interface
 
     @property
     def halted(self) -> bool:
-        """Whether this peer obeys a halt of its own."""
+        """Whether any halt is in force locally."""
         return bool(self._halts)
 
     @property
     def unlogged(self) -> tuple[HaltRecord, ...]:
-        """The halts that this peer obeys although the state does not hold them yet."""
+        """The halts that this peer obeys but that are not in the replicated state yet."""
         state = self._peer.state
-        return tuple(halt for key, halt in sorted(self._halts.items()) if key not in state.halts)
+        return tuple(halt for halt_id, halt in sorted(self._halts.items()) if halt_id not in state.halts)
 
     def on_change(self, callback: Callable[[], None]) -> None:
-        """Call this when halts are added or removed."""
+        """Register a callback for whenever a halt is added or removed."""
         self._listeners.append(callback)
 
     async def halt(self, reason: str, halt_id: str = "") -> HaltAnswer:
-        """Halt: revert here at once, tell every reachable peer, and log it, as far as that is possible within
-        `_HALT_KEPT_WAIT`; without a quorum it is stored here. Raises `UsageError` if the id is invalid."""
+        """Halt this node at once, broadcast the halt, and wait briefly for it to become durable.
+
+        Raises:
+            UsageError: If `halt_id` is invalid.
+        """
         key = halt_id or uuid.uuid4().hex
         if not _is_id(key):
             raise UsageError(f"invalid halt id: expected 1 to {limits.TASK_ID} bytes of printable text")
-        reason = reason.encode("utf-8", "replace").decode()  # half a surrogate pair cannot be written down or sent
+        reason = reason.encode("utf-8", "replace").decode()  # A lone surrogate could not be stored or sent.
         if key in self._peer.state.lifted:
             return HaltAnswer(key, True, (self._peer.name,))
         halt = HaltRecord(key, reason[: limits.REASON], self._peer.name, int(self._peer.clock.wall() * 1000))
         self._obey(halt, CALLER.get())
-        told = self._tell(key)
+        notified = self._tell(key)
         await self._wait_kept(key)
-        return HaltAnswer(key, self._logged(key), told)
+        return HaltAnswer(key, self._logged(key), notified)
 
     async def run(self) -> None:
-        """Store new halts, then send and propose those that are not in the log, until cancelled."""
+        """Store new halts, and broadcast and propose the uncommitted ones, until cancelled."""
         while True:
             self._wake.clear()
             await self._persist()
-            unlogged = [halt.id for halt in self.unlogged]
-            for key in unlogged:
-                self._tell(key)
-                await self._propose(key)
-            await woken(self._wake, _HALT_RETRY if unlogged else None)
+            uncommitted = [halt.id for halt in self.unlogged]
+            for halt_id in uncommitted:
+                self._tell(halt_id)
+                await self._propose(halt_id)
+            await woken(self._wake, _HALT_RETRY if uncommitted else None)
 
-    # ---- how halts come and go
+    # ---- Adding and lifting halts
 
     def _obey(self, halt: HaltRecord, caller: Caller | None) -> None:
         if halt.id in self._halts or halt.id in self._peer.state.lifted:
@@ -120,18 +123,20 @@ class LocalHalts:
 
     def _on_message(self, sender: str, message: HaltMessage) -> None:
         if _is_id(message.id):
-            reason, origin = message.reason[: limits.REASON], message.origin[: limits.NAME]
+            reason = message.reason[: limits.REASON]
+            origin = message.origin[: limits.NAME]
             halt = HaltRecord(message.id, reason, origin, int(self._peer.clock.wall() * 1000))
-            self._obey(halt, known_caller(message.by))  # a peer that has restarted since does not know who asked
+            # A sender that has restarted no longer knows the caller.
+            self._obey(halt, known_caller(message.by))
 
     def _on_applied(self) -> None:
         self._kept.set()
         state = self._peer.state
-        lifted = [key for key in self._halts if key in state.lifted]
-        for key in lifted:
-            del self._halts[key]
-            self._requests.pop(key, None)
-            self._callers.pop(key, None)
+        lifted = [halt_id for halt_id in self._halts if halt_id in state.lifted]
+        for halt_id in lifted:
+            del self._halts[halt_id]
+            self._requests.pop(halt_id, None)
+            self._callers.pop(halt_id, None)
         if lifted:
             self._changed()
 
@@ -140,25 +145,25 @@ class LocalHalts:
         for listener in self._listeners:
             listener()
 
-    def _logged(self, key: str) -> bool:
+    def _logged(self, halt_id: str) -> bool:
         state = self._peer.state
-        return key in state.halts or key in state.lifted
+        return halt_id in state.halts or halt_id in state.lifted
 
-    # ---- disk, peers, log
+    # ---- Disk, broadcast and log
 
     def _read(self) -> dict[str, HaltRecord]:
         return {halt.id: halt for halt in read_record(self._file, formats.HALTS, list[HaltRecord]) or ()}
 
     async def _persist(self) -> None:
-        """Bring the file up to date. The halt is obeyed even if the disk cannot be written."""
+        """Update the file. Halts are obeyed even if the write fails."""
         if self._written == set(self._halts):
             return
         halts = dict(self._halts)
-        work = asyncio.ensure_future(asyncio.to_thread(write_record, self._file, formats.HALTS, list(halts.values())))
+        write = asyncio.ensure_future(asyncio.to_thread(write_record, self._file, formats.HALTS, list(halts.values())))
         try:
-            await shielded(work)
+            await shielded(write)
         except asyncio.CancelledError:
-            await asyncio.wait([work])
+            await asyncio.wait([write])
             raise
         except (RaftchaosError, OSError) as error:
             log.error("cannot store this peer's halts for its next start: %s", error)
@@ -166,43 +171,45 @@ class LocalHalts:
             self._written = set(halts)
             self._kept.set()
 
-    def _tell(self, key: str) -> tuple[str, ...]:
-        """Send a halt to every reachable peer; returns their names, this one included."""
-        halt = self._halts.get(key)
+    def _tell(self, halt_id: str) -> tuple[str, ...]:
+        """Send a halt to every reachable peer, and return their names together with this peer's."""
+        halt = self._halts.get(halt_id)
         if halt is None:
             return (self._peer.name,)
-        message = HaltMessage(halt.id, halt.reason, halt.origin, self._callers.get(key))
+        message = HaltMessage(halt.id, halt.reason, halt.origin, self._callers.get(halt_id))
         others = ({*self._peer.state.nodes} | {*self._peer.log.status().quorum.voters}) - {self._peer.name}
-        told = [name for name in sorted(others) if self._peer.mailbox.send(name, message)]
-        return tuple(sorted([self._peer.name, *told]))
+        notified = [name for name in sorted(others) if self._peer.mailbox.send(name, message)]
+        return tuple(sorted([self._peer.name, *notified]))
 
-    async def _propose(self, key: str) -> None:
-        halt = self._halts.get(key)
+    async def _propose(self, halt_id: str) -> None:
+        halt = self._halts.get(halt_id)
         status = self._peer.log.status()
         if halt is None or not status.ready or not status.quorum.has_quorum:
             return
-        request_id = self._requests.setdefault(key, "") or self._peer.request_ids.next()
-        self._requests[key] = request_id
+        request_id = self._requests.setdefault(halt_id, "") or self._peer.request_ids.next()
+        self._requests[halt_id] = request_id
         try:
             outcome = await self._peer.log.propose(
-                request_id, encode(Halt(halt.id, halt.reason, halt.origin), self._callers.get(key))
+                request_id, encode(Halt(halt.id, halt.reason, halt.origin), self._callers.get(halt_id))
             )
         except (NoQuorum, Busy, OutcomeUnknown) as error:
-            log.debug("the halt %s is not logged yet: %s", key, error)
+            log.debug("the halt %s is not logged yet: %s", halt_id, error)
             return
         if not outcome.result.get("ok"):
-            self._requests.pop(key, None)
-            log.warning("the cluster refused the halt %s, this peer still obeys it: %s", key, outcome.result)
+            self._requests.pop(halt_id, None)
+            log.warning("the cluster refused the halt %s, this peer still obeys it: %s", halt_id, outcome.result)
 
-    async def _wait_kept(self, key: str) -> None:
-        """Wait until the halt would survive this peer: in the log, or without a quorum in the file."""
+    async def _wait_kept(self, halt_id: str) -> None:
+        """Wait until the halt would survive a crash: it is in the log or, without a quorum, in the file."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_HALT_KEPT_WAIT):
-                while not self._logged(key) and (self._peer.log.status().quorum.has_quorum or key not in self._written):
+                while not self._logged(halt_id) and (
+                    self._peer.log.status().quorum.has_quorum or halt_id not in self._written
+                ):
                     self._kept.clear()
                     await self._kept.wait()
 
 
 def _is_id(text: str) -> bool:
-    """Whether the log accepts this halt id: a halt with a refused one could never be lifted."""
+    """Return whether the log accepts this halt ID. A halt with an invalid ID could never be lifted."""
     return text.isprintable() and 0 < len(text.encode()) <= limits.TASK_ID

@@ -1,7 +1,7 @@
-"""Calls the hooks of tasks that are due and fall to this node, and tells the log what came of them.
+"""Calls the task hooks that are due on this node, and records their results in the replicated log.
 
-A hook that failed is called twice more. If its node is lost meanwhile another one calls it again, with the same id in
-its header.
+A hook is attempted up to three times. Delivery is at least once: if the node is lost, another node calls the hook
+again, with the same ID in the `Raftchaos-Id` header.
 """
 
 from __future__ import annotations
@@ -23,23 +23,29 @@ from raftchaos.model.tasks import Task
 
 ID_HEADER: Final = "Raftchaos-Id"
 _ATTEMPTS: Final = 3
-_AGAIN: Final = 1.0  # seconds until a command is proposed again that was not taken
+_AGAIN: Final = 1.0
 _ONCE: Final = 3600.0
-"""Seconds until the process that calls hooks repeats one by itself: it would repeat a slow one at once."""
+"""A probe interval so long that the probe process in effect calls a hook once, even if the hook is slow."""
 
 log = logging.getLogger(__name__)
 
 
 class Hooks:
-    """Made for one start of a peer."""
+    """Runs hooks as probes in the probe process."""
 
-    def __init__(self, peer: ThisPeer, ask: Callable[[Mapping[str, ResolvedProbe]], None]) -> None:
-        """`ask` has these called until it is told others; each answer goes to `answered` with the key of its hook."""
-        self._peer, self._ask = peer, ask
+    def __init__(self, peer: ThisPeer, set_probes: Callable[[Mapping[str, ResolvedProbe]], None]) -> None:
+        """Create the runner.
+
+        Args:
+            peer: The context of this peer.
+            set_probes: Replaces the set of hooks to call. Each result must be passed to `on_result` with its key.
+        """
+        self._peer = peer
+        self._ask = set_probes
         self._due: dict[str, HookCalled] = {}
-        self._calls: dict[str, ResolvedProbe] = {}  # what is due, as it is called
+        self._calls: dict[str, ResolvedProbe] = {}  # The probe for each hook that is due.
         self._failures: dict[str, int] = {}
-        self._repeated: dict[str, int] = {}  # after how many failures it was called last
+        self._repeated: dict[str, int] = {}  # The number of failures before the latest attempt.
         self._ended: dict[str, HookCalled] = {}
         self._seen: tuple[object, object] = None, None
         self._wake = asyncio.Event()
@@ -52,29 +58,32 @@ class Hooks:
         self._failures[key] = 0 if failure is None else self._failures.get(key, 0) + 1
         if failure is None or self._failures[key] >= _ATTEMPTS:
             self._ended[key] = replace(self._due[key], failure=failure)
-            self._call()  # now: the log may need some time to take what came of it
+            self._call()  # Stop the probe now, because committing the result may take a while.
             self._wake.set()
         else:
             asyncio.get_running_loop().call_later(self._calls[key].interval_seconds, self._repeat, key)
 
     def _repeat(self, key: str) -> None:
-        """Some time has passed since it failed."""
+        """Call a failed hook again, if it is still due."""
         if key in self._failures:
             self._repeated[key] = self._failures[key]
             self._call()
 
     def _call(self) -> None:
-        """Those that are not as they were before are called at once."""
+        """Send the unfinished hooks to the probe process.
+
+        That process runs a probe at once when its definition changes, so a retry is triggered by changing the interval.
+        """
         self._ask(
             {
-                key: replace(asks, interval_seconds=_ONCE - self._repeated.get(key, 0))
-                for key, asks in self._calls.items()
+                key: replace(probe, interval_seconds=_ONCE - self._repeated.get(key, 0))
+                for key, probe in self._calls.items()
                 if key not in self._ended
             }
         )
 
     async def run(self) -> None:
-        """Tell the log what came of hooks, until cancelled."""
+        """Propose the results of hooks to the log until cancelled."""
         while True:
             await self._wake.wait()
             self._wake.clear()
@@ -87,12 +96,13 @@ class Hooks:
                     self._wake.set()
 
     def _look(self) -> None:
-        """Tasks or nodes may have changed, and with them what falls to this node."""
+        """Recompute the hooks that are due on this node if the tasks or nodes have changed."""
         state = self._peer.state
         if self._seen[0] is state.tasks and self._seen[1] is state.nodes:
             return
         self._seen = state.tasks, state.nodes
-        self._due, self._calls = {}, {}
+        self._due = {}
+        self._calls = {}
         for task in state.tasks.values():
             if task.hooks_at is not None and self._peer.name in askers(Askers.ONE, task, state.nodes):
                 self._add(task)
@@ -102,14 +112,16 @@ class Hooks:
         self._call()
 
     def _add(self, task: Task) -> None:
-        """The hooks of a task that are due."""
-        at = task.hooks_at
-        assert at is not None
-        called = {one.hook for one in task.called if one.at is at}
-        for place, hook in enumerate(task.orchestration.hooks):
-            if at in hook.at and place not in called:
-                key, asks = f"{task.id}/{at}/{place}", hook.asks
-                if asks.type == "http":
-                    headers = {**(asks.parameters.get("headers") or {}), ID_HEADER: key}
-                    asks = replace(asks, parameters={**asks.parameters, "headers": headers})
-                self._due[key], self._calls[key] = HookCalled(task.id, place, at), asks
+        """Add the hooks of a task that are due and have not been called yet."""
+        trigger = task.hooks_at
+        assert trigger is not None
+        called = {call.hook for call in task.called if call.at is trigger}
+        for index, hook in enumerate(task.orchestration.hooks):
+            if trigger in hook.at and index not in called:
+                key = f"{task.id}/{trigger}/{index}"
+                probe = hook.asks
+                if probe.type == "http":
+                    headers = {**(probe.parameters.get("headers") or {}), ID_HEADER: key}
+                    probe = replace(probe, parameters={**probe.parameters, "headers": headers})
+                self._due[key] = HookCalled(task.id, index, trigger)
+                self._calls[key] = probe

@@ -1,4 +1,4 @@
-"""The settings of one proxy of this node, and which of them go together."""
+"""The stored configuration of a proxy, and its validation."""
 
 from __future__ import annotations
 
@@ -14,34 +14,34 @@ from raftchaos.identity.tls_termination import check_certificate
 from raftchaos.model.names import PROXY_NAME_RULE, is_proxy_name
 
 _HERE: Final = dict.fromkeys(("localhost", "0.0.0.0", "::"), "127.0.0.1")
-"""Hosts that mean 127.0.0.1 as seen from this machine, for clients and for listeners."""
+"""Hosts that a client or listener on this machine treats as 127.0.0.1."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeptProxy:
-    """A proxy as the data directory keeps it."""
+    """The configuration of a proxy, as stored in the data directory."""
 
     name: str
     asked: str
-    """The requested address; its port may be 0."""
+    """The requested listen address, whose port may be 0."""
     listen: str
-    """The address that it listens on."""
+    """The actual listen address."""
     upstream: str
     certificate: str = ""
-    """This and the next four: see `TlsFiles`."""
+    """See `TlsFiles` for this field and the next four."""
     key: str = ""
     ca: str = ""
     client_certificate: str = ""
     tls: str = ""
     called: str = ""
-    """Its name for the caller of the toxiproxy API who made or moved it; empty if none did."""
+    """The proxy's name in the toxiproxy API, or empty if it was neither created nor moved through that API."""
     own_certificate: str = ""
-    """This and the next: see `ProxyRecord`."""
+    """See `ProxyRecord` for this field and the next."""
     cluster: str = ""
 
     @property
     def parts(self) -> dict[str, str]:
-        """The addresses of the proxies for the servers of its cluster, by their names."""
+        """The listen addresses, by proxy name, of the extra proxies for the servers of a clustered upstream."""
         if not self.cluster:
             return {}
         host, ports = parse_ports(self.cluster)
@@ -49,41 +49,45 @@ class KeptProxy:
 
     @property
     def files(self) -> TlsFiles:
-        """What it needs for TLS."""
+        """The proxy's TLS settings."""
         return TlsFiles(self.certificate, self.key, self.ca, self.client_certificate, self.tls)
 
     def record(self) -> ProxyRecord:
-        """As the peer's API has it, without counters."""
-        tls = self.certificate, self.own_certificate
-        return ProxyRecord(self.name, self.listen, self.upstream, None, *tls, self.called, self.cluster)
+        """Return the proxy as the API shows it, without statistics."""
+        certificates = self.certificate, self.own_certificate
+        return ProxyRecord(self.name, self.listen, self.upstream, None, *certificates, self.called, self.cluster)
 
 
-def check(wanted: KeptProxy) -> None:
-    """Raises `UsageError` for names, addresses or certificates that cannot be used. Reads the files that it names."""
-    listen, upstream, files = wanted.listen, wanted.upstream, wanted.files
-    for name in (wanted.name, *wanted.parts):
+def check(config: KeptProxy) -> None:
+    """Raise `UsageError` if a name, address or certificate is invalid. This reads the proxy's TLS files."""
+    listen = config.listen
+    upstream = config.upstream
+    files = config.files
+    for name in (config.name, *config.parts):
         if not is_proxy_name(name):
             raise UsageError(f"found the proxy name {name[:80]!r}, expected {PROXY_NAME_RULE}")
-    if wanted.cluster and files.certificate == OWN:
+    if config.cluster and files.certificate == OWN:
         raise UsageError(f"found the certificate {OWN} for a cluster, expected a file: its servers have many names")
-    ours, port = parse_address(listen, any_port=True)
-    theirs, same, https = parse_service(upstream)
-    if port == same and _HERE.get(ours, ours) == _HERE.get(theirs, theirs):
+    listen_host, listen_port = parse_address(listen, any_port=True)
+    upstream_host, upstream_port, https = parse_service(upstream)
+    if listen_port == upstream_port and _HERE.get(listen_host, listen_host) == _HERE.get(upstream_host, upstream_host):
         raise UsageError(
             f"found {listen} as the address of both the proxy and its service, expected two different ones"
         )
     if files.tls:
-        _check_inner_tls(wanted)
+        _check_inner_tls(config)
     if files.certificate != OWN:
         check_certificate(files.certificate, files.key)
-    elif files.key or not https or is_address(theirs):
+    elif files.key or not https or is_address(upstream_host):
         raise UsageError(
             f"found the certificate {OWN} for {upstream}, expected https:// and a host name, without a key"
         )
-    elif not is_loopback(ours) or port != same:
+    elif not is_loopback(listen_host) or listen_port != upstream_port:
         raise UsageError(
-            f"found {listen}, expected a loopback address with the port {same}, such as 127.1.0.1:{same}",
-            hint=f"`raftchaos exec` lets programs find {theirs} at the proxy, always with the port of the service",
+            f"found {listen}, expected a loopback address with the port {upstream_port}, "
+            f"such as 127.1.0.1:{upstream_port}",
+            hint=f"`raftchaos exec` lets programs find {upstream_host} at the proxy, "
+            "always with the port of the service",
         )
     if https:
         check_service_files(files.ca, files.client_certificate)
@@ -91,16 +95,16 @@ def check(wanted: KeptProxy) -> None:
         raise UsageError(f"found files for TLS with the service {upstream}, expected https://{upstream}")
 
 
-def _check_inner_tls(wanted: KeptProxy) -> None:
-    tls = wanted.tls
+def _check_inner_tls(config: KeptProxy) -> None:
+    tls = config.tls
     if tls not in INNER_TLS:
         raise UsageError(f"found {tls[:40]!r} for tls, expected {' or '.join(INNER_TLS)}")
-    if wanted.cluster or wanted.upstream.startswith(HTTPS):
-        other = "a cluster" if wanted.cluster else wanted.upstream
-        raise UsageError(f"found tls {tls} for {other}, expected it only for HOST:PORT of one PostgreSQL or MySQL")
-    if tls == "refuse" and wanted.certificate:
+    if config.cluster or config.upstream.startswith(HTTPS):
+        upstream = "a cluster" if config.cluster else config.upstream
+        raise UsageError(f"found tls {tls} for {upstream}, expected it only for HOST:PORT of one PostgreSQL or MySQL")
+    if tls == "refuse" and config.certificate:
         raise UsageError("found tls refuse with a certificate, expected none; starttls would use it")
-    if tls == "starttls" and wanted.certificate in ("", OWN):
+    if tls == "starttls" and config.certificate in ("", OWN):
         raise UsageError(
             "found tls starttls without the file of a certificate, expected certificate and key",
             hint="for clients that only require TLS any will do: "

@@ -1,4 +1,9 @@
-"""What a peer does for the whole cluster while its replica leads: answers pings, fails nodes, plans."""
+"""The duties of the Raft leader: renewing leases, marking silent nodes as failed, and running the planner.
+
+Nodes send pings, and the leader renews their leases with pongs. Before it does, it confirms with a majority that it
+still leads; one such *round* serves all waiting pings. The leader also receives the nodes' samples, on which the
+planner bases its decisions.
+"""
 
 from __future__ import annotations
 
@@ -19,47 +24,47 @@ from raftchaos.core.state import ClusterState
 from raftchaos.errors import NoQuorum
 from raftchaos.model.nodes import NodeStatus
 
-_ROUND_TIMEOUT: Final = 1.0  # seconds for a majority's answer to the leader; then it is the turn of later pings
-_ROUNDS_APART: Final = 0.1  # seconds, in a large cluster: a round costs more than the ping that asks for it
-_REST: Final = 1.0  # seconds between the ticks of a leader that has no task, and whose nodes are well
+_ROUND_TIMEOUT: Final = 1.0  # After this, the round is abandoned in favor of newer pings.
+_ROUNDS_APART: Final = 0.1  # For large clusters, because a round costs more than a ping.
+_REST: Final = 1.0  # The tick interval while there are no tasks and all nodes are healthy.
 
 Planner = Callable[[ClusterState, int, Judge], list[Command]]
-"""`core.planning.planner.plan`: the commands that are due for a state, a wall-clock time in milliseconds, and what the
-tasks' services look like."""
+"""A function that returns the commands that are due, given the state, the time in ms, and the evaluator."""
 
 
 class _LeaderTerm:
-    """All data of one term that this peer leads. Dropped as a whole when the peer no longer leads in it."""
+    """The leader's volatile state for one term. It is discarded when the leadership ends."""
 
     def __init__(self, term: int, now: float) -> None:
         self.term = term
         self.leases = LeaderLeases(term, now)
         self.services = SteadyStates()
-        self.heard: dict[str, tuple[int, int]] = {}  # incarnation, and number of the last reading, of each node
-        self.announced = False  # LeaderStarted is in the log
-        self.proposed: dict[bytes, float] = {}  # recent proposals of this leader, and when they were made
-        self.batch_index = 0  # the last entry of the planner's newest batch
+        self.heard: dict[str, tuple[int, int]] = {}  # Per node: (incarnation, sample number).
+        self.announced = False  # Whether `LeaderStarted` has been proposed.
+        self.proposed: dict[bytes, float] = {}  # The times of recent proposals, by encoded command.
+        self.batch_index = 0  # The log index of the last entry in the planner's latest batch.
         self.batch_at = float("-inf")
 
     def planner_waits(self, now: float, applied_index: int) -> bool:
-        """Whether the planner's newest batch is not applied yet: planning now would propose the same again."""
+        """Return whether the planner's latest batch is still unapplied, so that planning would only repeat it."""
         return applied_index < self.batch_index and now - self.batch_at < limits.PROPOSAL_PATIENCE
 
     def forget_old(self, now: float) -> None:
-        """Commands that were proposed long enough ago may be proposed again."""
-        self.proposed = {data: at for data, at in self.proposed.items() if now - at < limits.PROPOSAL_PATIENCE}
+        """Forget old proposals, so that their commands may be proposed again."""
+        self.proposed = {command: at for command, at in self.proposed.items() if now - at < limits.PROPOSAL_PATIENCE}
 
 
 class Leader:
-    """The leader's side of the lease protocol and of planning. Runs on every peer, acts on the leader.
+    """The leader's side of the lease protocol and of planning. It runs on every peer, but acts only on the leader.
 
-    It acts (answers pings, fails nodes, plans) only after its own `LeaderStarted` is applied here: by then all commands
-    of earlier leaders are applied too, and `apply` refuses any that they still propose. A deposed leader forgets all
-    data of its term; none of its commands is forwarded or repeated.
+    A new leader acts only once its own `LeaderStarted` command has been applied locally. By then all commands of
+    earlier leaders have been applied too, and the state machine rejects any that they still propose. A deposed leader
+    discards the state of its term, and its commands are neither forwarded nor retried.
     """
 
     def __init__(self, peer: ThisPeer, plan: Planner = plan) -> None:
-        self._peer, self._plan = peer, plan
+        self._peer = peer
+        self._plan = plan
         self._reign: _LeaderTerm | None = None
         self._wake = asyncio.Event()
         self._rests = False
@@ -71,143 +76,164 @@ class Leader:
 
     @property
     def acting(self) -> bool:
-        """Whether this peer leads and everything before its term is applied here."""
-        reign = self._current_reign(self._peer.log.status())
-        return reign is not None and self._may_act(reign)
+        """Whether this peer leads and has applied all entries of earlier terms."""
+        leadership = self._current_reign(self._peer.log.status())
+        return leadership is not None and self._may_act(leadership)
 
     def silences(self) -> dict[str, float]:
-        """Seconds since each node was last heard, by name; empty if this peer does not lead."""
-        reign = self._current_reign(self._peer.log.status())
-        return {} if reign is None else reign.leases.silences(self._peer.clock.boot())
+        """Return the seconds since the last ping of each node, or nothing if this peer does not lead."""
+        leadership = self._current_reign(self._peer.log.status())
+        return {} if leadership is None else leadership.leases.silences(self._peer.clock.boot())
 
     async def run(self) -> None:
-        """Leads whenever the replica does, until it is cancelled."""
+        """Perform the leader's duties whenever this peer leads, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._act())
             group.create_task(self._answer())
 
-    # ---- who leads ----------------------------------------------------------------------------------------------
+    # ---- Leadership
 
     def _current_reign(self, status: ReplicaStatus) -> _LeaderTerm | None:
-        """The reign of the replica's present term; a new one if it has just begun."""
+        """Return the state of the current term, creating it if the term is new, or None if this peer does not lead."""
         if status.role != "leader":
             self._reign = None
         elif self._reign is None or self._reign.term != status.term:
             self._reign = _LeaderTerm(status.term, self._peer.clock.boot())
         return self._reign
 
-    def _may_act(self, reign: _LeaderTerm) -> bool:
-        return reign.announced and self._peer.state.term == reign.term
+    def _may_act(self, leadership: _LeaderTerm) -> bool:
+        return leadership.announced and self._peer.state.term == leadership.term
 
     def _propose(self, command: bytes, term: int) -> bool:
         return self._peer.log.propose_as_leader(self._peer.request_ids.next(), command, term)
 
-    # ---- pings --------------------------------------------------------------------------------------------------
+    # ---- Pings and samples
 
     def _on_ping(self, sender: str, ping: Ping) -> None:
-        reign = self._current_reign(self._peer.log.status())
-        if reign is None or ping.name != sender:
+        leadership = self._current_reign(self._peer.log.status())
+        if leadership is None or ping.name != sender:
             return
         now = self._peer.clock.boot()
         node = self._peer.state.nodes.get(sender)
-        verdict = reign.leases.on_ping(now, ping, node)
+        verdict = leadership.leases.on_ping(now, ping, node)
         if self._rests and node is not None and (ping.unwell or node.status is NodeStatus.FAILED):
             self._wake.set()
         if verdict is PingVerdict.WAITING:
             self._round_wanted.set()
 
     def _on_readings(self, sender: str, message: Readings) -> None:
-        """A node sends what it has seen of the services; each reading counts once. It sends again what came before this
-        peer knows in which phase each task is."""
-        reign, state = self._current_reign(self._peer.log.status()), self._peer.state
+        """Pass a node's samples to the evaluator, skipping duplicates, and acknowledge them.
+
+        Samples that arrive before this leader knows the phase of each task are ignored; the node sends them again.
+        """
+        leadership = self._current_reign(self._peer.log.status())
+        state = self._peer.state
         node = state.nodes.get(sender)
-        if reign is None or not self._may_act(reign) or node is None or node.incarnation != message.incarnation:
+        if (
+            leadership is None
+            or not self._may_act(leadership)
+            or node is None
+            or node.incarnation != message.incarnation
+        ):
             return
-        incarnation, last = reign.heard.get(sender, (0, 0))
-        last = last if incarnation == node.incarnation else 0
-        fresh = message.readings[max(0, last + 1 - message.first) :]
-        reign.services.hear(int(self._peer.clock.wall() * 1000), state, sender, fresh)
-        last = max(last, message.first + len(message.readings) - 1)
-        reign.heard[sender] = node.incarnation, last
-        self._peer.mailbox.send(sender, Heard(reign.term, node.incarnation, last))
+        incarnation, last_number = leadership.heard.get(sender, (0, 0))
+        if incarnation != node.incarnation:
+            last_number = 0
+        new_samples = message.readings[max(0, last_number + 1 - message.first) :]
+        leadership.services.hear(int(self._peer.clock.wall() * 1000), state, sender, new_samples)
+        last_number = max(last_number, message.first + len(message.readings) - 1)
+        leadership.heard[sender] = node.incarnation, last_number
+        self._peer.mailbox.send(sender, Heard(leadership.term, node.incarnation, last_number))
 
     async def _answer(self) -> None:
-        """Run rounds one after another: each serves all pings that arrived before it began."""
+        """Run one confirmation round after another. Each answers all pings that arrived before it began."""
         while True:
             await self._round_wanted.wait()
             self._round_wanted.clear()
-            reign = self._current_reign(self._peer.log.status())
-            if reign is None or not self._may_act(reign):
-                continue  # `_tick` asks for the round once this peer acts
-            pings = reign.leases.take_waiting()
+            leadership = self._current_reign(self._peer.log.status())
+            if leadership is None or not self._may_act(leadership):
+                continue  # `_tick` requests the round again once this peer may act.
+            pings = leadership.leases.take_waiting()
             if not pings:
                 continue
             try:
                 commit_index = await self._peer.log.confirm_leadership(timeout=_ROUND_TIMEOUT)
             except NoQuorum:
-                continue  # the nodes keep pinging; without a majority no lease may be renewed
-            self._send_pongs(reign, pings, commit_index)
+                continue  # No lease may be renewed without a majority. The nodes keep pinging.
+            self._send_pongs(leadership, pings, commit_index)
             if len(self._peer.state.nodes) > limits.VOTERS:
                 await asyncio.sleep(_ROUNDS_APART)
 
-    def _send_pongs(self, reign: _LeaderTerm, pings: list[WaitingPing], commit_index: int) -> None:
-        if self._current_reign(self._peer.log.status()) is not reign:
+    def _send_pongs(self, leadership: _LeaderTerm, pings: list[WaitingPing], commit_index: int) -> None:
+        if self._current_reign(self._peer.log.status()) is not leadership:
             return
         wall_ms = int(self._peer.clock.wall() * 1000)
-        for ping in reign.leases.answered(pings, self._peer.state):
+        for ping in leadership.leases.answered(pings, self._peer.state):
             self._peer.meter.heartbeat(ping.name)
             pong = Pong(ping.seq, ping.incarnation, commit_index, wall_ms)
-            self._peer.mailbox.send(ping.name, pong)  # a lost pong is replaced by the next one
+            self._peer.mailbox.send(ping.name, pong)  # If a pong is lost, the next one replaces it.
 
-    # ---- commands -----------------------------------------------------------------------------------------------
+    # ---- Proposing commands
 
     async def _act(self) -> None:
         while True:
             self._rests = False
             self._tick()
-            await woken(self._wake, None if self._reign is None else _REST if self._rests else limits.LEADER_TICK)
+            timeout: float | None
+            if self._reign is None:
+                timeout = None
+            elif self._rests:
+                timeout = _REST
+            else:
+                timeout = limits.LEADER_TICK
+            await woken(self._wake, timeout)
             self._wake.clear()
 
     def _tick(self) -> None:
         status = self._peer.log.status()
-        reign = self._current_reign(status)
-        if reign is None:
+        leadership = self._current_reign(status)
+        if leadership is None:
             return
         now = self._peer.clock.boot()
-        reign.leases.observe(now, self._peer.state)
-        if not reign.announced:
-            announcement = encode(LeaderStarted(reign.term, status.name))
-            reign.announced = status.leader_ready and self._propose(announcement, reign.term)
-        elif self._may_act(reign):
-            reign.forget_old(now)
-            due = reign.leases.due(now, self._peer.state)
+        leadership.leases.observe(now, self._peer.state)
+        if not leadership.announced:
+            announcement = encode(LeaderStarted(leadership.term, status.name))
+            leadership.announced = status.leader_ready and self._propose(announcement, leadership.term)
+        elif self._may_act(leadership):
+            leadership.forget_old(now)
+            due_commands = leadership.leases.due(now, self._peer.state)
             if int(self._peer.clock.wall() * 1000) < self._peer.state.leader_ms:
-                # The clock was set back: times measured from that announcement would have to wait for it.
-                due.append(LeaderStarted(reign.term, status.name))
-            self._propose_due(reign, now, due)
-            self._plan_next(reign, now, status)
-            if reign.leases.has_waiting:
+                # The clock was set back. Announce again, or timeouts that count from the announcement would be delayed.
+                due_commands.append(LeaderStarted(leadership.term, status.name))
+            self._propose_due(leadership, now, due_commands)
+            self._plan_next(leadership, now, status)
+            if leadership.leases.has_waiting:
                 self._round_wanted.set()
             state = self._peer.state
-            self._rests = not (state.tasks or due or reign.proposed) and reign.leases.calm(now + _REST, state)
+            self._rests = not (state.tasks or due_commands or leadership.proposed) and leadership.leases.calm(
+                now + _REST, state
+            )
 
-    def _plan_next(self, reign: _LeaderTerm, now: float, status: ReplicaStatus) -> None:
-        if reign.planner_waits(now, status.applied_index):
+    def _plan_next(self, leadership: _LeaderTerm, now: float, status: ReplicaStatus) -> None:
+        if leadership.planner_waits(now, status.applied_index):
             return
-        state, now_ms = self._peer.state, int(self._peer.clock.wall() * 1000)
-        reign.services.look(now_ms, state)
-        if self._propose_due(reign, now, self._plan(state, now_ms, reign.services)):
-            reign.batch_index, reign.batch_at = self._peer.log.status().last_index, now
+        state = self._peer.state
+        now_ms = int(self._peer.clock.wall() * 1000)
+        leadership.services.look(now_ms, state)
+        if self._propose_due(leadership, now, self._plan(state, now_ms, leadership.services)):
+            leadership.batch_index = self._peer.log.status().last_index
+            leadership.batch_at = now
 
-    def _propose_due(self, reign: _LeaderTerm, now: float, commands: list[Command]) -> bool:
-        """Proposes the commands that are due; returns whether there were any. Recent proposals are left out: they are
-        not applied yet, or were refused, and repeating them at once would only fill the log.
+    def _propose_due(self, leadership: _LeaderTerm, now: float, commands: list[Command]) -> bool:
+        """Propose the commands that were not proposed recently, and return whether any was proposed.
+
+        A recent proposal is either still pending or was rejected, so repeating it at once would only fill the log.
         """
-        proposed = False
-        for data in map(encode, commands):
-            if data in reign.proposed:
+        any_proposed = False
+        for encoded in map(encode, commands):
+            if encoded in leadership.proposed:
                 continue
-            if self._propose(data, reign.term):  # otherwise it is due again next time
-                reign.proposed[data] = now
-                proposed = True
-        return proposed
+            if self._propose(encoded, leadership.term):  # On failure, the command is due again at the next tick.
+                leadership.proposed[encoded] = now
+                any_proposed = True
+        return any_proposed

@@ -1,4 +1,7 @@
-"""Keeps the lease of this node: pings the leader, takes its pongs, and tells the parts that act under the lease."""
+"""Renews this node's lease by pinging the leader, and notifies listeners of renewals and expiry.
+
+Faults may be active only while the lease runs. An *epoch* identifies one uninterrupted lease.
+"""
 
 from __future__ import annotations
 
@@ -12,24 +15,27 @@ from raftchaos.agent.this_peer import ThisPeer
 from raftchaos.core.leases.leader_leases import Ping, Pong
 from raftchaos.core.leases.node_lease import LeaseChange, NodeLease
 
-_RUNS_REVERTING: Final = 200  # runs that a ping names as still reverting
+_RUNS_REVERTING: Final = 200
 
 
 class LeaseListener(Protocol):
-    """A part that acts under the lease. Called on the loop; must not block. An exception ends the peer."""
+    """A component that depends on the lease.
+
+    Its methods are called on the event loop and must not block. An exception stops the peer.
+    """
 
     def on_renewed(self, end: float, epoch: int) -> None:
-        """The lease `epoch` now ends at `end` (boot seconds), later than before. A new epoch is a new lease."""
+        """Handle an extension of the lease until `end`, in boot seconds. A new `epoch` means a new lease."""
 
     def on_lapsed(self, epoch: int) -> None:
-        """The lease `epoch` has ended, and with it all that was started or granted under it. Called once an epoch."""
+        """Handle the expiry of a lease, which ends everything started or granted under it. Called once per epoch."""
 
 
 class LeaseKeeper:
-    """The node's side of the lease protocol. One object for one start of the peer.
+    """The node's side of the lease protocol.
 
-    It pings as soon as this node's own state shows its registration: at once, then every `limits.PING_INTERVAL`, and
-    at once after a change of the leader. A leader pings itself in the same way.
+    Pinging begins as soon as the local state shows this node's registration. A ping is sent every
+    `limits.PING_INTERVAL` seconds, and immediately when the leader changes. The leader pings itself in the same way.
     """
 
     def __init__(
@@ -39,39 +45,44 @@ class LeaseKeeper:
         health: Callable[[], Sequence[str]],
         reverting: Callable[[], Sequence[str]] = tuple,
     ) -> None:
-        """`health` says in plain words why this node is degraded, if it is. `reverting` names the runs whose faults
-        could not be reverted so far."""
+        """Create the renewer.
+
+        Args:
+            peer: The context of this peer.
+            health: Returns the reasons why this node is degraded, if any.
+            reverting: Returns the IDs of the runs whose revert has failed so far.
+        """
         self.lease = NodeLease()
         self._peer = peer
         self._health = health
         self._reverting = reverting
         self._listeners: list[LeaseListener] = []
         self._wake = asyncio.Event()
-        self._pinged: str | None = None  # the leader that the last ping was meant for
+        self._pinged: str | None = None
         self._pinged_at = float("-inf")
-        self._unsent = False  # the last ping could not be sent
-        self._changed = False  # since then a connection or the leader has changed
+        self._unsent = False
+        self._changed = False  # Whether a connection or the leader has changed since the last ping.
         peer.mailbox.register(Pong, self._on_pong)
         peer.log.on_applied(self._on_applied)
         peer.log.on_change(self._on_change)
 
     def add_listener(self, listener: LeaseListener) -> None:
-        """From now on call `listener` at every renewal and every end, after those that were added before it."""
+        """Add a listener. Listeners are called in the order in which they were added."""
         self._listeners.append(listener)
 
     def running(self) -> bool:
-        """Whether a run may be started now: compares with the clock, so it is also right after a freeze."""
+        """Return whether the lease is valid. This reads the clock, so it is correct even after a process freeze."""
         return self.lease.running(self._peer.clock.boot())
 
     async def run(self) -> None:
-        """Pings, and notices the end of the lease, until it is cancelled."""
+        """Send pings and detect the expiry of the lease, until cancelled."""
         while True:
             self._tell(self.lease.check(self._peer.clock.boot()))
             self._ping_if_due()
             await woken(self._wake, self._pause())
             self._wake.clear()
 
-    # ---- pings --------------------------------------------------------------------------------------------------
+    # ---- Sending pings
 
     def _ping_if_due(self) -> None:
         leader = self._peer.log.status().leader
@@ -81,7 +92,9 @@ class LeaseKeeper:
         retry = leader != self._pinged or (self._unsent and self._changed)
         if not retry and now - self._pinged_at < limits.PING_INTERVAL:
             return
-        self._pinged, self._pinged_at, self._changed = leader, now, False
+        self._pinged = leader
+        self._pinged_at = now
+        self._changed = False
         ping = Ping(
             self._peer.name,
             self._peer.incarnation,
@@ -95,27 +108,27 @@ class LeaseKeeper:
         self._unsent = not self._peer.mailbox.send(leader, ping)
 
     def _pause(self) -> float:
-        """Seconds until the next thing to do. The loop's timer does not count a suspend: `run` looks at the clock."""
+        """Return the time until the next ping or the lease's expiry. Timers ignore a suspend, so `run` rechecks."""
         now = self._peer.clock.boot()
-        pause = self._pinged_at + limits.PING_INTERVAL - now
-        if pause <= 0:  # a ping is due and cannot be sent: the awaited change wakes the loop
-            pause = limits.PING_INTERVAL
+        delay = self._pinged_at + limits.PING_INTERVAL - now
+        if delay <= 0:  # A ping is due but cannot be sent. The change that allows it will wake the loop.
+            delay = limits.PING_INTERVAL
         if self.lease.running(now):
-            pause = min(pause, self.lease.end - now)
-        return pause
+            delay = min(delay, self.lease.end - now)
+        return delay
 
-    # ---- what arrives -------------------------------------------------------------------------------------------
+    # ---- Callbacks
 
     def _on_pong(self, sender: str, pong: Pong) -> None:
         if pong.incarnation != self._peer.incarnation:
-            return  # the answer to a ping of an earlier start
+            return  # The pong answers a ping of an earlier incarnation.
         self._peer.clock.follow(pong.wall_ms)
         self._tell(self.lease.on_pong(pong.seq, pong.commit, self._peer.clock.boot()))
 
     def _on_applied(self) -> None:
         self._tell(self.lease.on_applied(self._peer.log.status().applied_index, self._peer.clock.boot()))
         if self._pinged is None and self._peer.node is not None:
-            self._wake.set()  # this batch has registered the node
+            self._wake.set()  # These entries have registered the node.
 
     def _on_change(self) -> None:
         self._changed = True
@@ -128,4 +141,4 @@ class LeaseKeeper:
         if change.renewed:
             for listener in self._listeners:
                 listener.on_renewed(self.lease.end, self.lease.epoch)
-            self._wake.set()  # the end that `run` waits for has moved
+            self._wake.set()  # The deadline that `run` waits for has moved.

@@ -1,4 +1,4 @@
-"""The listening sockets of proxies."""
+"""The module also resolves listen addresses and creates the listening sockets of proxies."""
 
 from __future__ import annotations
 
@@ -18,23 +18,27 @@ from raftchaos.errors import MachineUnusable
 T = TypeVar("T")
 
 
-async def at_address(address: str, work: Callable[..., T], *arguments: object) -> T:
-    """Does work that looks up this address: in a thread if it has a name, which may take seconds, else at once."""
+async def at_address(address: str, function: Callable[..., T], *arguments: object) -> T:
+    """Call a function that resolves `address`, in a thread if it has a host name, whose lookup may take seconds."""
     if is_address(parse_address(address, any_port=True)[0]):
-        return work(*arguments)
-    return await asyncio.to_thread(work, *arguments)
+        return function(*arguments)
+    return await asyncio.to_thread(function, *arguments)
 
 
 def listen_on(address: str) -> socket.socket:
-    """A listening socket; at `[::]` it takes IPv4, too. Raises `MachineUnusable` that names the address; its details
-    are the `address` in numbers and the system's `reason`."""
-    family, where = place_of(address)
+    """Return a non-blocking listening socket. At `[::]` it also accepts IPv4.
+
+    Raises:
+        HostEnvironmentError: If that fails. Unless resolution failed, the details hold the numeric `address` and the
+            system's `reason`.
+    """
+    family, sockaddr = place_of(address)
     sock = None
     try:
-        sock = _bound(family, where)
-        if where[1] == 0:
-            # Bind again to the port that the kernel chose: only an explicit port is kept while the socket does not
-            # listen, as under the fault `connection_refused`.
+        sock = _bound(family, sockaddr)
+        if sockaddr[1] == 0:
+            # Bind again, explicitly, to the port that the kernel chose. Only an explicitly bound port stays reserved
+            # while the socket is not listening, as during the fault `connection_refused`.
             with sock:
                 sock = _bound(family, sock.getsockname())
         sock.listen(limits.PROXY_BACKLOG)
@@ -45,33 +49,35 @@ def listen_on(address: str) -> socket.socket:
         reason = error.strerror or str(error)
         hint = "choose an address that this machine has; to list them: `ip -brief address`"
         if error.errno == errno.EADDRINUSE:
-            hint = f"choose another port, or end the process that has it; to find that: `ss -ltnp sport = :{where[1]}`"
+            hint = (
+                f"choose another port, or end the process that has it; to find that: `ss -ltnp sport = :{sockaddr[1]}`"
+            )
         elif error.errno == errno.EACCES:
-            hint = f"let all users listen there: sudo sysctl net.ipv4.ip_unprivileged_port_start={where[1]}"
+            hint = f"let all users listen there: sudo sysctl net.ipv4.ip_unprivileged_port_start={sockaddr[1]}"
         raise MachineUnusable(
             f"cannot listen on {address}: {reason}",
             hint=hint,
-            details={"address": shown(where), "reason": reason},
+            details={"address": shown(sockaddr), "reason": reason},
         ) from error
     return sock
 
 
 Place = tuple[Any, ...]
-"""An address in numbers, as a socket takes it."""
+"""A numeric address in the form that `socket.bind` takes."""
 
 
 def place_of(address: str) -> tuple[int, Place]:
-    """Family and place of an address to listen on. Raises `MachineUnusable`."""
+    """Return the address family and socket address for `HOST:PORT`. Raises `HostEnvironmentError`."""
     host, port = parse_address(address, any_port=True)
     if host == "::" and not _has_ipv6():
         host = "0.0.0.0"
     try:
-        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+        candidates = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     except OSError as error:
         raise MachineUnusable(f"cannot listen on {address}: {error.strerror or error}") from error
-    # `localhost` is ::1 as well, but whoever names it in a proxy's address means where services listen
-    family, _, _, _, where = min(found, key=lambda one: one[0] != socket.AF_INET)
-    return family, where
+    # Prefer IPv4: `localhost` also resolves to ::1, but users mean the address on which services listen.
+    family, _, _, _, sockaddr = min(candidates, key=lambda candidate: candidate[0] != socket.AF_INET)
+    return family, sockaddr
 
 
 def _has_ipv6() -> bool:
@@ -80,27 +86,27 @@ def _has_ipv6() -> bool:
     return False
 
 
-def _bound(family: int, where: Place) -> socket.socket:
-    """A socket that is bound there. Raises OSError."""
+def _bound(family: int, sockaddr: Place) -> socket.socket:
+    """Return a socket that is bound to the address. Raises `OSError`."""
     sock = socket.socket(family, socket.SOCK_STREAM)
     try:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if family == socket.AF_INET6:
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
-        sock.bind(where)
+        sock.bind(sockaddr)
     except OSError:
         sock.close()
         raise
     return sock
 
 
-def shown(where: Place) -> str:
-    """`HOST:PORT`."""
-    return format_address(*where[:2])
+def shown(sockaddr: Place) -> str:
+    """Format a socket address as `HOST:PORT`."""
+    return format_address(*sockaddr[:2])
 
 
 def address_of(sock: HasFileno) -> str:
-    """`HOST:PORT` that a socket is bound to."""
+    """Return the `HOST:PORT` to which a socket is bound."""
     duplicate = socket.socket(fileno=os.dup(sock.fileno()))
     try:
         return shown(duplicate.getsockname())

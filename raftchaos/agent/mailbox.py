@@ -1,4 +1,4 @@
-"""Carries the messages of agents over the Raft connections, each to the part that takes its kind."""
+"""Typed messages between peers, carried over the Raft connections and dispatched by class name."""
 
 from __future__ import annotations
 
@@ -16,29 +16,29 @@ M = TypeVar("M", bound=Message)
 
 
 class Mailbox:
-    """One object per peer: it is the replica's only message handler."""
+    """Sends messages and dispatches incoming ones. It is the replica's only message handler."""
 
     def __init__(self, replicated: ReplicatedLog) -> None:
         self._log = replicated
         self._handlers: dict[str, tuple[type[Message], Callable[[str, Any], None]]] = {}
         replicated.on_message(self._on_message)
 
-    def register(self, kind: type[M], handler: Callable[[str, M], None]) -> None:
-        """From now on `handler` takes the messages of this class, with the name of who sent them. It must not block."""
-        self._handlers[kind.__name__] = (kind, handler)
+    def register(self, message_class: type[M], handler: Callable[[str, M], None]) -> None:
+        """Set the handler for a message class. It receives the sender's name and the message, and must not block."""
+        self._handlers[message_class.__name__] = (message_class, handler)
 
     def send(self, peer: str, message: Message) -> bool:
-        """See `ReplicatedLog.send`."""
+        """Send a message to a peer, with the guarantees and result of `ReplicatedLog.send`."""
         return self._log.send(peer, msgspec.to_builtins(message, builtin_types=(bytes,)))
 
     def _on_message(self, sender: str, message: dict[str, Any]) -> None:
-        found = self._handlers.get(str(message.get("type")))
-        if found is None:
-            return  # another release has more kinds
-        kind, handler = found
+        registration = self._handlers.get(str(message.get("type")))
+        if registration is None:
+            return  # Another release may have more message types.
+        message_class, handler = registration
         try:
-            read = msgspec.convert(message, kind)
+            parsed = msgspec.convert(message, message_class)
         except msgspec.ValidationError as error:
-            log.debug("ignored a %s from %s: %s", kind.__name__, sender, error)
+            log.debug("ignored a %s from %s: %s", message_class.__name__, sender, error)
             return
-        handler(sender, read)
+        handler(sender, parsed)

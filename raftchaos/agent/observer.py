@@ -1,9 +1,4 @@
-"""What this node sees of the services while tasks run, and how the leader hears of it.
-
-It asks the probes and sends the loads that fall to it, and counts the requests that its proxies relay. Readings are
-numbered and kept until no task is left. A leader acknowledges what it has heard; a new one has heard nothing, so it
-gets all again.
-"""
+"""Samples are numbered, kept until no task is left, and resent until acknowledged; a new leader gets them all."""
 
 from __future__ import annotations
 
@@ -42,43 +37,55 @@ from raftchaos.model.statuses import TaskStatus
 from raftchaos.model.tasks import Task
 from raftchaos.records.record import from_plain
 
-_KEPT: Final = 20_000  # readings; the oldest go first: a new leader then judges from the last hours
+_KEPT: Final = 20_000  # The oldest are dropped, so a new leader evaluates only the last hours.
 _SENT_AT_ONCE: Final = 1_000
-_HEARD_WITHIN: Final = 1.0  # seconds; what a leader has not acknowledged by then is sent again
-_RECENT: Final = 60  # cells of a second that are kept while there is no task, to judge the time before the next one
+_HEARD_WITHIN: Final = 1.0  # Unacknowledged samples are sent again after this time.
+_RECENT: Final = 60  # Traffic buckets that are kept between tasks, as the baseline of the next one.
 
 _FAILED: Final = traffic.TrafficExpected(error_share_below=0.01)
 _ALL: Final = TrafficProbe(traffic.TrafficParameters(), _FAILED)
 
 
 class Observer:
-    """Made for one start of a peer. All but `run` may be called from the loop's thread at any time."""
+    """Collects this node's samples and sends them to the leader. Use it only on the event loop's thread."""
 
     def __init__(
         self,
         peer: ThisPeer,
         *,
-        ask: Callable[[Mapping[str, ResolvedProbe]], None],
-        load: Callable[[Mapping[str, ResolvedLoad]], None],
-        reading: Callable[[], HealthReading],
-        analysis: Callable[[], AnalystReport],
-        keep: Callable[[Mapping[str, Kept]], None] = lambda ledgers: None,
+        set_probes: Callable[[Mapping[str, ResolvedProbe]], None],
+        set_loads: Callable[[Mapping[str, ResolvedLoad]], None],
+        latest_health: Callable[[], HealthReading],
+        latest_analysis: Callable[[], AnalystReport],
+        set_write_audits: Callable[[Mapping[str, Kept]], None] = lambda audits: None,
     ) -> None:
-        """`ask` has these probes asked from now on, and no others; each answer goes to
-        `answered` with the key of its probe. `load` does the same with loads and `loaded`. `reading` is the newest one
-        of the node's health, `analysis` what the analyst said last. `keep` has the ledgers of these loads kept, for
-        `tallied`; it is called before `load`."""
-        self._peer, self._keep = peer, keep
-        self._ask, self._load, self._reading = ask, load, reading
+        """Create the reporter.
+
+        Args:
+            peer: The context of this peer.
+            set_probes: Replaces the set of running probes. Their results must be passed to `on_probe_result`.
+            set_loads: Replaces the set of running loads. Their traffic must be passed to `on_load_bucket`.
+            latest_health: Returns the latest sample of the node's health.
+            latest_analysis: Returns the analyst's latest report.
+            set_write_audits: Replaces the set of write audits, before `set_loads` is called. Their results must be
+                passed to `on_write_audit`.
+        """
+        self._peer = peer
+        self._keep = set_write_audits
+        self._ask = set_probes
+        self._load = set_loads
+        self._reading = latest_health
         self._readings: deque[Sent] = deque(maxlen=_KEPT)
         self._copy: tuple[Sent, ...] = ()
-        self._last = 0  # number of the newest reading, from 1
-        self._leader: tuple[str | None, int] = None, 0  # whom the readings go to, and its term
-        self._heard = self._sent = 0  # numbers of the last readings that it has acknowledged, and was sent
+        self._last = 0  # Samples are numbered from 1.
+        self._leader: tuple[str | None, int] = None, 0  # The recipient of the samples, and its term.
+        self._heard = 0
+        self._sent = 0
         self._sent_at = float("-inf")
-        self._asking, self._asserting = Asking(), Asserting(analysis)
-        self._seen: tuple[object, object] = None, None  # tasks and nodes that the questions below were made for
-        self._tasks: dict[str, Task] = {}  # without those that wait for approval, maybe for days
+        self._asking = Asking()
+        self._asserting = Asserting(latest_analysis)
+        self._seen: tuple[object, object] = None, None  # The tasks and nodes at the last refresh.
+        self._tasks: dict[str, Task] = {}  # Excludes tasks that await approval, which may take days.
         self._asked: dict[str, tuple[str, ProbeSource]] = {}
         self._traffic: dict[tuple[str, int], TrafficProbe] = {}
         self._health: dict[tuple[str, int], float] = {}
@@ -89,48 +96,53 @@ class Observer:
         peer.log.on_applied(self._look)
         peer.log.on_change(self._wake.set)
 
-    # ---- what is seen
+    # ---- Collecting samples
 
-    def take(self, cell: bytes) -> None:
-        """One second of the proxies' traffic, and the moment to look at the node's health."""
+    def take(self, bucket: bytes) -> None:
+        """Sample one second of proxy traffic, and the node's health if it has been updated."""
         now_ms = self._now_ms()
         if not self._tasks:
-            self._recent.append((now_ms, cell))
+            self._recent.append((now_ms, bucket))
             return
-        self._recent.clear()  # what clients see under faults says nothing about the next task
-        seen = reading_of(now_ms, cell, _ALL)
-        self._add("", ClientTrafficSource(), replace(seen, counts=(*seen.counts, (Arrived.of(cell).kept, 0))))
-        for (task, probe), question in self._traffic.items():
-            if question.parameters.load is None:
-                self._add(task, ProbeSource(probe), reading_of(now_ms, cell, question))
-        for sent in self._asserting.take(now_ms, cell):
-            self._put(sent)
-        reading = self._reading()
-        if reading.number != self._health_number:
-            self._health_number = reading.number
-            for (task, probe), above in self._health.items():
-                self._add(task, ProbeSource(probe), _of_health(now_ms, reading, above))
+        self._recent.clear()  # Traffic under faults is no baseline for the next task.
+        client_sample = reading_of(now_ms, bucket, _ALL)
+        self._add(
+            "",
+            ClientTrafficSource(),
+            replace(client_sample, counts=(*client_sample.counts, (Arrived.of(bucket).kept, 0))),
+        )
+        for (task_id, index), probe in self._traffic.items():
+            if probe.parameters.load is None:
+                self._add(task_id, ProbeSource(index), reading_of(now_ms, bucket, probe))
+        for sample in self._asserting.take(now_ms, bucket):
+            self._put(sample)
+        health_sample = self._reading()
+        if health_sample.number != self._health_number:
+            self._health_number = health_sample.number
+            for (task_id, index), threshold in self._health.items():
+                self._add(task_id, ProbeSource(index), _of_health(now_ms, health_sample, threshold))
 
-    def loaded(self, key: str, cell: bytes) -> None:
-        """One second of a load."""
-        owner, _, place = key.rpartition("/")
-        found = self._peer.state.tasks.get(owner)
-        if found is None:
-            return  # it has ended, and these are its last requests
-        now_ms, name = self._now_ms(), found.orchestration.load[int(place)].name
-        all_of_it = TrafficProbe(traffic.TrafficParameters(load=name), _FAILED)
-        self._add(owner, ClientTrafficSource(), reading_of(now_ms, cell, all_of_it))
-        for (task, probe), question in self._traffic.items():
-            if task == owner and question.parameters.load == name:
-                self._add(task, ProbeSource(probe), reading_of(now_ms, cell, question))
+    def loaded(self, key: str, bucket: bytes) -> None:
+        """Sample one second of a load's traffic. `key` has the form `TASK/INDEX`."""
+        owner_id, _, load_index = key.rpartition("/")
+        owner = self._peer.state.tasks.get(owner_id)
+        if owner is None:
+            return  # These are the last requests of a task that has ended.
+        now_ms = self._now_ms()
+        name = owner.orchestration.load[int(load_index)].name
+        whole_load = TrafficProbe(traffic.TrafficParameters(load=name), _FAILED)
+        self._add(owner_id, ClientTrafficSource(), reading_of(now_ms, bucket, whole_load))
+        for (task_id, index), probe in self._traffic.items():
+            if task_id == owner_id and probe.parameters.load == name:
+                self._add(task_id, ProbeSource(index), reading_of(now_ms, bucket, probe))
 
     def tallied(self, key: str, tally: Tally) -> None:
-        """News of the ledger of a load."""
-        owner, _, place = key.rpartition("/")
-        if (found := self._peer.state.tasks.get(owner)) is not None:
-            claims = [(one.claim, one.of) for one in found.orchestration.assertions]
-            asserted = claims.index((Claim.LEDGER, found.orchestration.load[int(place)].name))
-            self._add(owner, AssertionSource(asserted), Reading(self._now_ms(), ((0, 0),), tally=tally))
+        """Record the progress of a load's write audit. `key` has the form `TASK/INDEX`."""
+        task_id, _, load_index = key.rpartition("/")
+        if (task := self._peer.state.tasks.get(task_id)) is not None:
+            claims = [(assertion.claim, assertion.of) for assertion in task.orchestration.assertions]
+            assertion_index = claims.index((Claim.LEDGER, task.orchestration.load[int(load_index)].name))
+            self._add(task_id, AssertionSource(assertion_index), Reading(self._now_ms(), ((0, 0),), tally=tally))
 
     def answered(self, key: str, failure: ProbeFailure | None, took_ms: float, value: float | None = None) -> None:
         """Record the result of a probe. `value` is the number that it read, if its type reads one."""
@@ -139,15 +151,15 @@ class Observer:
             self._add(*self._asked[key], Reading(started_ms, _counts_of(failure), failure, value, int(took_ms)))
 
     def readings(self) -> tuple[Sent, ...]:
-        """All that are kept. It is the same tuple until there is a new one."""
+        """Return all buffered samples. The same tuple is returned until a sample is added."""
         self._copy = self._copy or tuple(self._readings)
         return self._copy
 
-    def _add(self, task: str, source: ReadingSource, reading: Reading) -> None:
-        self._put(Sent(task, source, reading))
+    def _add(self, task_id: str, source: ReadingSource, sample: Reading) -> None:
+        self._put(Sent(task_id, source, sample))
 
-    def _put(self, sent: Sent) -> None:
-        self._readings.append(sent)
+    def _put(self, sample: Sent) -> None:
+        self._readings.append(sample)
         self._copy = ()
         self._last += 1
         self._wake.set()
@@ -155,79 +167,87 @@ class Observer:
     def _now_ms(self) -> int:
         return int(self._peer.clock.wall() * 1000)
 
-    # ---- what is asked
+    # ---- Assigning probes and loads
 
     def _look(self) -> None:
-        """Tasks or nodes may have changed, and with them what falls to this node."""
+        """Recompute this node's probes, loads and write audits if the tasks or nodes have changed."""
         state = self._peer.state
         if self._seen[0] is state.tasks and self._seen[1] is state.nodes:
             return
         self._seen = state.tasks, state.nodes
-        asked: dict[str, ResolvedProbe] = {}
+        probes: dict[str, ResolvedProbe] = {}
         loads: dict[str, ResolvedLoad] = {}
-        ledgers: dict[str, Kept] = {}
-        traffic_before, self._traffic, self._health, self._asked = self._traffic, {}, {}, {}
+        write_audits: dict[str, Kept] = {}
+        previous = self._traffic
+        self._traffic = {}
+        self._health = {}
+        self._asked = {}
         self._tasks = {
-            key: task for key, task in state.tasks.items() if task.status is not TaskStatus.AWAITING_APPROVAL
+            task_id: task for task_id, task in state.tasks.items() if task.status is not TaskStatus.AWAITING_APPROVAL
         }
-        for key, task in self._tasks.items():
-            for place, (probe, nodes) in enumerate(
+        for task_id, task in self._tasks.items():
+            for index, (probe, nodes) in enumerate(
                 zip(task.orchestration.steady_state, self._asking.of(task, state.nodes), strict=True)
             ):
                 if probe.type == traffic.PROBE.type:
-                    self._traffic[key, place] = traffic_before.get((key, place)) or self._begin(key, place, probe)
+                    self._traffic[task_id, index] = previous.get((task_id, index)) or self._begin(task_id, index, probe)
                 elif self._peer.name not in nodes:
                     continue
                 elif probe.type == health.PROBE.type:
-                    self._health[key, place] = from_plain(probe.expect, health.HealthExpected).above
+                    self._health[task_id, index] = from_plain(probe.expect, health.HealthExpected).above
                 else:
-                    asked[f"{key}/{place}"] = probe
-                    self._asked[f"{key}/{place}"] = key, ProbeSource(place)
-            for place, load in enumerate(task.orchestration.load):
+                    probes[f"{task_id}/{index}"] = probe
+                    self._asked[f"{task_id}/{index}"] = task_id, ProbeSource(index)
+            for index, load in enumerate(task.orchestration.load):
                 senders = askers(load.sent_by, task, state.nodes)
                 if self._peer.name in senders and load.sends.ledger is not None:
-                    due = task.status is TaskStatus.RECOVERING
-                    ledgers[f"{key}/{place}"] = Kept(load.sends, len(senders), due, patience(task.orchestration))
+                    read_back_due = task.status is TaskStatus.RECOVERING
+                    write_audits[f"{task_id}/{index}"] = Kept(
+                        load.sends, len(senders), read_back_due, patience(task.orchestration)
+                    )
                 if self._peer.name in senders and task.status is not TaskStatus.PAUSED:
                     rate = load.sends.requests_per_second / len(senders)
-                    loads[f"{key}/{place}"] = replace(load, sends=replace(load.sends, requests_per_second=rate))
-        for sent in self._asserting.look(self._tasks.values(), self._recent):
-            self._put(sent)
-        self._ask(asked)
-        self._keep(ledgers)
+                    loads[f"{task_id}/{index}"] = replace(load, sends=replace(load.sends, requests_per_second=rate))
+        for sample in self._asserting.look(self._tasks.values(), self._recent):
+            self._put(sample)
+        self._ask(probes)
+        self._keep(write_audits)
         self._load(loads)
         if not self._tasks:
             self._readings.clear()
             self._copy = ()
 
-    def _begin(self, task: str, place: int, probe: ResolvedProbe) -> TrafficProbe:
-        """Begin to count for a probe, with the minute before."""
-        question = TrafficProbe.of(probe)
-        for at_ms, cell in self._recent if question.parameters.load is None else ():
-            self._add(task, ProbeSource(place), reading_of(at_ms, cell, question))
-        return question
+    def _begin(self, task_id: str, index: int, probe: ResolvedProbe) -> TrafficProbe:
+        """Create a traffic probe. If it watches proxies, sample the preceding minute as its baseline."""
+        traffic_probe = TrafficProbe.of(probe)
+        if traffic_probe.parameters.load is None:
+            for at_ms, bucket in self._recent:
+                self._add(task_id, ProbeSource(index), reading_of(at_ms, bucket, traffic_probe))
+        return traffic_probe
 
-    # ---- how the leader hears of it
+    # ---- Sending samples to the leader
 
     async def run(self) -> None:
-        """Send new readings to the leader at once, and again what it has not acknowledged, until cancelled."""
+        """Send new samples to the leader, and resend unacknowledged ones, until cancelled."""
         while True:
             self._send()
             await woken(self._wake, _HEARD_WITHIN if self._heard < self._last and self._readings else None)
             self._wake.clear()
 
     def _send(self) -> None:
-        status, now = self._peer.log.status(), self._peer.clock.boot()
+        status = self._peer.log.status()
+        now = self._peer.clock.boot()
         if (status.leader, status.term) != self._leader:
             self._leader = status.leader, status.term
             self._heard = self._sent = 0
         if status.leader is None or (self._heard < self._sent and now - self._sent_at < _HEARD_WITHIN):
-            return  # what comes later must not overtake what may be lost on the way
+            return  # Newer samples must not overtake a batch that may have been lost.
         oldest = self._last - len(self._readings) + 1
         first = max(self._heard + 1, oldest)
-        some = tuple(islice(self._readings, first - oldest, first - oldest + _SENT_AT_ONCE))
-        if some and self._peer.mailbox.send(status.leader, Readings(self._peer.incarnation, first, some)):
-            self._sent, self._sent_at = first + len(some) - 1, now
+        batch = tuple(islice(self._readings, first - oldest, first - oldest + _SENT_AT_ONCE))
+        if batch and self._peer.mailbox.send(status.leader, Readings(self._peer.incarnation, first, batch)):
+            self._sent = first + len(batch) - 1
+            self._sent_at = now
 
     def _on_heard(self, sender: str, message: Heard) -> None:
         if (sender, message.term) == self._leader and message.incarnation == self._peer.incarnation:
@@ -236,7 +256,7 @@ class Observer:
 
 
 def _counts_of(failure: ProbeFailure | None) -> tuple[tuple[int, int]]:
-    """Return the `Reading.counts` of a single probe result."""
+    """Return the counts of a sample that holds a single probe result."""
     if failure is None:
         return ((1, 0),)
     if isinstance(failure, MeasurementFailure):
@@ -244,10 +264,10 @@ def _counts_of(failure: ProbeFailure | None) -> tuple[tuple[int, int]]:
     return ((1, 1),)
 
 
-def _of_health(now_ms: int, reading: HealthReading, above: float) -> Reading:
+def _of_health(now_ms: int, health_sample: HealthReading, threshold: float) -> Reading:
     failure: ProbeFailure | None = None
-    if reading.score is None:
-        failure = HealthScoreUnavailable(reading.told)
-    elif reading.score < above:
-        failure = HealthScoreTooLow(reading.score, above, reading.told)
+    if health_sample.score is None:
+        failure = HealthScoreUnavailable(health_sample.told)
+    elif health_sample.score < threshold:
+        failure = HealthScoreTooLow(health_sample.score, threshold, health_sample.told)
     return Reading(now_ms, _counts_of(failure), failure)

@@ -1,4 +1,4 @@
-"""How the loops of the agent wait: until something happens, or for a while."""
+"""Helpers with which background loops sleep until something changes or a timeout expires."""
 
 from __future__ import annotations
 
@@ -9,27 +9,34 @@ from raftchaos.agent.this_peer import ThisPeer
 from raftchaos.core.state import ClusterState
 
 
-def wake_for(peer: ThisPeer, part: Callable[[ClusterState], object]) -> asyncio.Event:
-    """An event that is set whenever this peer begins or ceases to lead, a new term is applied (a leader acts only
-    then), or this part of the state changes."""
-    wake = asyncio.Event()
-    seen: tuple[int, object] = 0, None
+def wake_for(peer: ThisPeer, select: Callable[[ClusterState], object]) -> asyncio.Event:
+    """Return an event that is set when the selected part of the state, the term, or the replica's status changes.
 
-    def look() -> None:
-        nonlocal seen
-        now = peer.state.term, part(peer.state)
-        if seen[0] != now[0] or seen[1] is not now[1]:
-            seen = now
+    The applied term matters because a new leader may act only once its term has been applied.
+    """
+    wake = asyncio.Event()
+    last_term = 0
+    last_selection: object = None
+
+    def on_applied() -> None:
+        nonlocal last_term, last_selection
+        term = peer.state.term
+        selection = select(peer.state)
+        if term != last_term or selection is not last_selection:
+            last_term = term
+            last_selection = selection
             wake.set()
 
-    peer.log.on_applied(look)
+    peer.log.on_applied(on_applied)
     peer.log.on_change(wake.set)
     return wake
 
 
 async def woken(event: asyncio.Event, seconds: float | None) -> None:
-    """Wait until the event is set, or this many seconds have passed. Much cheaper than `asyncio.timeout`, which cancels
-    and catches; a peer waits like this many times a second."""
+    """Wait until the event is set. If `seconds` pass first, set it.
+
+    A peer does this many times per second, and it is much cheaper than `asyncio.timeout`, which cancels the task.
+    """
     timer = None if seconds is None else asyncio.get_running_loop().call_later(seconds, event.set)
     try:
         await event.wait()

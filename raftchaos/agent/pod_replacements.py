@@ -1,4 +1,4 @@
-"""Finds what has taken the place of a running task's pods, while this peer leads."""
+"""Finds the Kubernetes pods that have replaced the target pods of a running task."""
 
 from __future__ import annotations
 
@@ -15,37 +15,41 @@ from raftchaos.errors import RaftchaosError
 from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.statuses import TaskStatus
 
-_AGAIN: Final = 1.0  # Kubernetes is asked no more often, whatever is applied meanwhile
+_AGAIN: Final = 1.0  # Limits the rate of requests to Kubernetes.
 _PATIENCE: Final = 60.0
-"""Seconds in which Kubernetes is to start as many pods as there were. Then the task continues with those that there
-are; without any its next run fails and says so."""
+"""The time that Kubernetes gets to restore the number of pods.
+
+After that, the task continues with the pods that exist. If there are none, its next run fails with that reason.
+"""
 
 LOGGER = logging.getLogger(__name__)
 
 
 class PodReplacements:
-    """Runs on every peer, acts on the leader. The planner waits for it (`Progress.seeks_pods`)."""
+    """Proposes new target pods for tasks for which the planner is waiting. It acts only on the leader."""
 
     def __init__(
         self,
         peer: ThisPeer,
         *,
         acting: Callable[[], bool],
-        complete: Callable[[ResolvedOrchestration], Awaitable[ResolvedOrchestration]],
+        resolve_pods: Callable[[ResolvedOrchestration], Awaitable[ResolvedOrchestration]],
     ) -> None:
-        """`acting` says whether this peer leads; `complete` looks up the pods that an orchestration is done to."""
-        self._peer, self._acting, self._complete = peer, acting, complete
-        self._wake = wake_for(peer, lambda state: state.runs)  # only the end of a run can make it necessary to look
+        """Create the finder. `acting` returns whether this peer leads, and `resolve_pods` looks up target pods."""
+        self._peer = peer
+        self._acting = acting
+        self._complete = resolve_pods
+        self._wake = wake_for(peer, lambda state: state.runs)  # Only the end of a run can require a lookup.
 
     async def run(self) -> None:
-        """Look for pods until cancelled."""
+        """Look for replacement pods until cancelled."""
         while True:
             self._wake.clear()
-            term = self._peer.state.term  # a look-up takes time, and another peer may lead by then
-            seeking = self._seeking() if self._acting() else []
-            for progress in seeking:
+            term = self._peer.state.term  # Read before the lookup, during which the leader may change.
+            waiting_tasks = self._seeking() if self._acting() else []
+            for progress in waiting_tasks:
                 await self._find(term, progress)
-            if seeking:
+            if waiting_tasks:
                 await asyncio.sleep(_AGAIN)
             else:
                 await self._wake.wait()
@@ -53,24 +57,25 @@ class PodReplacements:
     def _seeking(self) -> list[Progress]:
         state = self._peer.state
         running = [task for _, task in sorted(state.tasks.items()) if task.status is TaskStatus.RUNNING]
-        found = (Progress(task, state.runs_of(task.id)) for task in running if task.orchestration.in_pods)
-        return [progress for progress in found if progress.seeks_pods]
+        progresses = (Progress(task, state.runs_of(task.id)) for task in running if task.orchestration.in_pods)
+        return [progress for progress in progresses if progress.seeks_pods]
 
     async def _find(self, term: int, progress: Progress) -> None:
-        task, steps = progress.task, progress.task.orchestration.steps
-        waited = self._peer.clock.wall() - progress.off_ms / 1000
+        task = progress.task
+        steps = progress.task.orchestration.steps
+        waited_seconds = self._peer.clock.wall() - progress.off_ms / 1000
         pods = [step.pods for step in steps]
         try:
             pods = [step.pods for step in (await self._complete(task.orchestration)).steps]
         except RaftchaosError as error:
-            if waited < _PATIENCE:
+            if waited_seconds < _PATIENCE:
                 return
             LOGGER.warning("nothing has taken the place of the pods of task=%s: %s", task.id, error.message)
-        coming = progress.coming
-        fewer = [step for step, found in enumerate(pods) if len(found) < len(steps[step].pods)]
-        if waited < _PATIENCE and not all(map(coming.is_over, fewer)):
+        upcoming = progress.coming
+        short_steps = [index for index, step_pods in enumerate(pods) if len(step_pods) < len(steps[index].pods)]
+        if waited_seconds < _PATIENCE and not all(map(upcoming.is_over, short_steps)):
             return
         try:
             await self._peer.write(ReplacePods(term, task.id, pods, progress.off_ms))
-        except RaftchaosError as error:  # the next look, or the next leader, does it
+        except RaftchaosError as error:  # The next iteration or the next leader retries.
             LOGGER.warning("the pods of task=%s could not be replaced: %s", task.id, error)

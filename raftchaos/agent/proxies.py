@@ -1,7 +1,10 @@
-"""The proxies of this node: kept in its data directory, their listening sockets held by main.
+"""Manages the proxies of this node: their stored configuration and their listening sockets.
 
-The socket stays here and is handed to the proxy process, so that a restart of that process loses connections, not the
-port; a new main takes the sockets back from a proxy process that outlived the last one.
+The main process owns each socket and passes a copy to the proxy process, so that a restart of that process drops
+connections but keeps the port. A restarted main process takes the sockets back from a proxy process that survived.
+
+In this module, a *cluster* is an upstream with several servers, such as Kafka. It has one primary proxy, and one
+*server proxy* for each server.
 """
 
 from __future__ import annotations
@@ -32,7 +35,7 @@ log = logging.getLogger(__name__)
 
 
 class NodeProxies:
-    """All proxies of this node. Methods are called from the loop's thread."""
+    """The proxies of this node. All methods must be called on the event loop's thread."""
 
     def __init__(
         self,
@@ -41,248 +44,293 @@ class NodeProxies:
         control: ProxyControl,
         in_use: Callable[[str], bool] = lambda target: False,
         on_change: Callable[[], None] = lambda: None,
-        closed: Iterable[int] = (),
+        forbidden_ports: Iterable[int] = (),
     ) -> None:
-        """`in_use` says whether a run uses a target such as `proxy:payments`; `on_change` is called when proxies are
-        added or removed; `closed` as `ClusterSpec` has it. Raises `DataCorrupt` if the file of proxies is damaged."""
+        """Load the stored proxies, without starting them.
+
+        Args:
+            data_dir: The peer's data directory.
+            control: The client of the proxy process.
+            in_use: Returns whether a run uses a target such as `proxy:payments`.
+            on_change: Called when a proxy is added or removed.
+            forbidden_ports: Passed on to `ClusterSpec`.
+
+        Raises:
+            DataCorrupt: If the file of proxies is damaged.
+        """
         self._file = data_dir / "proxies.msgpack"
         self._certificates = data_dir / "certificates"
         self._control = control
-        self._closed = tuple(sorted(closed))
+        self._closed = tuple(sorted(forbidden_ports))
         self._in_use = in_use
         self._on_change = on_change
         self._kept: dict[str, KeptProxy] = self._read()
-        self._shut: dict[str, KeptProxy] = {}  # others have their ports
+        self._shut: dict[str, KeptProxy] = {}  # Proxies whose ports another program has taken.
         self._sockets: dict[str, HasFileno] = {}
         self._turn = asyncio.Lock()
 
     def names(self) -> tuple[str, ...]:
-        """Their names, sorted, with those for the servers of clusters."""
-        return tuple(sorted(name for kept in self._kept.values() for name in (kept.name, *kept.parts)))
+        """Return the sorted names of all proxies, including server proxies."""
+        return tuple(sorted(name for config in self._kept.values() for name in (config.name, *config.parts)))
 
     def problems(self) -> list[str]:
-        """A sentence for each kept proxy that could not listen at the start."""
-        told = "the proxy {0} does not serve: free its port and restart the peer, or `raftchaos proxy remove {0}`"
-        return [told.format(name) for name in self._shut]
+        """Return a message for each stored proxy that could not listen at startup."""
+        return [
+            f"the proxy {name} does not serve: free its port and restart the peer, or `raftchaos proxy remove {name}`"
+            for name in self._shut
+        ]
 
     def clusters(self) -> dict[str, tuple[str, ...]]:
-        """The names of the proxies for the servers of each cluster, by the name of its first proxy."""
-        return {name: tuple(kept.parts) for name, kept in list(self._kept.items()) if kept.cluster}
+        """Return the names of each cluster's server proxies, keyed by the name of its primary proxy."""
+        return {name: tuple(config.parts) for name, config in list(self._kept.items()) if config.cluster}
 
     def stand_ins(self) -> frozenset[str]:
-        """Those with certificates that this peer has made."""
-        return frozenset(name for name, kept in self._kept.items() if kept.certificate == OWN)
+        """Return the names of the proxies whose certificates this peer generates."""
+        return frozenset(name for name, config in self._kept.items() if config.certificate == OWN)
 
     def holds(self, name: str, listen: str, upstream: str) -> bool:
-        """Whether this proxy exists with these addresses; `listen` may be the actual or the requested one."""
-        kept = self._kept.get(name)
-        return kept is not None and listen in (kept.asked, kept.listen) and upstream == kept.upstream
+        """Return whether the proxy exists with these addresses. `listen` may be the actual or the requested address."""
+        config = self._kept.get(name)
+        return config is not None and listen in (config.asked, config.listen) and upstream == config.upstream
 
     async def open(self, configured: Iterable[tuple[str, ...]] = ()) -> None:
-        """Listen for every kept proxy and those of the configuration (name, listen, upstream, `TlsFiles`, cluster),
-        which go first. One that is only kept may have lost a port to another program: then the others serve without it.
+        """Start the stored proxies and the configured ones, which take precedence.
 
-        Raises `MachineUnusable` naming the address if one of the configuration cannot be listened on, `UsageError` for
-        a bad entry.
+        If another program has taken the port of a proxy that is only stored, the other proxies start without it.
+
+        Args:
+            configured: Tuples of name, listen address, upstream, the fields of `TlsFiles`, and cluster.
+
+        Raises:
+            HostEnvironmentError: If a configured proxy cannot listen on its address.
+            UsageError: If an entry is invalid.
         """
-        wanted_here = set()
+        configured_names = set()
         async with self._turn:
-            taken = await self._control.take_sockets()
+            inherited = await self._control.take_sockets()
             try:
-                for name, listen, upstream, *more in configured:
-                    wanted = KeptProxy(name, listen, listen, upstream, *TlsFiles(*more[:5]), cluster="".join(more[5:]))
-                    await asyncio.to_thread(check, wanted)
-                    wanted_here.add(name)
-                    await self._configure(wanted, taken)
+                for name, listen, upstream, *options in configured:
+                    tls_field_count = len(TlsFiles._fields)
+                    files = TlsFiles(*options[:tls_field_count])
+                    cluster = "".join(options[tls_field_count:])
+                    config = KeptProxy(name, listen, listen, upstream, *files, cluster=cluster)
+                    await asyncio.to_thread(check, config)
+                    configured_names.add(name)
+                    await self._configure(config, inherited)
                 if len(self.names()) > limits.PROXIES:
                     raise UsageError(f"found {len(self.names())} proxies, at most {limits.PROXIES} are allowed")
-                if twice := [name for name, count in Counter(self.names()).items() if count > 1]:
-                    raise UsageError(f"found the proxy {twice[0]}, which is the name of a part of a cluster, too")
+                if duplicates := [name for name, count in Counter(self.names()).items() if count > 1]:
+                    raise UsageError(f"found the proxy {duplicates[0]}, which is the name of a part of a cluster, too")
                 for name in sorted(self._kept):
                     try:
-                        await self._open_kept(self._kept[name], taken)
+                        await self._open_kept(self._kept[name], inherited)
                     except MachineUnusable as error:
-                        if name in wanted_here:
+                        if name in configured_names:
                             raise
                         self._shut[name] = self._kept.pop(name)
                         log.warning("%s; %s", self.problems()[-1], error)
             finally:
-                for name, sock in taken.items():  # of proxies that were removed
+                for name, sock in inherited.items():  # The unclaimed sockets belong to removed proxies.
                     sock.close()
                     if name not in self._sockets:
                         await self._control.remove_proxy(name)
             await self._write()
 
-    async def _configure(self, wanted: KeptProxy, taken: Collection[str]) -> None:
-        """Let a proxy of the configuration take the place of the kept one, if that differs."""
-        kept = self._kept.get(wanted.name)
-        if kept is not None and replace(kept, listen=wanted.listen) == wanted:
+    async def _configure(self, configured: KeptProxy, inherited: Collection[str]) -> None:
+        """Replace a stored proxy with the configured one if they differ."""
+        stored = self._kept.get(configured.name)
+        if stored is not None and replace(stored, listen=configured.listen) == configured:
             return
-        if kept is not None and kept.name in taken and (kept.cluster or wanted.cluster):
-            await self._stop(kept)
-        if kept is None or kept.upstream != wanted.upstream:
-            await self._forget_servers(wanted)
-        self._kept[wanted.name] = wanted
+        if stored is not None and stored.name in inherited and (stored.cluster or configured.cluster):
+            await self._stop(stored)
+        if stored is None or stored.upstream != configured.upstream:
+            await self._forget_servers(configured)
+        self._kept[configured.name] = configured
 
     async def moves(self, name: str, listen: str, upstream: str) -> bool:
-        """Whether these addresses differ from the proxy's, however they are written. Raises `NotFound`, `UsageError`,
-        and `MachineUnusable` for a host that cannot be resolved."""
+        """Return whether these addresses differ from the proxy's, after resolving `listen`.
+
+        Raises:
+            NotFound: If there is no such proxy.
+            UsageError: If `listen` is invalid.
+            HostEnvironmentError: If its host cannot be resolved.
+        """
         parse_address(listen, any_port=True)
-        _, where = await at_address(listen, place_of, listen)
-        kept = self._known(name)
-        return (shown(where), upstream) != (kept.listen, kept.upstream)
+        _, sockaddr = await at_address(listen, place_of, listen)
+        config = self._known(name)
+        return (shown(sockaddr), upstream) != (config.listen, config.upstream)
 
     async def add(
         self, name: str, listen: str, upstream: str, *files: str, called: str = "", cluster: str = "", keep: bool = True
     ) -> KeptProxy:
-        """Start a proxy and keep it; repeating the request is harmless.
+        """Start a proxy and store it. Repeating the same request has no effect.
 
-        `files` are `TlsFiles`, which are read again whenever they have changed. `cluster`: see `ProxyRecord`.
-        Without `keep` it is on disk only after the next call of `keep`.
+        Args:
+            files: The fields of `TlsFiles`. The files are reloaded whenever they change.
+            called: The proxy's name in the toxiproxy API.
+            cluster: See `ProxyRecord`.
+            keep: If false, the proxy is not written to disk until the next `save`.
 
-        Raises `UsageError` for invalid names, addresses and certificates, `Conflict` if the name has other values,
-        `Refused` if there are `limits.PROXIES`, `MachineUnusable` if it cannot listen on the address.
+        Raises:
+            UsageError: If a name, address or certificate is invalid.
+            Conflict: If a proxy of this name exists with other settings.
+            Refused: If the node would exceed `limits.PROXIES`.
+            HostEnvironmentError: If the proxy cannot listen on the address.
         """
-        wanted = KeptProxy(name, listen, listen, upstream, *TlsFiles(*files), called, cluster=cluster)
+        requested = KeptProxy(name, listen, listen, upstream, *TlsFiles(*files), called, cluster=cluster)
         if any(files) or upstream.startswith(HTTPS):
-            await asyncio.to_thread(check, wanted)
-        else:  # it reads no file, and a thread costs more than the check
-            check(wanted)
+            await asyncio.to_thread(check, requested)
+        else:  # No file is read, so a thread would cost more than the validation.
+            check(requested)
         async with self._turn:
-            kept = self._kept.get(name)
-            if kept is not None:
-                if self.holds(name, listen, upstream) and (kept.files, kept.cluster) == (wanted.files, cluster):
-                    return kept
+            stored = self._kept.get(name)
+            if stored is not None:
+                if self.holds(name, listen, upstream) and (stored.files, stored.cluster) == (requested.files, cluster):
+                    return stored
                 raise Conflict(
-                    f"the proxy {name} already exists: it listens on {kept.listen} and relays to {kept.upstream}"
+                    f"the proxy {name} already exists: it listens on {stored.listen} and relays to {stored.upstream}"
                 )
             names = self.names()
-            if twice := [one for one in (name, *wanted.parts) if one in names]:
+            if duplicates := [new_name for new_name in (name, *requested.parts) if new_name in names]:
                 raise Conflict(
-                    f"the proxy {twice[0]} already exists, and those of a cluster are called NAME-1 and so on"
+                    f"the proxy {duplicates[0]} already exists, and those of a cluster are called NAME-1 and so on"
                 )
-            if len(names) + len(wanted.parts) >= limits.PROXIES:
+            if len(names) + len(requested.parts) >= limits.PROXIES:
                 raise Refused(f"this node already has {len(names)} proxies; the maximum is {limits.PROXIES}")
             self._shut.pop(name, None)
-            await self._forget_servers(wanted)
-            self._kept[name] = wanted
+            await self._forget_servers(requested)
+            self._kept[name] = requested
             try:
                 await self._open_kept(self._kept[name], {})
                 if keep:
                     await self._write()
             except RaftchaosError:
                 with contextlib.suppress(RaftchaosError):
-                    await self._stop(wanted)
+                    await self._stop(requested)
                 self._drop(name)
                 raise
-            kept = self._kept[name]
+            stored = self._kept[name]
         self._on_change()
-        return kept
+        return stored
 
     async def keep(self) -> None:
-        """Write all proxies to the disk. Raises `MachineUnusable`."""
+        """Write all proxies to disk. Raises `HostEnvironmentError`."""
         async with self._turn:
             await self._write()
 
     async def change(self, name: str, listen: str, upstream: str) -> KeptProxy:
-        """Let a proxy listen on another address, or relay to another, for a caller of the toxiproxy API: it is his from
-        then on. Its connections and the faults on it end.
+        """Change a proxy's addresses for the toxiproxy API, which owns the proxy from then on.
 
-        Raises `NotFound`, `UsageError`, and `MachineUnusable` if it cannot listen on the address: then nothing
-        changes.
+        The proxy's connections and faults end.
+
+        Raises:
+            NotFound: If there is no such proxy.
+            UsageError: If an address is invalid.
+            HostEnvironmentError: If the proxy cannot listen on the new address. It keeps its old settings.
         """
         async with self._turn:
-            before = self._known(name)
-            await asyncio.to_thread(check, replace(before, listen=listen, upstream=upstream))
-            asked, place = (before.asked, before.listen) if listen == before.listen else (listen, listen)
-            await self._withdraw(before)
-            self._drop(name)  # first: the new address may be the old one, written differently
+            previous = self._known(name)
+            await asyncio.to_thread(check, replace(previous, listen=listen, upstream=upstream))
+            requested_listen, actual_listen = (
+                (previous.asked, previous.listen) if listen == previous.listen else (listen, listen)
+            )
+            await self._withdraw(previous)
+            self._drop(name)  # Close first, because the new address may be another spelling of the old one.
             self._kept[name] = replace(
-                before, asked=asked, listen=place, upstream=upstream, called=before.called or name
+                previous,
+                asked=requested_listen,
+                listen=actual_listen,
+                upstream=upstream,
+                called=previous.called or name,
             )
             try:
                 await self._open_kept(self._kept[name], {})
             except RaftchaosError:
                 self._drop(name)
-                self._kept[name] = before
-                await self._open_kept(before, {})
+                self._kept[name] = previous
+                await self._open_kept(previous, {})
                 raise
             finally:
                 await self._write()
             return self._kept[name]
 
     def _known(self, name: str) -> KeptProxy:
-        if whole := [first for first, parts in self.clusters().items() if name in parts]:
-            raise Refused(f"the proxy {name} is a part of the cluster {whole[0]}", hint=f"name {whole[0]} instead")
+        if primaries := [primary for primary, server_proxies in self.clusters().items() if name in server_proxies]:
+            raise Refused(
+                f"the proxy {name} is a part of the cluster {primaries[0]}", hint=f"name {primaries[0]} instead"
+            )
         if name not in self._kept:
-            known = ", ".join(self.names()) or "none"
-            raise NotFound(f"this node has no proxy {name}; its proxies: {known}")
+            names = ", ".join(self.names()) or "none"
+            raise NotFound(f"this node has no proxy {name}; its proxies: {names}")
         return self._kept[name]
 
     async def remove(self, name: str) -> None:
-        """Stop a proxy and forget it. Raises `NotFound`, and `Refused` while a run uses it."""
+        """Stop and delete a proxy. Raises `NotFound`, or `Refused` while a run uses it."""
         async with self._turn:
             if self._shut.pop(name, None):
                 await self._write()
                 return
-            kept = self._known(name)
-            if any(self._in_use(f"proxy:{one}") for one in (name, *kept.parts)):
+            config = self._known(name)
+            if any(self._in_use(f"proxy:{proxy_name}") for proxy_name in (name, *config.parts)):
                 raise Refused(
                     f"a fault is, or is about to be, active on the proxy {name}",
                     hint=InspectWith(
                         "raftchaos fault list", "active faults", advice="cancel its task, or remove the toxic"
                     ),
                 )
-            await self._withdraw(kept)
+            await self._withdraw(config)
             self._drop(name)
             await self._write()
-            await self._forget_servers(kept)
+            await self._forget_servers(config)
         self._on_change()
 
     async def records(self) -> tuple[ProxyRecord, ...]:
-        """All proxies by name, with the counters of their process, as far as it answers."""
+        """Return all proxies, sorted by name, with statistics if the proxy process provides them."""
         stats: dict[str, ProxyStatistics] = {}
         try:
             stats = await self._control.stats()
         except RaftchaosError as error:
             log.debug("the proxy process returned no counters: %s", error)
-        found = []
+        records = []
         for record in self.uncounted():
-            found += await self._with_parts(record) if record.cluster else [record]
-        return tuple(replace(record, stats=stats.get(record.name)) for record in found)
+            records += await self._with_parts(record) if record.cluster else [record]
+        return tuple(replace(record, stats=stats.get(record.name)) for record in records)
 
-    async def _with_parts(self, first: ProxyRecord) -> list[ProxyRecord]:
-        """The first proxy of a cluster, and those of its servers."""
-        parts = self._kept[first.name].parts if first.name in self._kept else {}
+    async def _with_parts(self, primary: ProxyRecord) -> list[ProxyRecord]:
+        """Return the records of a cluster's primary proxy and of its server proxies."""
+        server_proxies = self._kept[primary.name].parts if primary.name in self._kept else {}
         try:
-            file = self._servers(first.name)
-            known = await asyncio.to_thread(read_record, file, formats.CLUSTER_SERVERS, Announced) or Announced()
+            file = self._servers(primary.name)
+            announced = await asyncio.to_thread(read_record, file, formats.CLUSTER_SERVERS, Announced) or Announced()
         except RaftchaosError as error:
-            known = Announced(problems=(str(error),))
-        servers = dict(zip(parts, known.servers, strict=False))
-        return [replace(first, problems=known.problems)] + [
-            ProxyRecord(name, listen, servers.get(name, ""), None, first.certificate, part_of=first.name)
-            for name, listen in parts.items()
+            announced = Announced(problems=(str(error),))
+        servers = dict(zip(server_proxies, announced.servers, strict=False))
+        return [replace(primary, problems=announced.problems)] + [
+            ProxyRecord(name, listen, servers.get(name, ""), None, primary.certificate, part_of=primary.name)
+            for name, listen in server_proxies.items()
         ]
 
     def record(self, name: str) -> ProxyRecord | None:
-        """One proxy, without counters."""
+        """Return a proxy without statistics, or None if it does not exist."""
         return self._kept[name].record() if name in self._kept else None
 
     def uncounted(self) -> tuple[ProxyRecord, ...]:
-        """All proxies by name, without counters, and without those for the servers of clusters."""
+        """Return the proxies, sorted by name, without statistics and without server proxies."""
         return tuple(self._kept[name].record() for name in sorted(self._kept))
 
-    async def missed(self, called: Collection[str]) -> list[str]:
-        """A sentence for each proxy that its clients miss when it ends now: it has connections, or was `called`."""
-        found = []
-        for one in await self.records():
-            count = one.stats.active if one.stats else 0
-            if count or one.name in called:
-                ended = f", and {count} connection{'s' * (count > 1)} with it" if count else ""
-                place = f"the proxy {one.name} at {one.listen}"
-                found.append(f"{place} ends with this peer{ended}: let your service connect to {one.upstream} again")
-        return found
+    async def missed(self, recently_used: Collection[str]) -> list[str]:
+        """Return a warning for each proxy that has open connections or is among the `recently_used`."""
+        warnings = []
+        for proxy in await self.records():
+            count = proxy.stats.active if proxy.stats else 0
+            if count or proxy.name in recently_used:
+                noun = "connections" if count > 1 else "connection"
+                connections = f", and {count} {noun} with it" if count else ""
+                warnings.append(
+                    f"the proxy {proxy.name} at {proxy.listen} ends with this peer{connections}: "
+                    f"let your service connect to {proxy.upstream} again"
+                )
+        return warnings
 
     def close(self) -> None:
         """Close this process's copies of the sockets."""
@@ -290,75 +338,89 @@ class NodeProxies:
             sock.close()
         self._sockets.clear()
 
-    # ---- sockets
+    # ---- Sockets
 
-    async def _open_kept(self, kept: KeptProxy, taken: dict[str, HasFileno]) -> None:
-        places = {kept.name: (kept.listen, kept.asked), **{name: (at, at) for name, at in kept.parts.items()}}
-        socks: dict[str, HasFileno] = {}
-        with contextlib.ExitStack() as stack:  # all or none: clients must not be sent to the port of another program
-            for name, (listen, asked) in places.items():
-                socks[name] = await at_address(listen, _listen_again, listen, asked, taken.pop(name, None))
-                stack.callback(socks[name].close)
+    async def _open_kept(self, config: KeptProxy, inherited: dict[str, HasFileno]) -> None:
+        addresses = {
+            config.name: (config.listen, config.asked),
+            **{name: (address, address) for name, address in config.parts.items()},
+        }
+        sockets: dict[str, HasFileno] = {}
+        # Open all ports or none, so that no client is sent to another program.
+        with contextlib.ExitStack() as stack:
+            for name, (listen, requested) in addresses.items():
+                sockets[name] = await at_address(listen, _listen_again, listen, requested, inherited.pop(name, None))
+                stack.callback(sockets[name].close)
             stack.pop_all()
-        self._sockets |= socks
-        kept, files = replace(kept, listen=address_of(socks[kept.name])), kept.files
-        if kept.certificate == OWN:
-            made, own = await asyncio.to_thread(stand_in, self._certificates, parse_service(kept.upstream)[0])
-            kept, files = replace(kept, own_certificate=own), files._replace(certificate=str(made), key=str(made))
-        self._kept[kept.name] = kept
-        file = str(self._servers(kept.name).absolute())
-        cluster = ClusterSpec(kept.name, kept.listen, kept.cluster, file, self._closed) if kept.cluster else None
-        for number, (name, listen) in enumerate({kept.name: kept.listen, **kept.parts}.items()):
-            spec = ProxySpec(name, listen, kept.upstream, *files, cluster=cluster, number=number)
-            await self._control.add_proxy(spec, socks[name])
+        self._sockets |= sockets
+        config = replace(config, listen=address_of(sockets[config.name]))
+        files = config.files
+        if config.certificate == OWN:
+            pem_file, own_certificate = await asyncio.to_thread(
+                stand_in, self._certificates, parse_service(config.upstream)[0]
+            )
+            config = replace(config, own_certificate=own_certificate)
+            files = files._replace(certificate=str(pem_file), key=str(pem_file))
+        self._kept[config.name] = config
+        servers_file = str(self._servers(config.name).absolute())
+        cluster = (
+            ClusterSpec(config.name, config.listen, config.cluster, servers_file, self._closed)
+            if config.cluster
+            else None
+        )
+        for number, (name, listen) in enumerate({config.name: config.listen, **config.parts}.items()):
+            spec = ProxySpec(name, listen, config.upstream, *files, cluster=cluster, number=number)
+            await self._control.add_proxy(spec, sockets[name])
 
-    async def _stop(self, kept: KeptProxy) -> None:
-        for name in (kept.name, *kept.parts):
+    async def _stop(self, config: KeptProxy) -> None:
+        for name in (config.name, *config.parts):
             await self._control.remove_proxy(name)
 
-    async def _withdraw(self, kept: KeptProxy) -> None:
-        """Stop relaying in the proxy process. If it does not answer, the next process relays as before."""
+    async def _withdraw(self, config: KeptProxy) -> None:
+        """Stop a proxy. If the proxy process does not answer, restore it so that the next process serves it again."""
         try:
-            await self._stop(kept)
+            await self._stop(config)
         except RaftchaosError:
             with contextlib.suppress(RaftchaosError):
-                await self._open_kept(kept, dict(self._sockets))
+                await self._open_kept(config, dict(self._sockets))
             raise
 
     def _drop(self, name: str) -> None:
-        kept = self._kept.pop(name, None)
-        for one in (name, *(kept.parts if kept else ())):
-            if (sock := self._sockets.pop(one, None)) is not None:
+        config = self._kept.pop(name, None)
+        for proxy_name in (name, *(config.parts if config else ())):
+            if (sock := self._sockets.pop(proxy_name, None)) is not None:
                 sock.close()
 
-    # ---- files
+    # ---- Files
 
     def _servers(self, name: str) -> Path:
         return self._file.with_name(f"cluster-{name}.msgpack")
 
-    async def _forget_servers(self, kept: KeptProxy) -> None:
-        """Its ports are spare again."""
-        if kept.cluster:
-            await asyncio.to_thread(self._servers(kept.name).unlink, missing_ok=True)
+    async def _forget_servers(self, config: KeptProxy) -> None:
+        """Delete a cluster's assignment of servers to ports, which frees those ports for other servers."""
+        if config.cluster:
+            await asyncio.to_thread(self._servers(config.name).unlink, missing_ok=True)
 
     def _read(self) -> dict[str, KeptProxy]:
-        return {kept.name: kept for kept in read_record(self._file, formats.PROXIES, list[KeptProxy]) or ()}
+        return {config.name: config for config in read_record(self._file, formats.PROXIES, list[KeptProxy]) or ()}
 
     async def _write(self) -> None:
-        kept = [*(self._kept[name] for name in sorted(self._kept)), *self._shut.values()]
-        await asyncio.to_thread(write_record, self._file, formats.PROXIES, kept)
+        configs = [*(self._kept[name] for name in sorted(self._kept)), *self._shut.values()]
+        await asyncio.to_thread(write_record, self._file, formats.PROXIES, configs)
 
 
-def _listen_again(listen: str, asked: str, taken: HasFileno | None) -> HasFileno:
-    """Listen where the proxy listened before, with the socket that was `taken` over if that is there; if the kernel
-    had chosen that port, another one will do."""
-    if taken is not None:
-        if address_of(taken) == listen or address_of(taken) == shown(place_of(listen)[1]):
-            return taken
-        taken.close()
+def _listen_again(listen: str, requested: str, inherited: HasFileno | None) -> HasFileno:
+    """Return a socket that listens on a proxy's previous address, reusing the inherited socket if it matches.
+
+    If the address is unavailable, fall back to the requested one, which may let the kernel choose another port.
+    """
+    if inherited is not None:
+        if address_of(inherited) == listen or address_of(inherited) == shown(place_of(listen)[1]):
+            return inherited
+        inherited.close()
     try:
         return listen_on(listen)
     except MachineUnusable:
-        if asked == listen:
+        if requested == listen:
             raise
-    return listen_on(asked)
+    return listen_on(requested)

@@ -1,7 +1,9 @@
-"""Decides what this node must do for its runs: compares wanted (the replicated state) with observed (local records).
+"""Decides what this node must do, by comparing the desired runs in the replicated state with its local runs.
 
-Pure: all input is in a `View`, all output in a `Decision`. The rules are those that were model-checked; each is here
-once.
+`reconcile` is a pure function from a `View` to a `Decision`. Each of the model-checked rules appears here exactly once.
+
+A planned run names a node or is *offered* to any node. A node requests the run, the cluster *grants* it, and the node
+then injects its faults. A grant is valid only during the lease epoch in which the node first saw it.
 """
 
 from __future__ import annotations
@@ -24,28 +26,28 @@ Effects = tuple[Effect, ...]
 
 @dataclass(frozen=True, slots=True)
 class Ask:
-    """Ask to be granted this run."""
+    """Ask the cluster to grant a run to this node."""
 
     run: RunId
 
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """Inject this granted run."""
+    """Inject the faults of a granted run."""
 
     run: RunId
 
 
 @dataclass(frozen=True, slots=True)
 class ReportActive:
-    """Report that its faults are active."""
+    """Report that a run's faults are active."""
 
     run: RunId
 
 
 @dataclass(frozen=True, slots=True)
 class Revert:
-    """Revert it; it ends as `status` for `reason`."""
+    """Revert a run's faults, and end the run with this status and reason."""
 
     run: RunId
     status: RunStatus
@@ -54,7 +56,7 @@ class Revert:
 
 @dataclass(frozen=True, slots=True)
 class ReportFinished:
-    """Report its end."""
+    """Report the end of a run."""
 
     run: RunId
     status: RunStatus
@@ -64,7 +66,7 @@ class ReportFinished:
 
 @dataclass(frozen=True, slots=True)
 class Forget:
-    """The cluster knows its end: its records here are no longer needed."""
+    """Delete the local records of a run whose end the cluster knows."""
 
     run: RunId
 
@@ -74,62 +76,62 @@ Action = Ask | Start | ReportActive | Revert | ReportFinished | Forget
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """One look at everything that a decision depends on."""
+    """A snapshot of everything that a decision depends on."""
 
     node: str
     incarnation: int
     registered: Node | None
-    """This node in the registry, if that is this start of its peer."""
+    """This node's registry entry, or None if the entry does not belong to this incarnation."""
     state: ClusterState
     now: float
-    """Boot seconds."""
+    """The current time in boot seconds."""
     lease_epoch: int
     lease_left: float
-    """Seconds until the lease ends; 0 or less if none runs."""
+    """The remaining time of the lease. It is zero or negative if there is no lease."""
     replayed: bool
-    """The log that existed at the start has been applied. Before that the state is outdated."""
+    """Whether the log that existed at startup has been applied. Until then, `state` is outdated."""
     clean: bool
-    """The faults that earlier incarnations left are reverted."""
+    """Whether all faults of earlier incarnations have been reverted."""
     ready: bool
-    """The executor can inject."""
+    """Whether the executor can inject faults."""
     halted: bool = False
-    """This node obeys a halt of its own."""
+    """Whether a local halt is in force."""
     stopping: bool = False
-    """The peer is about to end."""
+    """Whether the peer is shutting down."""
     local: Mapping[RunId, LocalRun] = field(default_factory=dict)
     reverted: Mapping[str, Effects] = field(default_factory=dict)
-    """Runs that the undo journal marks as done."""
+    """The runs that the undo journal marks as reverted, with their effects."""
     happened: Mapping[str, bool] = field(default_factory=dict)
-    """One-shot runs that were injected (True), or may have been (False)."""
+    """The one-shot runs that were certainly (True) or possibly (False) injected."""
     troubles: Mapping[str, str] = field(default_factory=dict)
-    """Runs that were over while they were active, and why: most have failed."""
+    """The runs whose faults ended prematurely, with the reason, which is usually a failure."""
     unfinished: frozenset[str] = frozenset()
-    """Runs whose undo record is open."""
+    """The runs that have an open record in the undo journal."""
     grants: Mapping[RunId, int] = field(default_factory=dict)
-    """The lease under which each granted run was first seen; `OVER` if there was none or it has ended."""
+    """The lease epoch in which each grant was first seen, or `EXPIRED_EPOCH` if that lease is not running."""
     offered: Mapping[RunId, float] = field(default_factory=dict)
-    """When each offered run was first seen."""
+    """The time at which each offered run was first seen."""
 
     @property
     def halting(self) -> bool:
-        """No fault may be active."""
+        """Whether all faults must be reverted."""
         return self.halted or self.stopping or (self.replayed and self.state.halted)
 
     @property
     def halt_reason(self) -> str:
-        """Why no fault may be active."""
+        """The reason with which runs are interrupted while `is_halting` is true."""
         halted = self.halted or self.state.halted
         return str(InterruptReason.HALT if halted else InterruptReason.RESTART)
 
     @property
     def leased(self) -> bool:
-        """Whether the lease runs."""
+        """Whether the node holds a lease."""
         return self.lease_left > 0
 
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """The actions to take, and what the next look must remember."""
+    """The actions to take, and the values to carry over into the next `View`."""
 
     actions: tuple[Action, ...]
     grants: dict[RunId, int]
@@ -137,124 +139,138 @@ class Decision:
 
 
 def reconcile(view: View) -> Decision:
-    """What to do now. At most one action on the machine for each run."""
-    grants = _grants(view)
-    offered = _offered(view)
+    """Return the actions to take now. For each run, at most one of them injects or reverts faults."""
+    grant_epochs = _grants(view)
+    offered_at = _offered(view)
     actions: list[Action] = []
-    for run in sorted(view.local):
-        actions.extend(_local(view, view.local[run]))
+    for run_id in sorted(view.local):
+        actions.extend(_local(view, view.local[run_id]))
     if view.replayed:
-        for key in sorted(view.state.runs):
-            actions.extend(_wanted(view, view.state.runs[key], grants, offered))
-    return Decision(tuple(actions), grants, offered)
+        for run_id in sorted(view.state.runs):
+            actions.extend(_wanted(view, view.state.runs[run_id], grant_epochs, offered_at))
+    return Decision(tuple(actions), grant_epochs, offered_at)
 
 
 def offer_delay(node: str, run: RunId) -> float:
-    """How long a node waits before it asks for an offered run: derived from both, so that not all ask at once and
-    the first one varies."""
+    """Return the seconds that a node waits before it requests an offered run.
+
+    This jitter is a hash of the node and the run, so that nodes do not all ask at once and the first one varies.
+    """
     digest = hashlib.sha256(f"{node}|{run}".encode()).digest()
     return int.from_bytes(digest[:4], "big") / 2**32 * limits.OFFER_DELAY
 
 
-# ---- what is on this node --------------------------------------------------------------------------------------------
+# ---- Runs that exist on this node
 
 
 def _local(view: View, local: LocalRun) -> Iterator[Action]:
-    wanted = view.state.runs.get(local.id) if view.replayed else None
+    desired = view.state.runs.get(local.id) if view.replayed else None
     if local.phase is Phase.ON:
-        yield from (_while_away if local.once else _while_on)(view, local, wanted)
-    elif local.phase is Phase.REVERTING and local.stuck and _mine(view, wanted) and wanted is not None and wanted.live:
+        if local.once:
+            yield from _while_away(view, local, desired)
+        else:
+            yield from _while_on(view, local, desired)
+    elif (
+        local.phase is Phase.REVERTING and local.stuck and _mine(view, desired) and desired is not None and desired.live
+    ):
         yield ReportFinished(local.id, RunStatus.REVERT_FAILED, local.problem, local.effects)
     elif local.phase is Phase.OFF and view.replayed:
-        yield from _when_off(view, local, wanted)
+        yield from _when_off(view, local, desired)
 
 
-def _while_on(view: View, local: LocalRun, wanted: Run | None) -> Iterator[Action]:
+def _while_on(view: View, local: LocalRun, desired: Run | None) -> Iterator[Action]:
     if view.halting:
         yield Revert(local.id, RunStatus.INTERRUPTED, view.halt_reason)
     elif str(local.id) in view.reverted or not view.leased or local.lease != view.lease_epoch:
-        # If the undo journal marks a run as done, the reaper reverted it: it saw the lease end.
+        # If the undo journal marks the run as reverted, the reaper saw the lease expire and reverted it.
         yield Revert(local.id, RunStatus.INTERRUPTED, str(InterruptReason.LEASE))
     elif not view.replayed:
         return
-    elif wanted is None or not wanted.live or not _mine(view, wanted):
-        reason = wanted.reason if wanted is not None and wanted.reason else str(InterruptReason.NODE_FAILED)
+    elif desired is None or not desired.live or not _mine(view, desired):
+        reason = desired.reason if desired is not None and desired.reason else str(InterruptReason.NODE_FAILED)
         yield Revert(local.id, RunStatus.INTERRUPTED, reason)
-    elif wanted.status is RunStatus.REVERTING:
-        yield Revert(local.id, RunStatus.INTERRUPTED, wanted.reason or str(InterruptReason.CANCEL))
+    elif desired.status is RunStatus.REVERTING:
+        yield Revert(local.id, RunStatus.INTERRUPTED, desired.reason or str(InterruptReason.CANCEL))
     elif str(local.id) in view.troubles:
-        told = view.troubles[str(local.id)]
-        yield Revert(local.id, RunStatus.INTERRUPTED if told == reasons.REPLACED else RunStatus.FAILED, told)
+        cause = view.troubles[str(local.id)]
+        yield Revert(local.id, RunStatus.INTERRUPTED if cause == reasons.REPLACED else RunStatus.FAILED, cause)
     elif view.now - local.started >= local.duration:
         yield Revert(local.id, RunStatus.SUCCEEDED)
-    elif wanted.status is RunStatus.GRANTED:
+    elif desired.status is RunStatus.GRANTED:
         yield ReportActive(local.id)
 
 
-def _while_away(view: View, local: LocalRun, wanted: Run | None) -> Iterator[Action]:
-    """What the run did cannot be reverted, and is never repeated: it is done even if ended early. Only a peer that
-    stops sees no more of its targets."""
-    wished = wanted is not None and wanted.status in (RunStatus.GRANTED, RunStatus.ACTIVE) and _mine(view, wanted)
+def _while_away(view: View, local: LocalRun, desired: Run | None) -> Iterator[Action]:
+    """Yield the actions for an active run whose faults cannot be reverted.
+
+    Such a run is never repeated, so it counts as done even if it ends early. It is interrupted only by a shutdown,
+    after which the peer can no longer watch its targets.
+    """
+    is_desired = (
+        desired is not None and desired.status in (RunStatus.GRANTED, RunStatus.ACTIVE) and _mine(view, desired)
+    )
     if view.stopping:
         yield Revert(local.id, RunStatus.INTERRUPTED, str(InterruptReason.RESTART))
     elif (
         view.halting
-        or (view.replayed and not wished)
+        or (view.replayed and not is_desired)
         or str(local.id) in view.troubles
         or view.now - local.started >= local.duration
     ):
         yield Revert(local.id, RunStatus.DONE)
-    elif wanted is not None and wanted.status is RunStatus.GRANTED:
+    elif desired is not None and desired.status is RunStatus.GRANTED:
         yield ReportActive(local.id)
 
 
-def _when_off(view: View, local: LocalRun, wanted: Run | None) -> Iterator[Action]:
+def _when_off(view: View, local: LocalRun, desired: Run | None) -> Iterator[Action]:
     assert local.status is not None
     report = ReportFinished(local.id, local.status, local.reason, local.effects)
-    if wanted is not None and wanted.live and _mine(view, wanted):
+    if desired is not None and desired.live and _mine(view, desired):
         yield report
     elif local.id in view.state.unreverted:
-        yield report  # it was reported as not reverted, and now it is
-    elif wanted is not None and wanted.node == view.node and not wanted.effects and local.effects and not local.told:
-        yield report  # the cluster ended it by itself; its effects are still missing
+        yield report  # The revert was reported as failed, and has now succeeded.
+    elif desired is not None and desired.node == view.node and not desired.effects and local.effects and not local.told:
+        yield report  # The cluster ended the run by itself, and still lacks its effects.
     else:
         yield Forget(local.id)
 
 
-# ---- what the cluster wants ------------------------------------------------------------------------------------------
+# ---- Runs in the replicated state
 
 
-def _wanted(view: View, run: Run, grants: Mapping[RunId, int], offered: Mapping[RunId, float]) -> Iterator[Action]:
+def _wanted(
+    view: View, run: Run, grant_epochs: Mapping[RunId, int], offered_at: Mapping[RunId, float]
+) -> Iterator[Action]:
     if run.status is RunStatus.PLANNED:
-        if _may_ask(view, run, offered):
+        if _may_ask(view, run, offered_at):
             yield Ask(run.id)
     elif run.live and run.node == view.node and run.id not in view.local:
-        yield from _without_record(view, run, grants)
+        yield from _without_record(view, run, grant_epochs)
 
 
-def _without_record(view: View, run: Run, grants: Mapping[RunId, int]) -> Iterator[Action]:
-    """A live run of this node that is not active, and unknown to this process."""
-    text = str(run.id)
-    if not view.clean or text in view.unfinished:
+def _without_record(view: View, run: Run, grant_epochs: Mapping[RunId, int]) -> Iterator[Action]:
+    """Yield the actions for a live run that is assigned to this node but has no `LocalRun`."""
+    run_id = str(run.id)
+    if not view.clean or run_id in view.unfinished:
         return
-    effects = view.reverted.get(text, ())
-    if text in view.happened:
-        done = view.happened[text]
-        status = RunStatus.DONE if done else RunStatus.FAILED
-        yield ReportFinished(run.id, status, "" if done else reasons.MAY_HAVE_HAPPENED, effects)
+    effects = view.reverted.get(run_id, ())
+    if run_id in view.happened:
+        injected = view.happened[run_id]
+        status = RunStatus.DONE if injected else RunStatus.FAILED
+        yield ReportFinished(run.id, status, "" if injected else reasons.MAY_HAVE_HAPPENED, effects)
     elif run.incarnation != view.incarnation:
         yield ReportFinished(run.id, RunStatus.INTERRUPTED, str(InterruptReason.RESTART), effects)
-    elif run.status is not RunStatus.GRANTED or text in view.reverted:
+    elif run.status is not RunStatus.GRANTED or run_id in view.reverted:
         yield ReportFinished(run.id, RunStatus.INTERRUPTED, run.reason or str(InterruptReason.LEASE), effects)
     elif view.halting:
         yield ReportFinished(run.id, RunStatus.INTERRUPTED, view.halt_reason)
-    elif grants.get(run.id, OVER) == OVER:
+    elif grant_epochs.get(run.id, OVER) == OVER:
         yield ReportFinished(run.id, RunStatus.INTERRUPTED, str(InterruptReason.LEASE))
     elif view.registered is not None and view.ready and view.lease_left > limits.START_MARGIN and _free(view, run):
         yield Start(run.id)
 
 
-def _may_ask(view: View, run: Run, offered: Mapping[RunId, float]) -> bool:
+def _may_ask(view: View, run: Run, offered_at: Mapping[RunId, float]) -> bool:
     if view.registered is None or not view.registered.schedulable or view.halting:
         return False
     if not (view.clean and view.ready) or view.lease_left <= limits.START_MARGIN:
@@ -266,14 +282,14 @@ def _may_ask(view: View, run: Run, offered: Mapping[RunId, float]) -> bool:
         return True
     if run.node != ANY_NODE or _takes_part(view, run):
         return False
-    return view.now >= offered[run.id] + offer_delay(view.node, run.id)
+    return view.now >= offered_at[run.id] + offer_delay(view.node, run.id)
 
 
 def _takes_part(view: View, offer: Run) -> bool:
-    """Whether this node has, or had, a run of the offered step: each taker is another node."""
-    place = offer.id[:3]
+    """Return whether this node has, or has completed, a run of the offered step. Each needs a different node."""
+    step_key = offer.id[:3]
     return any(
-        run.id[:3] == place
+        run.id[:3] == step_key
         and run.node == view.node
         and (run.live or run.status in (RunStatus.SUCCEEDED, RunStatus.DONE))
         for run in view.state.runs.values()
@@ -281,32 +297,32 @@ def _takes_part(view: View, offer: Run) -> bool:
 
 
 def _free(view: View, run: Run) -> bool:
-    """Whether no fault of the same type and matcher is, or may be, active on any of its targets on this node."""
-    types = types_of(view.state, run)
-    taken = {
+    """Return whether the run's targets are free of possibly active faults with the same type and matcher."""
+    fault_types = types_of(view.state, run)
+    busy_targets = {
         target
         for local in view.local.values()
-        if local.present and not types.isdisjoint(local.types)
+        if local.present and not fault_types.isdisjoint(local.types)
         for target in local.targets
     }
-    return taken.isdisjoint(run.targets)
+    return busy_targets.isdisjoint(run.targets)
 
 
 def _mine(view: View, run: Run | None) -> bool:
     return run is not None and (run.node, run.incarnation) == (view.node, view.incarnation)
 
 
-# ---- what is remembered ----------------------------------------------------------------------------------------------
+# ---- Values that carry over to the next view
 
 
 def _grants(view: View) -> dict[RunId, int]:
-    """A grant belongs to the lease under which it was first seen, and ends with it for ever."""
+    """Return the lease epoch of each grant. A grant expires for good with the lease under which it was first seen."""
     if not view.replayed:
         return dict(view.grants)
-    current = view.lease_epoch if view.leased and not view.halting else OVER
+    epoch = view.lease_epoch if view.leased and not view.halting else OVER
     return {
-        key: current if view.grants.get(key, current) == current else OVER
-        for key, run in view.state.runs.items()
+        run_id: epoch if view.grants.get(run_id, epoch) == epoch else OVER
+        for run_id, run in view.state.runs.items()
         if run.status is RunStatus.GRANTED and _mine(view, run)
     }
 
@@ -315,7 +331,7 @@ def _offered(view: View) -> dict[RunId, float]:
     if not view.replayed:
         return {}
     return {
-        key: view.offered.get(key, view.now)
-        for key, run in view.state.runs.items()
+        run_id: view.offered.get(run_id, view.now)
+        for run_id, run in view.state.runs.items()
         if run.status is RunStatus.PLANNED and run.node == ANY_NODE
     }

@@ -1,4 +1,7 @@
-"""The agent's records of the runs on this node: the observed side, which only the agent writes."""
+"""The status of the runs on this node, and its reporting to the cluster.
+
+A `LocalRun` is the actual state of a run, as opposed to the desired state in the log. Only the agent modifies it.
+"""
 
 from __future__ import annotations
 
@@ -8,50 +11,51 @@ from enum import StrEnum
 from raftchaos.model.runs import Effect, RunId, RunStatus
 
 OVER = -1
-"""The lease of a grant that can no longer be injected."""
+"""The lease epoch of a grant that may no longer be injected."""
 
 
 class Phase(StrEnum):
-    """Where a run is on this node."""
+    """The stage of a run's life cycle on this node."""
 
     STARTING = "starting"
-    """Its undo record is being written and its faults are being injected."""
+    """The run's undo record is being written and its faults are being injected."""
     ON = "on"
     REVERTING = "reverting"
     OFF = "off"
-    """None of its faults is active; only its end must still be reported."""
+    """No fault of the run is active, and only its end remains to be reported."""
 
 
 @dataclass(slots=True)
 class LocalRun:
-    """One run on this node, in this incarnation."""
+    """A run that this incarnation of the peer has started."""
 
     id: RunId
     targets: tuple[str, ...]
     types: frozenset[str]
-    """Types of its faults."""
     duration: float
-    """Seconds for which it should be active."""
+    """The time for which the faults should stay active."""
     lease: int
-    """Epoch of the lease under which it was started; it must not outlive that lease."""
+    """The epoch of the lease under which the run started. The run must not outlive that lease."""
     phase: Phase = Phase.STARTING
     started: float = 0.0
-    """Boot seconds at which all its faults were active."""
+    """The time, in boot seconds, at which all faults had been injected."""
     status: RunStatus | None = None
-    """Its final status; set when reverting begins."""
+    """The final status, which is set when reverting begins."""
     reason: str = ""
     effects: tuple[Effect, ...] = field(default_factory=tuple)
     stuck: bool = False
-    """Reverting it has failed for `limits.REVERT_GIVE_UP`; it is still tried."""
+    """Whether reverting has kept failing for `limits.REVERT_GIVE_UP` seconds. It is still being retried."""
     problem: str = ""
-    """Why the last attempt to revert it failed."""
+    """The error of the latest failed attempt to revert."""
     told: bool = False
-    """The cluster had ended it by itself, and its end was then reported once more for its effects."""
+    """Whether the cluster has answered the final report, which supplies the effects of a run that it ended itself."""
     once: bool = False
-    """Its faults are done once and have nothing to revert: it lasts until their targets serve again, and needs no
-    lease."""
+    """Whether the faults act once and leave nothing to revert.
+
+    Such a run needs no lease, and lasts until its targets serve again.
+    """
 
     @property
     def present(self) -> bool:
-        """Whether any of its faults is, or may be, active."""
+        """Whether any of the run's faults is, or may be, active."""
         return self.phase is not Phase.OFF

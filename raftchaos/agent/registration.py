@@ -1,4 +1,4 @@
-"""Enters this start of the peer into the registry, and keeps the names of its proxies there up to date."""
+"""Registers this peer in the cluster's registry of nodes, and keeps its list of proxies there up to date."""
 
 from __future__ import annotations
 
@@ -16,18 +16,23 @@ from raftchaos.core.commands import Command, RegisterNode, UpdateProxies, encode
 from raftchaos.core.services import raise_for_result
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown
 
-_REGISTER_RETRY: Final = 0.3  # between two tries to register; an election takes about as long
+_REGISTER_RETRY: Final = 0.3  # About the duration of an election.
 
 LOGGER = logging.getLogger(__name__)
 
 
 class Registration:
-    """Registers one incarnation, once. One object for one start of the peer."""
+    """The registration of one incarnation, that is, one start of the peer."""
 
     def __init__(self, peer: ThisPeer, *, describe: Callable[[], RegisterNode], clean: Callable[[], bool]) -> None:
-        """`describe` gives the node as it is now. `clean` says whether the reaper of the last start is gone, the undo
-        journal has no open record, and the cluster knows how the last incarnation's runs ended: before that, faults may
-        still be active, and registering would tell the cluster that they are reverted.
+        """Prepare the registration.
+
+        Args:
+            peer: The context of this peer.
+            describe: Returns the current description of the node.
+            clean: Returns whether the previous reaper has exited, the undo journal has no open record, and the cluster
+                knows how the previous runs ended. Registering earlier would declare faults reverted that may still be
+                active.
         """
         self._peer = peer
         self._describe = describe
@@ -40,49 +45,55 @@ class Registration:
 
     @property
     def registered(self) -> bool:
-        """Whether the registration was answered."""
+        """Whether the cluster has accepted the registration."""
         return self._registered.is_set()
 
     async def wait(self) -> None:
-        """Returns once the registration was answered."""
+        """Wait until the cluster has accepted the registration."""
         await self._registered.wait()
 
     def proxies_changed(self) -> None:
-        """The proxies that `describe` names may have changed: update the registry if they did."""
+        """Schedule an update of the registry, in case the node's proxies have changed."""
         self._look.set()
 
     async def run(self) -> None:
-        """Registers, then tells the registry of every change of the proxies, until it is cancelled.
+        """Register the node, then publish every change to its proxies, until cancelled.
 
-        Raises the cluster's error if it refuses the node, so that the peer cannot take part: Conflict if another data
-        directory has its name, Refused if the registry is full.
+        Raises:
+            Conflict: If the node's name belongs to another data directory.
+            Refused: If the registry is full.
         """
-        while not self._clean():  # noqa: ASYNC110 - the old reaper is another process: nobody tells when it is gone
+        while not self._clean():  # noqa: ASYNC110 - no event signals the exit of the previous reaper
             await asyncio.sleep(limits.CLEAN_POLL)
         node = self._describe()
         raise_for_result(await self._propose(node))
         self._registered.set()
-        told = UpdateProxies(node.name, node.incarnation, node.proxies)
+        published = UpdateProxies(node.name, node.incarnation, node.proxies)
         while True:
-            now = replace(told, proxies=self._describe().proxies, called=self.called.names)
-            if now != told:
-                result = await self._propose(now)
-                if not result.get("ok"):  # the node was removed meanwhile: nobody asks for its proxies any more
-                    LOGGER.warning("cannot update the proxies of %s in the registry: %s", now.name, result.get("error"))
-                told = now
+            update = replace(published, proxies=self._describe().proxies, called=self.called.names)
+            if update != published:
+                result = await self._propose(update)
+                if not result.get("ok"):  # The node has been removed, so its proxies no longer matter.
+                    LOGGER.warning(
+                        "cannot update the proxies of %s in the registry: %s", update.name, result.get("error")
+                    )
+                published = update
                 continue
             await self._look.wait()
             self._look.clear()
 
     async def _propose(self, command: Command) -> Mapping[str, Any]:
-        """Proposes until there is an answer. The request id stays the same, so it is applied once however often it
-        was sent; the next command waits for this answer, so a late copy never undoes a newer one.
+        """Propose a command until it is answered, and return the result.
+
+        Retries keep the request ID, so the command is applied only once. The next command waits for this answer, so a
+        delayed duplicate never overwrites a newer one.
         """
-        request_id, data = self._peer.request_ids.next(), encode(command)
+        request_id = self._peer.request_ids.next()
+        encoded = encode(command)
         while True:
             await self._until_led()
             try:
-                return (await self._peer.log.propose(request_id, data)).result
+                return (await self._peer.log.propose(request_id, encoded)).result
             except (NoQuorum, Busy, OutcomeUnknown) as error:
                 LOGGER.debug("the command %s has no answer yet: %s", command.kind, error)
                 await asyncio.sleep(_REGISTER_RETRY)

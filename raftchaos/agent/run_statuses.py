@@ -1,4 +1,4 @@
-"""How a node tells the cluster what its runs do: repeated until answered, each kind at its own interval."""
+"""`RunReporter` limits the rate of proposals about runs, and makes their retries idempotent."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ log = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class _Pace:
-    """The latest proposal of one kind about one run."""
+    """The state of one kind of proposal about one run."""
 
     due: float = 0.0
     busy: bool = False
     unanswered: dict[bytes, str] = field(default_factory=dict)
-    """Request ids of proposals whose outcome nobody knows: a repetition keeps its id, so it is applied once."""
+    """The request IDs of proposals with an unknown outcome. A retry reuses its ID, so it is applied only once."""
 
 
 class RunStatuses:
-    """Proposals about runs: for each run at most one of a kind at a time, and not faster than its interval."""
+    """Proposes commands about runs: one of each kind per run at a time, with a minimum interval between them."""
 
     def __init__(self, peer: ThisPeer) -> None:
         self._peer = peer
@@ -34,38 +34,42 @@ class RunStatuses:
         self._speaking = 0
 
     def due(self, run: RunId, kind: type[Command]) -> bool:
-        """Whether such a command about a run may be proposed now."""
-        pace = self._paces.get((run, kind.kind))
-        free = self._speaking < limits.RUN_ACTIONS
-        return free and (pace is None or (not pace.busy and self._peer.clock.boot() >= pace.due))
+        """Return whether a command of this kind about the run may be proposed now."""
+        proposal = self._paces.get((run, kind.kind))
+        has_capacity = self._speaking < limits.RUN_ACTIONS
+        return has_capacity and (proposal is None or (not proposal.busy and self._peer.clock.boot() >= proposal.due))
 
     def begin(self, run: RunId, kind: type[Command]) -> None:
-        """Such a command is about to be proposed: block others of its kind until it has been."""
+        """Mark a proposal as in flight, which blocks others of its kind until `end` is called."""
         self._paces.setdefault((run, kind.kind), _Pace()).busy = True
         self._speaking += 1
 
     def end(self, run: RunId, kind: type[Command], interval: float) -> None:
-        """After `begin`: it was proposed, or is not to be, and is due again after `interval` seconds."""
-        pace = self._paces[(run, kind.kind)]
-        pace.busy, pace.due = False, self._peer.clock.boot() + interval
+        """Mark a proposal as finished or abandoned, and allow the next one after `interval` seconds."""
+        proposal = self._paces[(run, kind.kind)]
+        proposal.busy = False
+        proposal.due = self._peer.clock.boot() + interval
         self._speaking -= 1
 
     async def say(self, run: RunId, command: Command, interval: float) -> dict[str, Any] | None:
-        """Propose once, after `begin`. Returns the answer, or None if there is none: repeat it after `interval`
-        seconds."""
-        pace = self._paces[(run, command.kind)]
-        data = encode(command)
-        request_id = pace.unanswered.get(data) or self._peer.request_ids.next()
+        """Propose a command once, after `begin`, and allow the next attempt after `interval` seconds.
+
+        Returns:
+            The cluster's result, or None if there was no answer.
+        """
+        proposal = self._paces[(run, command.kind)]
+        encoded = encode(command)
+        request_id = proposal.unanswered.get(encoded) or self._peer.request_ids.next()
         try:
-            outcome = await self._peer.log.propose(request_id, data)
+            outcome = await self._peer.log.propose(request_id, encoded)
         except OutcomeUnknown:
-            pace.unanswered[data] = request_id
+            proposal.unanswered[encoded] = request_id
             return None
         except (NoQuorum, Busy) as error:
             log.debug("no answer to %s of %s yet: %s", command.kind, run, error)
             return None
         else:
-            pace.unanswered.pop(data, None)
+            proposal.unanswered.pop(encoded, None)
             if not outcome.result.get("ok"):
                 log.debug("%s of %s was declined: %s", command.kind, run, outcome.result)
             return outcome.result
@@ -73,6 +77,6 @@ class RunStatuses:
             self.end(run, type(command), interval)
 
     def keep_only(self, runs: set[RunId]) -> None:
-        """Drop the data of all other runs."""
-        for key in [key for key, pace in self._paces.items() if key[0] not in runs and not pace.busy]:
+        """Forget all other runs, except for proposals that are in flight."""
+        for key in [key for key, proposal in self._paces.items() if key[0] not in runs and not proposal.busy]:
             del self._paces[key]

@@ -1,4 +1,4 @@
-"""Starts the tasks of schedules that are due, while this peer leads."""
+"""The cron scheduler, which starts the tasks of schedules when they are due."""
 
 from __future__ import annotations
 
@@ -15,92 +15,100 @@ from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.schedules import Schedule, When
 from raftchaos.model.timetable import following, latest
 
-_LOOK: Final = 1.0  # seconds between two looks at schedules that are due, or about to be
-_REST: Final = 60.0  # of the others: a clock may be set
+_LOOK: Final = 1.0
+_REST: Final = 60.0  # Bounded because the wall clock may be changed.
 
 LOGGER = logging.getLogger(__name__)
 
 
 class Scheduler:
-    """Runs on every peer, acts on the leader. The log decides who comes first, so a change of leaders starts nothing
-    twice."""
+    """Fires schedules while this peer leads. The log orders firings, so a new leader starts nothing twice."""
 
     def __init__(
         self,
         peer: ThisPeer,
         *,
         acting: Callable[[], bool],
-        complete: Callable[[ResolvedOrchestration], Awaitable[ResolvedOrchestration]],
+        resolve_pods: Callable[[ResolvedOrchestration], Awaitable[ResolvedOrchestration]],
     ) -> None:
-        """`acting` says whether this peer leads; `complete` looks up the pods that an orchestration is done to."""
-        self._peer, self._acting, self._complete = peer, acting, complete
-        self._unread: dict[str, When] = {}  # schedules that this peer has said it cannot read
-        self._waiting: dict[str, int] = {}  # those whose pods could not be looked up, with the time that they were due
+        """Create the scheduler. `acting` returns whether this peer leads, and `resolve_pods` looks up target pods."""
+        self._peer = peer
+        self._acting = acting
+        self._complete = resolve_pods
+        self._unread: dict[str, When] = {}  # By schedule name, to log each problem only once.
+        self._waiting: dict[str, int] = {}  # The due time, by schedule name, for the same purpose.
         self._wake = wake_for(peer, lambda state: state.schedules)
 
     async def run(self) -> None:
-        """Look at the schedules until cancelled."""
+        """Fire due schedules until cancelled."""
         while True:
             now_ms = self._now_ms()
-            active = [one for _, one in sorted(self._peer.state.schedules.items()) if not one.suspended]
+            active = [schedule for _, schedule in sorted(self._peer.state.schedules.items()) if not schedule.suspended]
             if self._acting():
                 for schedule in active:
                     if _too_early(schedule, now_ms) or 0 < schedule.next_ms <= now_ms:
                         await self._fire(schedule)
-            soon = min((one.next_ms - self._now_ms() for one in active if one.next_ms), default=_REST * 1000)
-            waits = active and self._acting()
-            await woken(self._wake, min(max(soon / 1000, _LOOK), _REST) if waits else None)
+            delays_ms = (schedule.next_ms - self._now_ms() for schedule in active if schedule.next_ms)
+            delay_seconds = min(delays_ms, default=_REST * 1000) / 1000
+            timeout = min(max(delay_seconds, _LOOK), _REST) if active and self._acting() else None
+            await woken(self._wake, timeout)
             self._wake.clear()
 
     def _now_ms(self) -> int:
         return int(self._peer.clock.wall() * 1000)
 
     async def _fire(self, schedule: Schedule) -> None:
-        now_ms, name = self._now_ms(), schedule.name
-        patience = schedule.starting_deadline_seconds
+        now_ms = self._now_ms()
+        name = schedule.name
+        deadline_seconds = schedule.starting_deadline_seconds
         try:
             next_ms = _next(schedule, now_ms)
             if _too_early(schedule, now_ms):
                 await self._propose(FireSchedule(self._peer.state.term, name, schedule.next_ms, next_ms))
                 return
-            last = latest(schedule.when, schedule.next_ms, now_ms)
-        except (ValueError, KeyError) as error:  # the peer that took the schedule knew its time zone and its cron line
+            last_due_ms = latest(schedule.when, schedule.next_ms, now_ms)
+        # Only the peer that accepted the schedule may know its time zone or syntax.
+        except (ValueError, KeyError) as error:
             if self._unread.get(name) != schedule.when:
-                told = "this peer cannot compute when the schedule %s is due (%s); it waits for another leader"
-                LOGGER.error(told, name, error)
+                message = "this peer cannot compute when the schedule %s is due (%s); it waits for another leader"
+                LOGGER.error(message, name, error)
             self._unread[name] = schedule.when
             return
-        late = (now_ms - last) / 1000
-        reason = f"it was due {late:.0f} s ago, when it could not start" if late > patience else ""
+        late_seconds = (now_ms - last_due_ms) / 1000
+        skip_reason = (
+            f"it was due {late_seconds:.0f} s ago, when it could not start" if late_seconds > deadline_seconds else ""
+        )
         orchestration = None
         try:
-            if not reason:
+            if not skip_reason:
                 orchestration = await self._complete(schedule.orchestration)
-        except ApiServerFailed as error:  # it may be restarting: the next look asks again, as long as there is time
+        except ApiServerFailed as error:  # The API server may be restarting, so retry until the deadline.
             if self._waiting.get(name) != schedule.next_ms:
                 LOGGER.warning("the schedule %s is due and waits for its pods: %s", name, error.message)
             self._waiting[name] = schedule.next_ms
             return
         except RaftchaosError as error:
-            reason = error.message
-        await self._propose(FireSchedule(self._peer.state.term, name, schedule.next_ms, next_ms, orchestration, reason))
+            skip_reason = error.message
+        await self._propose(
+            FireSchedule(self._peer.state.term, name, schedule.next_ms, next_ms, orchestration, skip_reason)
+        )
 
     async def _propose(self, command: FireSchedule) -> None:
         try:
             await self._peer.propose(command)
-        except RaftchaosError as error:  # the next leader, or the next look, does it
+        except RaftchaosError as error:  # The next iteration or the next leader retries.
             LOGGER.warning("the schedule %s is due and could not start: %s", command.name, error.message)
 
 
 def _too_early(schedule: Schedule, now_ms: int) -> bool:
-    """Whether a clock that was ahead has told its next time: it may have given up what is still to come."""
+    """Return whether a clock that was ahead computed the next firing, and may thus have skipped earlier ones."""
     return schedule.planned_ms > now_ms + STEP * 1000
 
 
 def _next(schedule: Schedule, now_ms: int) -> int:
-    """Its first time from now on at which it has not started a task: a clock may be set back over one."""
+    """Return the next firing time that has not started a task yet. The clock may have been set back past one."""
     started = {firing.at_ms for firing in schedule.firings if firing.task}
-    found = following(schedule.when, now_ms, schedule.name)
-    while found in started:
-        found = following(schedule.when, found, schedule.name)
-    return found
+    firing_ms = following(schedule.when, now_ms, schedule.name)
+    while firing_ms in started:
+        firing_ms = following(schedule.when, firing_ms, schedule.name)
+    return firing_ms

@@ -1,4 +1,4 @@
-"""This start of this peer: who it is, and its part of the cluster. All that acts for the peer is made with it."""
+"""The context that all components of a peer share: its identity, and its access to the cluster."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from raftchaos.model.nodes import Node
 
 
 class ThisPeer:
-    """One object for one start of a peer."""
+    """The identity, replicated log and state, clock and message bus of one start of a peer."""
 
     def __init__(
         self,
@@ -29,31 +29,35 @@ class ThisPeer:
         clock: LogClock,
         meter: Meter | None = None,
     ) -> None:
-        """`directory` is the id of its data directory."""
-        self.name, self.incarnation, self.directory = name, incarnation, directory
-        self.log, self.machine, self.clock = log, machine, clock
+        """Create the context. `incarnation` identifies this start, and `directory` is the data directory's ID."""
+        self.name = name
+        self.incarnation = incarnation
+        self.directory = directory
+        self.log = log
+        self.machine = machine
+        self.clock = clock
         self.meter = meter or Meter()
         self.mailbox = Mailbox(log)
         self.request_ids = RequestIds(name, incarnation)
 
     @property
     def state(self) -> ClusterState:
-        """The newest applied state."""
+        """The latest applied cluster state."""
         return self.machine.state
 
     @property
     def node(self) -> Node | None:
-        """Its node in the registry; None if that is not this start of this peer."""
+        """This peer's registry entry, or None if the entry does not belong to this incarnation."""
         node = self.state.nodes.get(self.name)
-        same = node is not None and (node.incarnation, node.directory) == (self.incarnation, self.directory)
-        return node if same else None
+        is_current = node is not None and (node.incarnation, node.directory) == (self.incarnation, self.directory)
+        return node if is_current else None
 
     async def propose(self, command: Command, request_id: str = "") -> Outcome:
-        """Put a command into the log in the name of the present caller. Raises NoQuorum, Busy, OutcomeUnknown."""
+        """Propose a command on behalf of the current caller. Raises `NoQuorum`, `Busy` or `OutcomeUnknown`."""
         return await self.log.propose(request_id or self.request_ids.next(), encode(command, CALLER.get()))
 
     async def write(self, command: Command, request_id: str = "") -> Outcome:
-        """The same; also raises the error by which the cluster refuses the command."""
+        """Propose a command like `propose`, but also raise the cluster's error if it rejects the command."""
         outcome = await self.propose(command, request_id)
         raise_for_result(outcome.result)
         return outcome

@@ -1,4 +1,4 @@
-"""Avoids needless requests for runs that have to wait for others."""
+"""Suppresses repeated requests for runs that must wait because of the blast radius of other runs."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ from raftchaos.model.runs import RunId
 
 @dataclass(slots=True)
 class _Request:
-    """This node's last request for a run."""
+    """This node's latest request for a run."""
 
     targets: Sequence[str]
     stamp: int = 0
-    """When a request from any node was last refused, as the state has it."""
+    """The time at which a request from any node was last refused, according to the replicated state."""
     seen: float = -math.inf
-    """When that was first seen here."""
+    """The time, in boot seconds, at which this node first saw that value of `refused_ms`."""
 
 
 class Waiting:
-    """Says which requests for runs are needless.
+    """Decides which requests for runs can be skipped.
 
-    Each request is an entry in every log. One that is refused because of other runs only shows that a node still asks
-    (without that the run would be skipped); not every node must show it every second.
+    Every request becomes a log entry on every peer. A refused request only shows that some node still wants the run,
+    which would otherwise be skipped, so not every node has to send one every second.
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -37,22 +37,25 @@ class Waiting:
         self._radius = BlastRadius(ClusterState())
 
     def asks(self, run: RunId, targets: Sequence[str]) -> None:
-        """This node is about to ask for a run on these targets."""
+        """Record that this node is about to request a run on these targets."""
         self._requests.setdefault(run, _Request(targets)).targets = targets
 
     def needless(self, state: ClusterState, run: RunId, node: str) -> bool:
-        """Whether another request of this node would be refused now, and the cluster has seen one recently."""
-        request, wanted, task = self._requests.get(run), state.runs.get(run), state.tasks.get(run.task)
-        if request is None or wanted is None or task is None:
+        """Return whether a request would be refused now, and the cluster has recently seen another one."""
+        request = self._requests.get(run)
+        desired = state.runs.get(run)
+        task = state.tasks.get(run.task)
+        if request is None or desired is None or task is None:
             return False
-        if request.stamp != wanted.asked_ms:
-            request.stamp, request.seen = wanted.asked_ms, self._clock.boot()
+        if request.stamp != desired.asked_ms:
+            request.stamp = desired.asked_ms
+            request.seen = self._clock.boot()
         if self._clock.boot() - request.seen >= limits.ASK_AGAIN:
             return False
         if self._radius.state is not state:
             self._radius = BlastRadius(state)
-        return self._radius.must_wait(task, wanted, node, request.targets) != ""
+        return self._radius.must_wait(task, desired, node, request.targets) != ""
 
     def keep_only(self, runs: set[RunId]) -> None:
-        """Drop the data of all other runs."""
+        """Forget all other runs."""
         self._requests = {run: request for run, request in self._requests.items() if run in runs}

@@ -1,4 +1,4 @@
-"""Answers the API's questions about tokens and certificates, for peers with TLS and without."""
+"""Issues tokens and certificates for the API, and checks the requests of peers that want to join."""
 
 from __future__ import annotations
 
@@ -19,44 +19,46 @@ from raftchaos.peer.identity import PeerIdentity
 
 @dataclass
 class Access:
-    """Implements `core.services.AccessServices`. `identity` is None with --insecure."""
+    """The implementation of `AccessServices`. `identity` is None if the peer runs with `--insecure`."""
 
     peer: ThisPeer
     identity: PeerIdentity | None
 
     @property
     def certificate(self) -> bytes:
-        """See AccessServices."""
+        """This peer's TLS certificate, or empty without TLS."""
         return self.identity.contexts.leaf if self.identity is not None else b""
 
     async def create_token(self, name: str, role: str, seconds: float) -> IssuedToken:
-        """See AccessServices."""
+        """Create an API token that is valid for `seconds`."""
         token = new_api_token()
         fingerprint = self._secure().fingerprint
         outcome = await self.peer.write(CreateToken(token.id, name, role, token.digest, seconds))
         return IssuedToken(token.id, f"{token.text}@{fingerprint}", outcome.result["expires"])
 
     async def create_certificate(self, name: str, role: str, seconds: float, request: str) -> tuple[str, str]:
-        """See AccessServices."""
-        identity, authority, kept = self._secure(), self.signer(), new_api_token()
-        # In lists the certificate appears as a token whose secret nobody knows.
-        subject = Subject(identity.cluster, role, (name,), kept.id)
+        """Sign a client's certificate request, and return the chain and the trusted CAs as PEM."""
+        identity = self._secure()
+        authority = self.signer()
+        token = new_api_token()
+        # The certificate is listed as a token whose secret has been discarded.
+        subject = Subject(identity.cluster, role, (name,), token.id)
         chain = authority.sign(request.encode(), subject, hosts=[], now=identity.now(), seconds=seconds).decode()
-        await self.peer.write(CreateToken(kept.id, name, role, kept.digest, seconds))
+        await self.peer.write(CreateToken(token.id, name, role, token.digest, seconds))
         return chain, identity.contexts.authorities.decode()
 
     async def create_join_token(self, seconds: float, single: bool) -> IssuedToken:
-        """See AccessServices."""
+        """Create a join token that is valid for `seconds`, and for only one join if `single` is true."""
         token = new_join_token(self._secure().fingerprint)
         outcome = await self.peer.write(CreateJoinToken(token.id, token.public, seconds, single))
         return IssuedToken(token.id, token.text, outcome.result["expires"])
 
     async def revoke_token(self, token: str) -> str:
-        """See AccessServices."""
+        """Revoke a token and return its ID."""
         return str((await self.peer.write(RevokeToken(token))).result["id"])
 
     async def rotate(self) -> str:
-        """See AccessServices."""
+        """Start a CA rotation by creating and trusting a new CA, and return its fingerprint."""
         identity = self._secure()
         self.signer()
         authority = Authority.create(identity.cluster)
@@ -68,53 +70,60 @@ class Access:
         await self.peer.write(TrustAuthority(authority.fingerprint, pem_of(authority.certificate).decode()))
         return authority.fingerprint
 
-    # ---- joining
+    # ---- Joining
 
     async def spend(self, body: JoinBody) -> None:
-        """Use the token that the joiner has proved to have. Raises Unauthenticated if it is not valid."""
+        """Record the use of a joining peer's token. Raises `Unauthenticated` if the token is not valid."""
         await self.peer.write(SpendJoinToken(body.token, body.name, body.directory))
 
     def check(self, body: JoinBody) -> str | None:
-        """The hash of the joiner's public key, None if it asks for no certificate; before anything is written for it.
-        Raises Refused for a removed peer, for one that cannot speak to this cluster, and if this peer cannot sign for
-        it; UsageError for names that a certificate cannot contain."""
+        """Validate a join request before anything is written for it.
+
+        Returns:
+            The hash of the joining peer's public key, or None if it requests no certificate.
+
+        Raises:
+            Refused: If the peer was removed, its TLS mode differs from the cluster's, or this peer cannot sign.
+            UsageError: If a host name cannot appear in a certificate.
+        """
         if body.directory in self.peer.state.access.revoked:
             raise Refused(
                 f"the data directory of {body.name} belonged to a node that was removed",
                 hint="start it with an empty data directory (--data-dir)",
             )
-        asks = bool(body.request)
-        if asks != (self.identity is not None and not self.identity.own_ca):
+        wants_certificate = bool(body.request)
+        if wants_certificate != (self.identity is not None and not self.identity.own_ca):
             raise Refused(
                 f"this cluster {self._certificates()}, and {body.name} "
-                + ("asks for a certificate of the cluster's CA" if asks else "asks for none"),
+                + ("asks for a certificate of the cluster's CA" if wants_certificate else "asks for none"),
                 hint="start it with the same options --insecure, --tls-cert, --tls-key and --tls-ca as the others",
             )
-        if not asks:
+        if not wants_certificate:
             return None
         self.signer()
         host_names(body.hosts)
         return digest_of_key(key_of_request(body.request.encode()))
 
     def signer(self) -> Authority:
-        """The CA that signs, with its key. Raises Refused, with the peers that have it."""
+        """Return the signing CA with its key. Raises `Refused`, naming the voters to ask, if the key is not here."""
         identity = self._secure()
         if identity.own_ca:
             raise Refused("this cluster's certificates are signed by its owner's CA", hint="have that CA sign it")
-        access, nodes = self.peer.state.access, self.peer.state.nodes
+        access = self.peer.state.access
+        nodes = self.peer.state.nodes
         authority = identity.signer(access.signer) if access.signer else identity.signer()
         if authority is None:
             voters = self.peer.log.status().quorum.voters
-            others = [nodes[name].api_address for name in voters if name in nodes and name != identity.name]
+            voter_addresses = [nodes[name].api_address for name in voters if name in nodes and name != identity.name]
             raise Refused(
                 f"{identity.name} does not have the CA's key (yet)",
-                hint=f"ask {' or '.join(others) or 'a voter'}",
-                details={"ask": others},
+                hint=f"ask {' or '.join(voter_addresses) or 'a voter'}",
+                details={"ask": voter_addresses},
             )
         return authority
 
     def sign(self, body: JoinBody) -> tuple[str, str] | None:
-        """The joiner's certificate and the CAs to trust, both PEM; None if it asks for none."""
+        """Return a joining peer's certificate and the CAs to trust as PEM, or None if it requested no certificate."""
         if self.identity is None or not body.request:
             return None
         chain = self.identity.sign(self.signer(), body.request, body.name, body.directory, body.hosts)

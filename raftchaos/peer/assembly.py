@@ -1,4 +1,4 @@
-"""All parts of one start of a peer, wired together."""
+"""Creates all components of a peer, connects them, and starts and stops them in the right order."""
 
 from __future__ import annotations
 
@@ -57,13 +57,16 @@ from raftchaos.peer.vitals import Vitals
 from raftchaos.telemetry.counts import Counts
 from raftchaos.telemetry.exposition import Metrics
 
-_STOP_TIMEOUT: Final = 5.0  # of each part of a graceful stop
+_STOP_TIMEOUT: Final = 5.0  # Per component.
 
 LOGGER = logging.getLogger(__name__)
 
 
 class Assembly:
-    """One start of a peer. `start`, `run` for as long as it lives, `stop` for a graceful end, `close` always."""
+    """The components of a running peer.
+
+    Call `start` and then `run`. For a graceful shutdown, call `stop` while `run` is still running. Always call `close`.
+    """
 
     def __init__(
         self,
@@ -76,10 +79,16 @@ class Assembly:
         keys: PeerIdentity | None,
     ) -> None:
         assert directory.identity is not None
-        self._keys, self._settings, self._directory, self._identity = keys, settings, directory, directory.identity
-        self.replica, self.machine, self._clock = replica, machine, clock
+        self._keys = keys
+        self._settings = settings
+        self._directory = directory
+        self._identity = directory.identity
+        self.replica = replica
+        self.machine = machine
+        self._clock = clock
         self.ending = Ending(directory, replica, machine)
-        name, data = settings.name, settings.data_dir
+        name = settings.name
+        data_dir = settings.data_dir
         self._addresses_of: tuple[object, int] = ({}, 0)
         self.counts = Counts()
         peer = ThisPeer(
@@ -99,27 +108,32 @@ class Assembly:
             agent=lambda: self.agent,
             own_pids=lambda: self.processes.pids(),
             cluster_addresses=self._cluster_addresses,
-            refuse_in_halt=lambda: self._refuse_in_halt(),
+            raise_if_halted=lambda: self._refuse_in_halt(),
             proxies_changed=lambda: self.registration.proxies_changed(),
         )
-        self.executor, self.proxies = data_plane.executor, data_plane.proxies
-        self.observation = seen = Observation(
+        self.executor = data_plane.executor
+        self.proxies = data_plane.proxies
+        self.observation = monitoring = Observation(
             settings,
             peer,
             clock,
             self.counts,
             data_plane.proxy,
             reverting=lambda: self.agent.reverting(),
-            on_cell=lambda cell: self.registration.called.take(cell),
+            on_bucket=lambda bucket: self.registration.called.take(bucket),
         )
         self.processes = Processes(
-            data_plane.proxy, reaper=data_plane.reaper, analyst=seen.analyst, probes=seen.probes, load=seen.load
+            data_plane.proxy,
+            reaper=data_plane.reaper,
+            analyst=monitoring.analyst,
+            probes=monitoring.probes,
+            load=monitoring.load,
         )
         self.registration = Registration(
             peer, describe=self._describe, clean=lambda: self.executor.clean and self.agent.settled
         )
         self.keeper = LeaseKeeper(peer, health=lambda: self.vitals.unwell(), reverting=lambda: self.agent.reverting())
-        self.halts = LocalHalts(data, peer)
+        self.halts = LocalHalts(data_dir, peer)
         self.agent = Agent(peer, lease=self.keeper.lease, executor=self.executor, halts=self.halts)
         self.leader = Leader(peer)
         self.dealer = Dealer(peer, acting=lambda: self.leader.acting)
@@ -127,7 +141,7 @@ class Assembly:
         self.membership = Membership(peer)
         self.abilities = Abilities(peer, self.executor)
         self.vitals = Vitals(
-            data,
+            data_dir,
             peer,
             replica=replica,
             agent=self.agent,
@@ -143,7 +157,7 @@ class Assembly:
             leader=self.leader,
             clock=clock,
             counts=self.counts,
-            ask=seen.questions.once,
+            run_probe=monitoring.questions.once,
         )
         self.fault_looks = FaultLooks(self.executor, self.keeper.running)
         self.feed = EventFeed(machine.events)
@@ -160,34 +174,42 @@ class Assembly:
             vitals=self.vitals,
             children=self.processes,
             exposition=lambda: self.metrics.text(),
-            analyst=seen.analyst,
-            recorder=seen.recorder,
-            node_health=seen.health,
+            analyst=monitoring.analyst,
+            recorder=monitoring.recorder,
+            node_health=monitoring.health,
             audit_file=self.reporting.audit,
             identity=keys,
             lease=self.keeper.lease,
             fault_looks=self.fault_looks,
-            records=seen.task_files,
+            records=monitoring.task_files,
         )
         self._keeper = None if keys is None else IdentityKeeper(keys, peer)
-        self.scheduler = Scheduler(peer, acting=lambda: self.leader.acting, complete=self._services.with_pods)
+        self.scheduler = Scheduler(peer, acting=lambda: self.leader.acting, resolve_pods=self._services.with_pods)
         self.pod_replacements = PodReplacements(
-            peer, acting=lambda: self.leader.acting, complete=self._services.with_pods
+            peer, acting=lambda: self.leader.acting, resolve_pods=self._services.with_pods
         )
         self.metrics = Metrics(self._services, clock, self.counts)
         self.api = ApiServer(self._services, clock)
         self._connect()
 
     def _connect(self) -> None:
-        """Connect the parts' callbacks."""
-        plane, load = self.data_plane, self.observation.load
-        for listener in (ProxyLease(plane.proxy), load, plane.reaper, self.executor, self.agent, plane.own_faults):
+        """Register the callbacks between components."""
+        data_plane = self.data_plane
+        load = self.observation.load
+        for listener in (
+            ProxyLease(data_plane.proxy),
+            load,
+            data_plane.reaper,
+            self.executor,
+            self.agent,
+            data_plane.own_faults,
+        ):
             self.keeper.add_listener(listener)
         self.replica.meter = self.counts
         self.executor.on_trouble = self.agent.wake
         self.replica.nodes = lambda: self.machine.state.nodes
         self.replica.on_applied(self._on_applied)
-        self.halts.on_change(plane.own_faults.wake)
+        self.halts.on_change(data_plane.own_faults.wake)
 
     def _describe(self) -> RegisterNode:
         settings = self._settings
@@ -201,7 +223,7 @@ class Assembly:
             capabilities=list(self.executor.types),
             proxies=list(self.proxies.names()),
             version=VERSION,
-            notifiers=[one.name for one in settings.notifiers],
+            notifiers=[notifier.name for notifier in settings.notifiers],
             environment=settings.environment,
         )
 
@@ -212,7 +234,8 @@ class Assembly:
     def _on_applied(self) -> None:
         while self.machine.defects:
             LOGGER.error("a defect of raftchaos: %s", self.machine.defects.popleft())
-        nodes, configuration = self.machine.state.nodes, self.replica.configuration_index
+        nodes = self.machine.state.nodes
+        configuration = self.replica.configuration_index
         if self._addresses_of[0] is nodes and self._addresses_of[1] == configuration:
             return
         self._addresses_of = nodes, configuration
@@ -224,10 +247,10 @@ class Assembly:
         if self.halts.halted or self.machine.state.halted:
             raise Halted("the cluster is halted: no fault is injected until the halt is lifted")
 
-    # ---- its life
+    # ---- Life cycle
 
     async def start(self) -> None:
-        """Bind the ports, start the processes. Raises MachineUnusable, DataCorrupt."""
+        """Bind the ports and start the proxy process. Raises `HostEnvironmentError` or `DataCorrupt`."""
         host, port = parse_address(self._settings.listen, what="--listen")
         await self.replica.start()
         await self.data_plane.proxy.start()
@@ -235,19 +258,19 @@ class Assembly:
         advertise = self._settings.advertise
         hosts = frozenset(name.lower() for name in (host, advertise, socket.gethostname()) if name)
         tls = self._keys.contexts.api if self._keys is not None else None
-        door = Door(insecure=tls is None, hosts=hosts, metrics_allow=self._settings.metrics_allow)
-        await self.api.start(host, port, door, tls)
+        access_policy = Door(insecure=tls is None, hosts=hosts, metrics_allow=self._settings.metrics_allow)
+        await self.api.start(host, port, access_policy, tls)
         try:
-            await self.api.start_local(socket_to_serve(self._settings.listen), replace(door, local=True))
-        except MachineUnusable as error:  # any user of this machine can cause that in /tmp
+            await self.api.start_local(socket_to_serve(self._settings.listen), replace(access_policy, local=True))
+        except MachineUnusable as error:  # Any local user can cause this error in /tmp, so it is not fatal.
             LOGGER.warning("there is no socket for the local user, who needs a token: %s; %s", error, error.hint)
         if (listen := self._settings.toxiproxy_listen) is not None:
             await self.data_plane.toxiproxy.start(*parse_address(listen, what="--toxiproxy-listen"))
 
     async def run(self) -> None:
-        """Run all background work until cancelled. Raises what ends the peer."""
+        """Run all background tasks until cancelled. An error in any of them propagates and stops the peer."""
         async with asyncio.TaskGroup() as group:
-            for part in (
+            for coroutine in (
                 *self.data_plane.parts(),
                 *self.observation.parts(),
                 self.abilities.run(),
@@ -265,12 +288,12 @@ class Assembly:
                 self.reporting.run(),
                 self._take_part(),
             ):
-                group.create_task(part)
+                group.create_task(coroutine)
             if NODE_LABEL in self._settings.label:
-                reverting = revert_for_lost_nodes(
+                orphan_cleanup = revert_for_lost_nodes(
                     self._settings.name, lambda: self.machine.state.nodes, self.keeper.running
                 )
-                group.create_task(reverting)
+                group.create_task(orphan_cleanup)
             if self._keeper is not None:
                 group.create_task(self._keeper.run())
                 group.create_task(self._invite())
@@ -280,8 +303,10 @@ class Assembly:
         await self.registration.run()
 
     async def _invite(self) -> None:
-        """A peer that is the whole cluster shows at its terminal how others join, if they can reach it. A log gets no
-        token, which is a secret, but the command that makes one."""
+        """Show how other peers can join, if this peer is the only voter.
+
+        A join token is a secret, so it is printed only to a terminal. A log gets the command that creates one.
+        """
         if list(self.replica.status().quorum.voters) != [self._settings.name]:
             return
         if sys.stdout is None or not sys.stdout.isatty():
@@ -292,17 +317,21 @@ class Assembly:
         sys.stdout.flush()
 
     async def stop(self) -> None:
-        """Revert every fault, hand over leadership, end the reaper; while `run` continues."""
+        """Revert all faults, hand over the leadership, and stop the reaper. `run` must still be running."""
         await self.data_plane.own_faults.stop()
         await self.agent.stop()
         if self.replica.status().leader_ready:
             await self.replica.transfer_leadership(timeout=limits.HAND_OVER)
-        # it stays if a fault could not be reverted, and continues after this process
+        # If a fault could not be reverted, the reaper outlives this process and keeps trying.
         await self.data_plane.reaper.stop()
 
     async def close(self, *, with_proxies: bool) -> None:
-        """Close everything, in the reverse order. The proxy process ends `with_proxies`, or continues relaying until
-        the next start of this peer adopts it."""
+        """Close all components in the reverse order of their start.
+
+        Args:
+            with_proxies: Whether to stop the proxy process too. Otherwise it keeps relaying until the next start adopts
+                it.
+        """
         self.feed.close()
         steps = {
             "toxiproxy API": self.data_plane.toxiproxy.stop(),
@@ -310,19 +339,19 @@ class Assembly:
             "proxy process": self.data_plane.proxy.stop(shutdown=with_proxies),
             "replica": self.replica.close(),
         }
-        for part, step in steps.items():
+        for component, step in steps.items():
             try:
                 async with asyncio.timeout(_STOP_TIMEOUT):
                     await step
             except TimeoutError:
-                LOGGER.warning("the %s did not end within %g s; the peer ends without it", part, _STOP_TIMEOUT)
+                LOGGER.warning("the %s did not end within %g s; the peer ends without it", component, _STOP_TIMEOUT)
         self.proxies.close()
         self.reporting.close()
         self.observation.task_files.close()
 
     @property
     def started_proxies(self) -> bool:
-        """Whether this start of the peer has started the proxy process itself, instead of adopting a running one."""
+        """Whether this process started the proxy process, rather than adopting a running one."""
         pid = self.data_plane.proxy.pid
         with contextlib.suppress(psutil.Error):
             return pid is not None and psutil.Process(pid).ppid() == os.getpid()

@@ -1,4 +1,4 @@
-"""The node's proxies and the faults on them that callers of the toxiproxy API have set, of one peer."""
+"""The backend of the toxiproxy-compatible API, which maps its proxy operations to this node's proxies."""
 
 from __future__ import annotations
 
@@ -12,45 +12,45 @@ from raftchaos.model.runs import ON_PROXY
 
 
 class PeerCallerProxies:
-    """Implements `core.caller_proxies.CallerProxies`."""
+    """Gives toxiproxy clients access to proxies, except for changes to those that use TLS or that a task uses."""
 
-    def __init__(self, proxies: NodeProxies, own: OwnFaults, *, of_tasks: Callable[[str], bool]) -> None:
-        """`of_tasks` says whether a run of a task has this target, now or soon."""
+    def __init__(self, proxies: NodeProxies, toxics: OwnFaults, *, used_by_task: Callable[[str], bool]) -> None:
+        """Create the backend. `used_by_task` returns whether a task uses a target now or is about to."""
         self._proxies = proxies
-        self._own = own
-        self._of_tasks = of_tasks
+        self._own = toxics
+        self._of_tasks = used_by_task
 
     def proxies(self) -> Sequence[ProxyRecord]:
-        """See CallerProxies."""
+        """Return all proxies, without statistics."""
         return self._proxies.uncounted()
 
     def proxy(self, name: str) -> ProxyRecord | None:
-        """See CallerProxies."""
+        """Return a proxy without statistics, or None if it does not exist."""
         return self._proxies.record(name)
 
     def count(self) -> int:
-        """See CallerProxies."""
+        """Return the number of proxies."""
         return len(self._proxies.names())
 
     async def counted(self) -> Sequence[ProxyRecord]:
-        """See CallerProxies."""
+        """Return all proxies with their statistics."""
         return await self._proxies.records()
 
     async def add(self, name: str, listen: str, upstream: str, *, called: str, keep: bool) -> ProxyRecord:
-        """See CallerProxies."""
+        """Add a proxy without TLS. If `keep` is false, it is not written to disk yet."""
         _refuse_tls(ProxyRecord(name, listen, upstream, None))
         return (await self._proxies.add(name, listen, upstream, called=called, keep=keep)).record()
 
     async def keep(self) -> None:
-        """See CallerProxies."""
+        """Write all proxies to disk."""
         await self._proxies.keep()
 
     async def moves(self, name: str, listen: str, upstream: str) -> bool:
-        """See CallerProxies."""
+        """Return whether these addresses differ from the proxy's."""
         return await self._proxies.moves(name, listen, upstream)
 
     async def change(self, name: str, listen: str, upstream: str) -> ProxyRecord:
-        """See CallerProxies."""
+        """Change a proxy's addresses, and inject its toxics again."""
         _refuse_tls(ProxyRecord(name, listen, upstream, None))
         self._refuse_if_used(name)
         try:
@@ -59,7 +59,7 @@ class PeerCallerProxies:
             await self._own.again(name)
 
     async def remove(self, name: str) -> None:
-        """See CallerProxies."""
+        """Remove a proxy and its toxics."""
         self._refuse_if_used(name)
         await self._own.clear(name)
         await self._proxies.remove(name)
@@ -72,7 +72,7 @@ class PeerCallerProxies:
 
 
 def _refuse_tls(proxy: ProxyRecord) -> None:
-    """Whoever changes such a proxy gets the credentials that its clients send."""
+    """Raise `Refused` for a proxy with TLS, because redirecting it would expose its clients' credentials."""
     if proxy.confidential:
-        told = f"the proxy {proxy.name} speaks TLS, so this API only has toxics for it"
-        raise Refused(told, hint="`raftchaos proxy` adds and removes such proxies")
+        message = f"the proxy {proxy.name} speaks TLS, so this API only has toxics for it"
+        raise Refused(message, hint="`raftchaos proxy` adds and removes such proxies")

@@ -1,4 +1,4 @@
-"""What a peer does to others: its proxies, its faults, and the reaper that reverts them without it."""
+"""Builds the components that affect other programs: the proxies, the fault executor, and the reaper."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from raftchaos.proxy.process import ProxyProcess
 
 
 class DataPlane:
-    """The agent is made after it, and so is asked for when it is needed."""
+    """The proxies, the fault executor, the reaper, and the toxiproxy API of a peer."""
 
     def __init__(
         self,
@@ -35,17 +35,28 @@ class DataPlane:
         agent: Callable[[], Agent],
         own_pids: Callable[[], frozenset[int]],
         cluster_addresses: Callable[[], tuple[str, ...]],
-        refuse_in_halt: Callable[[], None],
+        raise_if_halted: Callable[[], None],
         proxies_changed: Callable[[], None],
     ) -> None:
-        """Raises DataCorrupt if the undo journal is damaged."""
-        data = settings.data_dir
-        reaper = "--reaper-command", json.dumps(reaper_command(data)), "--reaper-lock", str(reaper_lock_path(data))
-        self.proxy = ProxyProcess(data / "proxy", clock, arguments=reaper, on_ready=lambda ready: agent().wake())
-        self.reaper = ReaperProcess(data, clock, on_change=lambda: agent().wake())
+        """Create the components. `agent` is a getter, because the agent is created later.
+
+        Raises:
+            DataCorrupt: If the undo journal is damaged.
+        """
+        data_dir = settings.data_dir
+        reaper_arguments = (
+            "--reaper-command",
+            json.dumps(reaper_command(data_dir)),
+            "--reaper-lock",
+            str(reaper_lock_path(data_dir)),
+        )
+        self.proxy = ProxyProcess(
+            data_dir / "proxy", clock, arguments=reaper_arguments, on_ready=lambda ready: agent().wake()
+        )
+        self.reaper = ReaperProcess(data_dir, clock, on_change=lambda: agent().wake())
         host = Host(
             proxy=self.proxy,
-            data_dir=data,
+            data_dir=data_dir,
             plugins=settings.plugins,
             own_pids=own_pids,
             cluster_addresses=cluster_addresses,
@@ -58,20 +69,20 @@ class DataPlane:
             host, node=settings.name, clock=clock, reaper=self.reaper, proxies=lambda: self.proxies.names()
         )
         self.own_faults = OwnFaults(
-            self.executor, self.proxy, clock, incarnation=identity.incarnation, check=refuse_in_halt
+            self.executor, self.proxy, clock, incarnation=identity.incarnation, check=raise_if_halted
         )
         self.proxies = NodeProxies(
-            data,
+            data_dir,
             control=self.proxy,
             in_use=lambda target: agent().uses_target(target) or self.own_faults.uses_target(target),
             on_change=proxies_changed,
-            closed=settings.own_ports,
+            forbidden_ports=settings.own_ports,
         )
-        caller_proxies = PeerCallerProxies(
-            self.proxies, self.own_faults, of_tasks=lambda target: agent().uses_target(target)
+        toxiproxy_backend = PeerCallerProxies(
+            self.proxies, self.own_faults, used_by_task=lambda target: agent().uses_target(target)
         )
-        self.toxiproxy = ToxiproxyServer(caller_proxies, self.own_faults)
+        self.toxiproxy = ToxiproxyServer(toxiproxy_backend, self.own_faults)
 
     def parts(self) -> tuple[Coroutine[Any, Any, None], ...]:
-        """What runs as long as the peer."""
+        """Return the coroutines that must run for the lifetime of the peer."""
         return self.reaper.run(), self.executor.run(), self.own_faults.run()

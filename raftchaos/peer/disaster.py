@@ -1,4 +1,4 @@
-"""Disaster recovery: work on the data directory of a stopped peer when a cluster is lost."""
+"""Disaster recovery for a lost cluster: backups, and offline operations on a stopped peer's data directory."""
 
 from __future__ import annotations
 
@@ -37,20 +37,26 @@ def _opened(data_dir: Path) -> Iterator[tuple[DataDirectory, Identity]]:
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """A peer that the cluster may continue from."""
+    """A surviving peer from which a new cluster could be formed."""
 
     name: str
     has: LogSummary
 
 
 def look(data_dir: Path) -> Candidate:
-    """What the peer of this data directory has. Raises MachineUnusable while it runs, DataCorrupt, NotFound."""
+    """Summarize the log in a data directory.
+
+    Raises:
+        HostEnvironmentError: If the peer is running.
+        DataCorrupt: If its files are damaged.
+        NotFound: If the path is not the data directory of a peer.
+    """
     with _opened(data_dir) as (_, identity):
         return Candidate(identity.name, raft_files.summarize_log(data_dir, name=identity.name))
 
 
 def force_new_cluster(data_dir: Path) -> str:
-    """Make the peer the only voter of a new cluster; returns the cluster's id. Raises as `look`."""
+    """Make the peer the only voter of a new cluster, and return the cluster's ID. Raises like `inspect_directory`."""
     with _opened(data_dir) as (directory, identity):
         cluster = uuid.uuid4().hex
         raft_files.force_new_cluster(data_dir, name=identity.name, cluster_id=cluster)
@@ -59,7 +65,7 @@ def force_new_cluster(data_dir: Path) -> str:
 
 
 def read_backup(path: Path) -> backup.Backup:
-    """The backup in this file. Raises UsageError if it cannot be read, DataCorrupt if it is damaged."""
+    """Read a backup file. Raises `UsageError` if it is unreadable, and `DataCorrupt` if it is damaged."""
     try:
         if path.stat().st_size > backup.LARGEST:
             raise DataCorrupt(f"{path} has {path.stat().st_size} bytes, a backup has at most {backup.LARGEST}")
@@ -71,13 +77,20 @@ def read_backup(path: Path) -> backup.Backup:
 
 
 def restore(saved: backup.Backup, data_dir: Path, *, name: str, address: str, clock: Clock) -> tuple[str, Restored]:
-    """Found a new cluster of one peer with the saved state in an empty folder.
+    """Create a single-peer cluster from a backup, in an empty data directory.
 
-    `address` is the Raft address that others will reach it at. Returns the id of the new cluster and what was made of
-    the state. Raises Conflict if the folder has belonged to a peer, DataCorrupt if the state is invalid.
+    Args:
+        address: The Raft address at which other peers will reach this one.
+
+    Returns:
+        The ID of the new cluster, and the restored state.
+
+    Raises:
+        Conflict: If the directory already belongs to a peer.
+        DataCorrupt: If the saved state is invalid.
     """
     try:
-        begin = restored(saved.state, int(clock.wall() * 1000))
+        initial = restored(saved.state, int(clock.wall() * 1000))
     except ValueError as error:
         raise DataCorrupt(
             f"the saved state of release {saved.release} cannot be restored: {error}",
@@ -93,7 +106,7 @@ def restore(saved: backup.Backup, data_dir: Path, *, name: str, address: str, cl
         directory.begin(name, clock)
         cluster = directory.adopt_cluster(uuid.uuid4().hex, founds=True).cluster
         bootstrap.create_from_state(
-            data_dir, cluster_id=cluster, name=name, address=address, state=begin.state, index=begin.index
+            data_dir, cluster_id=cluster, name=name, address=address, state=initial.state, index=initial.index
         )
         authority = Authority.create(cluster)
         keys = KeyFolder(data_dir)
@@ -102,11 +115,17 @@ def restore(saved: backup.Backup, data_dir: Path, *, name: str, address: str, cl
         directory.become_member()
     finally:
         directory.close()
-    return cluster, begin
+    return cluster, initial
 
 
 def write_backup(path: Path, data: bytes) -> backup.Backup:
-    """Check a backup and put it into a file that does not exist yet. Raises Conflict, DataCorrupt, MachineUnusable."""
+    """Validate a backup, write it to a new file, and return it decoded.
+
+    Raises:
+        DataCorrupt: If the backup is invalid.
+        Conflict: If the file exists.
+        HostEnvironmentError: If the file cannot be written.
+    """
     try:
         saved = backup.decode(data, "the backup that the peer sent")
     except ValueError as error:

@@ -1,4 +1,4 @@
-"""Whether the disk of the data directory will accept the peer's next writes: known before it matters."""
+"""`DiskHealth` makes test writes, to detect a full, failing or slow disk before Raft depends on it."""
 
 from __future__ import annotations
 
@@ -13,32 +13,34 @@ from raftchaos import limits
 from raftchaos.agent.data_directory import room_problems
 
 _TRIAL: Final = 256 * 1024
-"""Bytes to allocate as a test: no figure shows what a quota leaves."""
+"""The size of a test allocation, which is the only way to detect an exhausted quota."""
 _LOOKS: Final = 3
-"""A disk is slow if it was so this often in a row: every disk is at times."""
+"""The number of consecutive slow syncs after which a disk counts as slow. Every disk is slow occasionally."""
 
 
 class DiskHealth:
-    """Checks the data directory of a running peer, whose replica has made its files by then."""
+    """Checks the data directory of a running peer. The Raft files must already exist."""
 
     def __init__(self, data_dir: Path) -> None:
-        self._data_dir, self._raft = data_dir, data_dir / "raft"
-        self._folder = os.open(self._raft, os.O_RDONLY | os.O_DIRECTORY)  # held, so that no other folder gets its inode
-        self._synced = -1  # a file without a name; its one byte is written as a vote is
+        self._data_dir = data_dir
+        self._raft = data_dir / "raft"
+        # Keeping it open prevents the reuse of its inode.
+        self._folder = os.open(self._raft, os.O_RDONLY | os.O_DIRECTORY)
+        self._synced = -1  # An unnamed file, whose single byte is written and synced like a Raft vote.
         self._took = deque([0.0], _LOOKS)
 
     def problems(self) -> list[str]:
-        """In plain words. May take as long as the disk does."""
+        """Return a message for each problem. This blocks for as long as the disk takes to respond."""
         try:
-            there = os.path.samestat(os.stat(self._raft), os.fstat(self._folder))
+            is_same_directory = os.path.samestat(os.stat(self._raft), os.fstat(self._folder))
         except FileNotFoundError:
-            there = False
-        if not there:
+            is_same_directory = False
+        if not is_same_directory:
             return [f"{self._raft} was deleted or replaced while the peer runs: new data is lost when it ends"]
         return room_problems(self._data_dir) or self._try()
 
     def _try(self) -> list[str]:
-        """A quota, permissions, and a disk that fails or is slow show only when something is written and synced."""
+        """Write and sync a file, because quotas, permissions, failures and slowness show up only then."""
         try:
             descriptor = self._nameless()
             try:
@@ -47,12 +49,13 @@ class DiskHealth:
                 os.close(descriptor)
             if self._synced < 0:
                 self._synced = self._nameless()
-            began = time.monotonic()
+            started_at = time.monotonic()
             os.pwrite(self._synced, b"\0", 0)
             os.fdatasync(self._synced)
-            self._took.append(time.monotonic() - began)
+            self._took.append(time.monotonic() - started_at)
         except OSError as error:
-            if error.errno in (errno.EOPNOTSUPP, errno.EINVAL, errno.EISDIR):  # this file system does not support it
+            # The file system does not support the test.
+            if error.errno in (errno.EOPNOTSUPP, errno.EINVAL, errno.EISDIR):
                 return []
             return [f"nothing can be written to its data directory: {error.strerror}"]
         if len(self._took) == _LOOKS and min(self._took) > limits.DISK_SYNC:
@@ -65,6 +68,8 @@ class DiskHealth:
     def close(self) -> None:
         """Close the files."""
         os.close(self._folder)
-        synced, self._synced = self._synced, -1  # a hanging look may continue: it must not write to a reused descriptor
-        if synced >= 0:
-            os.close(synced)
+        # A hanging check may resume later, and must not write to a reused descriptor.
+        sync_fd = self._synced
+        self._synced = -1
+        if sync_fd >= 0:
+            os.close(sync_fd)

@@ -1,4 +1,4 @@
-"""When a peer has to end: because somebody says so, or because it can no longer take part."""
+"""Detects when a peer must shut down: on request, or because it can no longer take part in the cluster."""
 
 from __future__ import annotations
 
@@ -11,32 +11,34 @@ from raftchaos.peer.membership import PeerReplica, removed
 
 
 class Ending:
-    """Watches one start of a peer."""
+    """Watches a running peer for reasons to shut down."""
 
     def __init__(self, directory: DataDirectory, replica: PeerReplica, machine: ReplicatedState) -> None:
-        self._directory, self._replica, self._machine = directory, replica, machine
+        self._directory = directory
+        self._replica = replica
+        self._machine = machine
 
-    async def wait(self, running: asyncio.Task[None], asked: asyncio.Event) -> None:
-        """Returns when the peer is `asked` to end. Raises any other cause of its end, such as an error of its work."""
+    async def wait(self, running: asyncio.Task[None], stop_requested: asyncio.Event) -> None:
+        """Return when a shutdown is requested, or raise the error that forces one, such as a failure of `running`."""
         wake = asyncio.Event()
         self._replica.on_change(wake.set)
         self._replica.on_applied(wake.set)
         running.add_done_callback(lambda _: wake.set())
-        asking = asyncio.create_task(asked.wait())
-        asking.add_done_callback(lambda _: wake.set())
-        wake.set()  # a replica may have stopped while the peer started, when nobody listened yet
+        stop_waiter = asyncio.create_task(stop_requested.wait())
+        stop_waiter.add_done_callback(lambda _: wake.set())
+        wake.set()  # The replica may have stopped during startup, before these callbacks were registered.
         try:
-            while not asked.is_set():
+            while not stop_requested.is_set():
                 await wake.wait()
                 wake.clear()
-                self.check()  # first: whatever else went wrong then went wrong because of it
+                self.check()  # Check this first, because such a problem is the root cause of any other error.
                 if running.done():
                     await first_error(running)
         finally:
-            asking.cancel()
+            stop_waiter.cancel()
 
     def check(self) -> None:
-        """Raises if this peer cannot continue."""
+        """Raise an error if this peer is incompatible, removed or superseded, or if its replica has stopped."""
         replica = self._replica
         if self._machine.incompatible:
             hint = "upgrade this peer to the release that the others run"
@@ -51,14 +53,17 @@ class Ending:
 
     @property
     def removed(self) -> bool:
-        """This peer was a member, and is no longer one."""
+        """Whether this peer was a member and no longer is."""
         identity = self._directory.identity
         return identity is not None and identity.voted and self._replica.removed
 
     def _give_way(self) -> None:
-        """Raises Conflict if a later start than this one is registered while this one runs: it uses a copy of this data
-        directory. The next start from here registers, and has no vote until it has caught up."""
-        identity, node = self._directory.identity, self._machine.state.nodes.get(self._replica.name)
+        """Raise `Conflict` if a later incarnation has registered, which must be using a copy of this data directory.
+
+        The next start from this directory can register again, but does not vote until it has caught up.
+        """
+        identity = self._directory.identity
+        node = self._machine.state.nodes.get(self._replica.name)
         if identity is None or node is None or node.directory != identity.directory:
             return
         if node.incarnation > identity.incarnation:
@@ -72,7 +77,7 @@ class Ending:
 
 
 async def first_error(running: asyncio.Task[None]) -> None:
-    """Waits for the task; raises the first error within a group of errors."""
+    """Await a task. If it raises an exception group, raise the group's first exception instead."""
     try:
         await running
     except BaseExceptionGroup as group:

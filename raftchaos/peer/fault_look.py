@@ -1,4 +1,8 @@
-"""Checks regularly whether the machine agrees with the undo journal, for the metrics. It decides nothing."""
+"""Drift detection: periodically compares the faults found on the machine with the undo journal.
+
+The results feed metrics only. A *mismatch* is a fault on which the machine and the journal disagree. An *orphan* is an
+active fault that has no journal record, or that belongs to a task although the node has no lease.
+"""
 
 from __future__ import annotations
 
@@ -11,68 +15,83 @@ from raftchaos.core.service_records import FaultLook
 from raftchaos.faults.executor import FaultExecutor
 from raftchaos.model.api.faults import SeenFault
 
-_FAULT_LOOK_IDLE: Final = 60.0  # the same at all types, which takes a tenth of a second of CPU time
+_FAULT_LOOK_IDLE: Final = 60.0
 
 _Place = tuple[str, str, str]
 _Looks = dict[str, set[_Place]]
 
 
 class FaultLooks:
-    """The faults that this peer read back from the machine last.
+    """Scans the machine for faults, and keeps the latest result.
 
-    Reading back every type of fault takes a tenth of a second of CPU time, so types in use are checked often, and all
-    types rarely. A disagreement counts once two checks of its type in a row have found it: while a fault is injected or
-    reverted, machine and undo journal differ for a moment.
+    A full scan takes about 0.1 s of CPU time, so only the fault types in use are scanned often. A discrepancy counts
+    once two consecutive scans have found it, because the machine and the journal differ briefly whenever a fault is
+    injected or reverted.
     """
 
-    def __init__(self, executor: FaultExecutor, lease_runs: Callable[[], bool]) -> None:
-        """`lease_runs` says whether this node has a lease."""
-        self._executor, self._lease_runs = executor, lease_runs
-        self._seen: dict[str, list[SeenFault]] = {}  # by type, at the last look at it
+    def __init__(self, executor: FaultExecutor, has_lease: Callable[[], bool]) -> None:
+        """Create the checker. `has_lease` returns whether this node holds a lease."""
+        self._executor = executor
+        self._lease_runs = has_lease
+        self._seen: dict[str, list[SeenFault]] = {}
         self._mismatches: _Looks = {}
         self._orphans: _Looks = {}
         self.newest = FaultLook()
-        """The results of the last checks of all types."""
+        """The result of the latest scan."""
 
     async def run(self) -> None:
-        """Look until cancelled."""
-        slept = _FAULT_LOOK_IDLE
+        """Scan periodically until cancelled."""
+        seconds_since_full_scan = _FAULT_LOOK_IDLE
         while True:
             types = self._in_use()
-            if types is None or slept >= _FAULT_LOOK_IDLE:
+            if types is None or seconds_since_full_scan >= _FAULT_LOOK_IDLE:
                 self.take(await self._executor.inventory(effects=False))
-                slept = 0.0
+                seconds_since_full_scan = 0.0
             elif types | self._seen.keys():
                 types |= self._seen.keys()
                 self.take(await self._executor.inventory(effects=False, types=types), types)
             await asyncio.sleep(limits.FAULT_LOOK)
-            slept += limits.FAULT_LOOK
+            seconds_since_full_scan += limits.FAULT_LOOK
 
     def _in_use(self) -> frozenset[str] | None:
-        """The types of the faults that this start has injected; None if an earlier start has left some."""
-        uses = [self._executor.uses(run) for run in self._executor.unfinished()]
-        return frozenset(fault for pairs in uses for fault, _ in pairs) if all(uses) else None
+        """Return the fault types that this incarnation has injected, or None if an earlier one left faults behind."""
+        injections_by_run = [self._executor.uses(run) for run in self._executor.unfinished()]
+        if not all(injections_by_run):
+            return None
+        return frozenset(fault for injections in injections_by_run for fault, _ in injections)
 
-    def take(self, seen: tuple[SeenFault, ...], types: frozenset[str] | None = None) -> None:
-        """Take what was read back of these types, or of all."""
-        found: dict[str, list[SeenFault]] = {}
-        for one in seen:
-            found.setdefault(one.fault, []).append(one)
-        leased, mismatches, orphans = self._lease_runs(), set[_Place](), set[_Place]()
-        for fault in self._seen.keys() | found.keys() if types is None else types:
-            wrong = {(one.run, one.target, one.mark) for one in found.get(fault, ()) if not _agrees(one)}
-            loose = {(one.run, one.target, fault) for one in found.get(fault, ()) if _is_orphan(one, leased)}
-            mismatches |= wrong & self._mismatches.get(fault, set())
-            orphans |= loose & self._orphans.get(fault, set())
-            self._mismatches[fault], self._orphans[fault] = wrong, loose
-        self._seen = found
-        self.newest = FaultLook(seen, tuple(sorted(mark for _, _, mark in mismatches)), len(orphans))
+    def take(self, faults: tuple[SeenFault, ...], types: frozenset[str] | None = None) -> None:
+        """Record the faults found by a scan of these types, or of all types if `types` is None."""
+        faults_by_type: dict[str, list[SeenFault]] = {}
+        for fault in faults:
+            faults_by_type.setdefault(fault.fault, []).append(fault)
+        has_lease = self._lease_runs()
+        mismatches = set[_Place]()
+        orphans = set[_Place]()
+        scanned_types = self._seen.keys() | faults_by_type.keys() if types is None else types
+        for fault_type in scanned_types:
+            mismatched = {
+                (fault.run, fault.target, fault.mark)
+                for fault in faults_by_type.get(fault_type, ())
+                if not _agrees(fault)
+            }
+            orphaned = {
+                (fault.run, fault.target, fault_type)
+                for fault in faults_by_type.get(fault_type, ())
+                if _is_orphan(fault, has_lease)
+            }
+            mismatches |= mismatched & self._mismatches.get(fault_type, set())
+            orphans |= orphaned & self._orphans.get(fault_type, set())
+            self._mismatches[fault_type] = mismatched
+            self._orphans[fault_type] = orphaned
+        self._seen = faults_by_type
+        self.newest = FaultLook(faults, tuple(sorted(mark for _, _, mark in mismatches)), len(orphans))
 
 
-def _agrees(one: SeenFault) -> bool:
-    return one.mark in ("", SeenFault.DORMANT)
+def _agrees(fault: SeenFault) -> bool:
+    return fault.mark in ("", SeenFault.DORMANT)
 
 
-def _is_orphan(one: SeenFault, leased: bool) -> bool:
-    on = one.mark in ("", SeenFault.LEFT_OVER)
-    return on and (not one.journal or (one.origin == "task" and not leased))
+def _is_orphan(fault: SeenFault, has_lease: bool) -> bool:
+    is_active = fault.mark in ("", SeenFault.LEFT_OVER)
+    return is_active and (not fault.journal or (fault.origin == "task" and not has_lease))

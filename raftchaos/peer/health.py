@@ -1,4 +1,4 @@
-"""The health of this node, which main computes alone: for its leader, its API and its metrics."""
+"""Computes this node's health score in the main process, for the leader, the API and the metrics."""
 
 from __future__ import annotations
 
@@ -19,71 +19,75 @@ from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.events import Event, EventType
 from raftchaos.model.runs import ENDED, RunStatus
 
-_REVERTS_RECENT: Final = 3600.0  # reverts of this long count for a node's health
+_REVERTS_RECENT: Final = 3600.0  # Older reverts do not affect the score.
 
 LOGGER = logging.getLogger(__name__)
 _ENDED = frozenset(map(str, ENDED))
 
 
 class NodeHealth:
-    """Combines the traffic of the proxies, the load of the machine, and how the reverting of faults went.
+    """A health score that combines proxy traffic, machine load, and the success of recent reverts.
 
-    It uses two numbers of the analyst's last report: the usual latency, which stays valid when the analyst is gone, and
-    the severity of the worst anomaly that no fault explains, which is unknown then.
+    The inputs are aggregated in *spans* of `limits.HEALTH_SPAN` seconds. Two of them come from the analyst's latest
+    report: the baseline latency, which stays valid without the analyst, and the severity of the worst anomaly that no
+    fault explains, which is then unknown.
     """
 
     def __init__(
         self, node: str, folder: Path, *, clock: Clock, analyst: AnalystProcess, reverting: Callable[[], Sequence[str]]
     ) -> None:
-        """`reverting` names the runs whose revert has failed so far and is being tried again."""
-        self._node, self._clock, self._analyst, self._reverting = node, clock, analyst, reverting
+        """Create the score. `reverting` returns the IDs of the runs whose revert has failed and is being retried."""
+        self._node = node
+        self._clock = clock
+        self._analyst = analyst
+        self._reverting = reverting
         self._machine = Machine(folder)
         self._fullness = math.nan
         self._usual = math.nan
         self._spans = HealthSpans(node)
         self._due = clock.boot() + limits.HEALTH_SPAN
-        self._on: set[str] = set()  # runs of this node that were active
-        self._faulty = False  # whether there was one in this span
-        self._late: set[str] = set()  # those of them whose revert failed at first
-        self._reverts: deque[tuple[float, bool]] = deque()  # when they ended, and whether they went badly
+        self._on: set[str] = set()
+        self._faulty = False  # Whether any run was active during the current span.
+        self._late: set[str] = set()  # The active runs whose revert has failed at least once.
+        # The end time of each, and whether it had trouble.
+        self._reverts: deque[tuple[float, bool]] = deque()
 
     @property
     def reading(self) -> HealthReading:
-        """The reading for the leader."""
+        """The latest health sample for the leader."""
         return self._spans.reading
 
     def score(self, *, unexplained: bool = False) -> HealthScore | None:
-        """The health of the last minute, or of that part of it in which no fault was active here; None if nothing is
-        known."""
+        """Return the score of the last minute, or None without data. `unexplained` excludes spans with faults."""
         spans = self._spans.unexplained() if unexplained else self._spans
         return spans.score(self._usual, self._others())
 
     def forget(self, run: str) -> None:
-        """A run has ended, and nobody knows how."""
+        """Forget a run that has ended with an unknown outcome."""
         self._on.discard(run)
         self._late.discard(run)
 
-    def take(self, cell: bytes) -> None:
-        """One second of the proxies' traffic. Raises UsageError if this is no cell."""
-        self._spans.add(totals(cell))
+    def take(self, bucket: bytes) -> None:
+        """Record one second of proxy traffic. Raises `UsageError` if the bucket is invalid."""
+        self._spans.add(totals(bucket))
 
     def look(self) -> None:
-        """To be called every second or so: closes a span that is over."""
+        """Close the current span if it is over. Call this about once per second."""
         now = self._clock.boot()
         self._late |= set(self._reverting()) & self._on
         if now < self._due:
             return
         self._due = now + limits.HEALTH_SPAN
         self._fullness = self._read()
-        usual = self._analyst.report.usual
-        self._usual = self._usual if math.isnan(usual) else usual
+        baseline_latency = self._analyst.report.usual
+        self._usual = self._usual if math.isnan(baseline_latency) else baseline_latency
         while self._reverts and now - self._reverts[0][0] > _REVERTS_RECENT:
             self._reverts.popleft()
         self._spans.close(self._usual, self._others(), fault_active=self._faulty)
         self._faulty = bool(self._on)
 
     def on_event(self, event: Event) -> None:
-        """An event in the cluster; only those of this node's runs count here."""
+        """Track the runs of this node, and ignore all other events."""
         if event.type is not EventType.RUN_STATUS or event.node != self._node:
             return
         status = str(event.data["to"])
@@ -92,24 +96,24 @@ class NodeHealth:
             self._faulty = True
         elif status in _ENDED and event.run in self._on:
             self._on.discard(event.run)
-            bad = status == RunStatus.REVERT_FAILED or event.run in self._late
+            had_trouble = status == RunStatus.REVERT_FAILED or event.run in self._late
             self._late.discard(event.run)
-            self._reverts.append((self._clock.boot(), bad))
+            self._reverts.append((self._clock.boot(), had_trouble))
 
     def _read(self) -> float:
-        """The highest use of processor, memory and disk, 0 to 1; NaN if there is no file descriptor left to read it."""
+        """Return the highest of CPU, memory and disk utilization, from 0 to 1, or NaN if it cannot be read."""
         try:
-            readings = self._machine.read()
+            utilization = self._machine.read()
         except OSError as error:
             LOGGER.warning("cannot read the machine's load: %s", error)
             return math.nan
-        return max(readings[name] for name in ("cpu_percent", "memory_percent", "disk_percent")) / 100
+        return max(utilization[name] for name in ("cpu_percent", "memory_percent", "disk_percent")) / 100
 
     def _others(self) -> dict[str, float]:
-        bad = sum(1 for _, bad in self._reverts if bad) + len(self._late)
+        troubled = sum(1 for _, had_trouble in self._reverts if had_trouble) + len(self._late)
         reverts = len(self._reverts) + len(self._late)
         return {
             "saturation": self._fullness,
             "anomalies": self._analyst.report.unexpected,
-            "revert": bad / reverts if reverts else math.nan,
+            "revert": troubled / reverts if reverts else math.nan,
         }

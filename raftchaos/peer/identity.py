@@ -1,4 +1,8 @@
-"""The keys and certificates of one peer: made when it founds a cluster, asked for when it joins, renewed in time."""
+"""The TLS identity of a peer: its key, its certificate, and the certificate authorities (CAs) that it trusts.
+
+The founder of a cluster creates a CA and signs its own certificate, and other peers receive theirs when they join.
+Alternatively, the user supplies the certificates of an *external CA* with `--tls-cert`, `--tls-key` and `--tls-ca`.
+"""
 
 from __future__ import annotations
 
@@ -33,28 +37,34 @@ from raftchaos.peer.joining import join_token
 
 LOGGER = logging.getLogger(__name__)
 RENEWALS_APART: Final = 60.0
+_SECONDS_PER_DAY: Final = 86_400
 
 
 class PeerIdentity:
-    """What a secure peer has. `contexts` is there once it has a certificate."""
+    """The credentials of a peer that uses TLS. `contexts` exists only once the peer has a certificate."""
 
     contexts: Contexts
     valid: Validity
-    """When its certificate is valid."""
+    """The validity period of the peer's certificate."""
     fingerprint: str
-    """Of its certificate's CA, by which a joiner recognizes the cluster."""
+    """The fingerprint of the certificate's CA, by which a joining peer recognizes the cluster."""
 
     def __init__(
-        self, settings: PeerSettings, directory: Path, directory_id: str, clock: Clock, offered: str = ""
+        self, settings: PeerSettings, directory: Path, directory_id: str, clock: Clock, token_text: str = ""
     ) -> None:
-        """`offered` is the text of a join token, if there is one. Raises MachineUnusable if others may read
-        the keys."""
-        self._settings, self._clock = settings, clock
-        self.name, self.directory_id = settings.name, directory_id
+        """Create the identity. `token_text` is a join token, or empty.
+
+        Raises:
+            HostEnvironmentError: If other users can read the keys.
+        """
+        self._settings = settings
+        self._clock = clock
+        self.name = settings.name
+        self.directory_id = directory_id
         self.cluster = ""
-        self._offered = offered
+        self._offered = token_text
         self.own_ca = settings.tls_cert is not None
-        self._content_until = 0.0  # by CLOCK_BOOTTIME
+        self._content_until = 0.0  # In boot seconds.
         self.folder = KeyFolder(directory)
         if settings.tls_key is not None:
             check_private(settings.tls_key)
@@ -62,40 +72,40 @@ class PeerIdentity:
     @property
     def hosts(self) -> list[str]:
         """The names and addresses at which other programs may reach this peer."""
-        found = [self._settings.advertise] if self._settings.advertise else []
+        hosts = [self._settings.advertise] if self._settings.advertise else []
         for address in (self._settings.listen, self._settings.raft_listen):
             host, _ = parse_address(address, what="an address")
             if not is_wildcard(host):
-                found.append(host)
-        return list(dict.fromkeys([*found, "localhost", "127.0.0.1"]))
+                hosts.append(host)
+        return list(dict.fromkeys([*hosts, "localhost", "127.0.0.1"]))
 
     def now(self) -> float:
-        """The wall clock in seconds."""
+        """Return the wall-clock time in seconds."""
         return self._clock.wall()
 
     def join_token(self) -> JoinToken | None:
-        """The token that this start was given, if any. Raises UsageError, and MachineUnusable if others may
-        read the file."""
+        """Return the join token that the peer was started with, if any. Raises like `load_join_token`."""
         return join_token(self._settings.token_file, self._offered)
 
-    # ---- starting
+    # ---- Startup
 
     def found(self, cluster: str) -> None:
-        """Make the CA of a cluster that begins with this peer, and this peer's certificate."""
+        """Create the CA of a new cluster and this peer's certificate, unless the CA is external."""
         self.cluster = cluster
         if not self.own_ca:
             authority = Authority.create(cluster)
             self.folder.write_authority(authority)
             self._sign_own(authority)
-            self.folder.write_authorities([authority.certificate])  # last: now all is there
+            # Written last, because it marks the folder as complete.
+            self.folder.write_authorities([authority.certificate])
         self.reload()
 
     def request(self) -> str:
-        """A certificate request (PEM), always for the same key, by which the cluster recognizes this peer."""
+        """Return a certificate signing request as PEM. Its key never changes, and identifies this peer."""
         return request_for(self.folder.key(), self.name).decode()
 
     def joined(self, cluster: str, chain: str, authorities: str) -> None:
-        """Use the cluster's answer to the join. Raises Refused if the certificate is not for this peer."""
+        """Install the certificates from a join response. Raises `Refused` if the certificate is not for this peer."""
         self.cluster = cluster
         if not self.own_ca:
             trusted = split(authorities.encode(), "the answer to the join")
@@ -105,21 +115,23 @@ class PeerIdentity:
         self.reload()
 
     def resume(self, cluster: str) -> None:
-        """Continue after a restart. A peer that has the CA key signs itself a new certificate if that is due.
+        """Load the credentials after a restart. A peer that holds the CA key renews its certificate if that is due.
 
-        Raises MachineUnusable if it has none, or one of the user's own CA that is not valid now.
+        Raises:
+            HostEnvironmentError: If there is no certificate, or one from an external CA is not currently valid.
         """
         self.cluster = cluster
         if not self.own_ca:
             self._check_member()
         self.reload()
-        wrong = self.valid.problem(self.now(), self.name) if self.own_ca else None
-        if wrong:
-            raise MachineUnusable(wrong, hint="correct the clock, or replace the certificate if the clock is right")
+        problem = self.valid.problem(self.now(), self.name) if self.own_ca else None
+        if problem:
+            raise MachineUnusable(problem, hint="correct the clock, or replace the certificate if the clock is right")
 
     def _check_member(self) -> None:
-        certificate, trusted = self.folder.certificate(), self.folder.authorities()
-        # Others may not trust the newest CA yet, but they trust that of the last certificate.
+        certificate = self.folder.certificate()
+        trusted = self.folder.authorities()
+        # Prefer the CA of the previous certificate, because other peers may not trust the newest CA yet.
         authority = self.signer(self.folder.issuer()) or self.signer()
         if not trusted or (certificate is None and authority is None):
             raise MachineUnusable(
@@ -127,8 +139,8 @@ class PeerIdentity:
                 hint="restore the folder, or start the peer with --insecure again; `raftchaos backup` and `restore` "
                 "turn its data into a secure cluster",
             )
-        if not any(cluster_of(each) == self.cluster for each in trusted):
-            self.found(self.cluster)  # it continues alone as another cluster, whose CA nobody else has
+        if not any(cluster_of(ca) == self.cluster for ca in trusted):
+            self.found(self.cluster)  # The peer has been made a new cluster of its own, which needs a new CA.
             return
         if certificate is not None:
             self._check_own()
@@ -136,8 +148,10 @@ class PeerIdentity:
             self._sign_own(authority)
 
     def _check_own(self) -> None:
-        """Raises DataCorrupt if the certificate is not for this peer, or its CA's signature does not match. Others
-        would refuse it without a helpful reason."""
+        """Raise `DataCorrupt` if the stored certificate is not for this peer or has a bad signature.
+
+        Other peers would reject such a certificate without a helpful reason.
+        """
         chain = self.folder.peer.read_text("latin-1")
         try:
             self.check(chain, split(chain.encode(), str(self.folder.peer))[1:])
@@ -145,24 +159,24 @@ class PeerIdentity:
             raise DataCorrupt(f"{self.folder.peer} is damaged: {error}") from None
 
     def _look(self) -> None:
-        """Cache what is asked every second."""
+        """Cache the values that are needed every second."""
         self.valid = validity(self.certificate)
         self.fingerprint = self._find_fingerprint()
-        self._trusts = [] if self.own_ca else [fingerprint_of(one) for one in self.folder.authorities()]
+        self._trusts = [] if self.own_ca else [fingerprint_of(ca) for ca in self.folder.authorities()]
         self._changed_at = self._times()
 
     def _times(self) -> list[float]:
-        own = (self._settings.tls_cert, self._settings.tls_key, self._settings.tls_ca)
-        return [file.stat().st_mtime for file in own if file is not None]
+        files = (self._settings.tls_cert, self._settings.tls_key, self._settings.tls_ca)
+        return [file.stat().st_mtime for file in files if file is not None]
 
     def reload_changed(self) -> None:
-        """Reload the files of the user's own CA if they were replaced. Raises MachineUnusable, OSError."""
+        """Reload the external CA's files if they have changed. Raises `HostEnvironmentError` or `OSError`."""
         if self._times() != self._changed_at:
             self.reload()
             LOGGER.info("now uses the new certificates")
 
     def own_authorities(self) -> bytes:
-        """The user's own CAs (PEM); empty if the cluster has its own."""
+        """Return the external CAs as PEM, or empty if the cluster has its own CA."""
         return self._trusted() if self.own_ca else b""
 
     def _trusted(self) -> bytes:
@@ -170,17 +184,17 @@ class PeerIdentity:
             return _read(self._settings.tls_ca)
         return b"".join(map(pem_of, self.folder.authorities()))
 
-    # ---- later
+    # ---- Signing, renewal and trust
 
     @property
     def certificate(self) -> x509.Certificate:
-        """This peer's own."""
+        """This peer's certificate, read from disk."""
         if self._settings.tls_cert is not None:
             return split(_read(self._settings.tls_cert), str(self._settings.tls_cert))[0]
-        found = self.folder.certificate()
-        if found is None:
+        certificate = self.folder.certificate()
+        if certificate is None:
             raise DataCorrupt(f"{self.folder.peer} is missing")
-        return found
+        return certificate
 
     def _find_fingerprint(self) -> str:
         if self.own_ca:
@@ -188,7 +202,7 @@ class PeerIdentity:
         return self.folder.issuer() or ""
 
     def signer(self, fingerprint: str | None = None) -> Authority | None:
-        """The CA with this fingerprint (default: the newest whose key is here); None if its key is not here."""
+        """Return the CA with this fingerprint, or None if its key is not here. The default is the newest with a key."""
         for certificate in reversed(self.folder.authorities()):
             if not fingerprint or fingerprint == fingerprint_of(certificate):
                 authority = self.folder.authority(certificate)
@@ -197,7 +211,7 @@ class PeerIdentity:
         return None
 
     def sign(self, authority: Authority, request: str, name: str, directory: str, hosts: Sequence[str]) -> str:
-        """A certificate (PEM, with the CA's) for another peer."""
+        """Sign a peer's certificate request, and return the chain as PEM."""
         subject = Subject(self.cluster, PEER, (name,), directory)
         seconds = self._settings.certificate_seconds
         return authority.sign(request.encode(), subject, hosts=hosts, now=self.now(), seconds=seconds).decode()
@@ -208,24 +222,23 @@ class PeerIdentity:
         self.reload()
 
     def take(self, chain: str) -> None:
-        """Use a certificate that another peer has signed. Raises Refused if it is not for this peer and its key, or not
-        signed by a trusted CA."""
+        """Install a certificate that another peer has signed. Raises like `verify_chain`."""
         self.check(chain, self.folder.authorities())
         self.folder.write_peer(chain.encode())
         self._content_until = self._clock.boot() + RENEWALS_APART
         self.reload()
 
     def check(self, chain: str, trusted: Sequence[x509.Certificate]) -> None:
-        """Raises Refused if a chain (PEM) is not for this peer and its key, or not signed by one of these CAs."""
+        """Raise `Refused` unless a PEM chain is for this peer and its key, and is signed by one of these CAs."""
         subject = Subject(self.cluster, PEER, (self.name,), self.directory_id)
         check_chain(chain, subject, self.folder.key().public_key(), trusted)
 
     def trusts(self, certificates: Mapping[str, str]) -> bool:
-        """Whether it trusts exactly these CAs (PEM by fingerprint)."""
+        """Return whether this peer trusts exactly these CAs, given as PEM by fingerprint."""
         return self._trusts == list(certificates)
 
     def trust(self, certificates: Mapping[str, str]) -> bool:
-        """Trust exactly these CAs (PEM by fingerprint); True if that was new."""
+        """Trust exactly these CAs, given as PEM by fingerprint, and return whether that changed anything."""
         if self.trusts(certificates):
             return False
         self.folder.write_authorities([split(pem.encode(), "a CA")[0] for pem in certificates.values()])
@@ -233,7 +246,7 @@ class PeerIdentity:
         return True
 
     def reload(self) -> None:
-        """Use the files for new connections. Ports and connections hold the contexts, which stay the same objects."""
+        """Reload the files for new connections. The TLS contexts are updated in place, because listeners hold them."""
         if hasattr(self, "contexts"):
             self.contexts.replace(self._trusted())
         else:
@@ -242,14 +255,17 @@ class PeerIdentity:
         self._look()
 
     def renewal_due(self) -> bool:
-        """Whether this peer's certificate should be replaced. Not right after it was: then this clock and that of the
-        signing peer differ by days, and a new one would be no better."""
+        """Return whether this peer's certificate should be renewed.
+
+        This is false just after a certificate was received. If that one already seems due, the clocks of this peer and
+        the signer differ by days, and another one would be no better.
+        """
         return self._clock.boot() >= self._content_until and self.valid.renewal_due(self.now())
 
     def _sign_own(self, authority: Authority) -> None:
         chain = self.sign(authority, self.request(), self.name, self.directory_id, self.hosts)
         self.folder.write_peer(chain.encode())
-        days = self._settings.certificate_seconds / 86_400
+        days = self._settings.certificate_seconds / _SECONDS_PER_DAY
         LOGGER.info("signed a certificate for %s, valid for %.3g days", self.name, days)
 
 

@@ -1,4 +1,8 @@
-"""How a new peer joins: over the local user's socket, or over TLS with proof of a join token that it never sends."""
+"""The client side of joining a cluster with a join token.
+
+The token contains the fingerprint of the cluster's CA, which authenticates the server. The joining peer proves over TLS
+that it holds the token, without ever sending the secret.
+"""
 
 from __future__ import annotations
 
@@ -27,9 +31,11 @@ _ANSWER: Final = 1024 * 1024
 
 
 def join_token(file: Path | None, text: str) -> JoinToken | None:
-    """The token in the file, else in this text. None if there is none.
+    """Return the join token from `file` if given, otherwise from `text`, or None if there is none.
 
-    Raises UsageError, and MachineUnusable if others may read the file.
+    Raises:
+        UsageError: If the file is unreadable or the token is invalid.
+        HostEnvironmentError: If other users can read the file.
     """
     if file is not None:
         try:
@@ -42,13 +48,17 @@ def join_token(file: Path | None, text: str) -> JoinToken | None:
 
 
 def check_reachable(raft_address: str, members: Iterable[str]) -> None:
-    """Raises Refused if only its own machine can reach this peer, but others can reach the members (Raft addresses):
-    it would join, and be cut off from all but the one that it has called."""
+    """Raise `Refused` if a joining peer's Raft address is a loopback address but those of some `members` are not.
+
+    Such a peer could join, but would be cut off from all members except the one that it contacted.
+    """
     host, _ = parse_address(raft_address, what="the Raft address")
-    others = [member for member in members if not is_loopback(parse_address(member, what="the address of a member")[0])]
-    if is_loopback(host) and others:
+    remote_members = [
+        member for member in members if not is_loopback(parse_address(member, what="the address of a member")[0])
+    ]
+    if is_loopback(host) and remote_members:
         raise Refused(
-            f"found the Raft address {raft_address}, which {', '.join(others[:3])} cannot reach",
+            f"found the Raft address {raft_address}, which {', '.join(remote_members[:3])} cannot reach",
             hint="start it with --listen HOST:7480 --raft-listen HOST:7481 (HOST: its machine's name or address)",
         )
 
@@ -56,31 +66,38 @@ def check_reachable(raft_address: str, members: Iterable[str]) -> None:
 async def ask_with_token(
     address: str, token: JoinToken, body: JoinBody, *, now: float, trusted: bytes = b""
 ) -> JoinAnswer:
-    """The answer to a join. Nothing is sent to a server outside the token's cluster. `trusted` are the CAs (PEM) of a
-    joiner that has its own; else the CA comes from the server.
+    """Send a join request and return the response. The request goes only to servers of the token's cluster.
 
-    A peer without the CA key names others that have it; they are asked in turn. Raises what the cluster answered,
-    Refused, Unreachable.
+    A peer that lacks the CA key names others that have it, and those are tried in turn. An error response from the
+    cluster is raised as its exception.
+
+    Args:
+        trusted: The joining peer's external CAs as PEM. If empty, the CA is fetched from the server.
+
+    Raises:
+        Refused: If the CA does not match the token, or the cluster refuses the join.
+        Unreachable: If there is no valid response.
     """
     host, port = parse_address(address, what="--join")
     if trusted:
         authority = _of_token(trusted, token)
     else:
         authority = await authority_of(host, port, token.fingerprint, now=now)
-    context = peer_context(authority)  # the fingerprint identifies the cluster, and any of its peers will do
+    # The fingerprint identifies the cluster, so any of its peers is acceptable.
+    context = peer_context(authority)
     try:
         return await _ask(format_address(host, port), context, token, body, now)
     except Refused as error:
-        for other in error.details.get("ask", ()):
+        for other_address in error.details.get("ask", ()):
             try:
-                return await _ask(str(other), context, token, body, now)
+                return await _ask(str(other_address), context, token, body, now)
             except (Unreachable, NotFound):
                 continue
         raise
 
 
 def _of_token(trusted: bytes, token: JoinToken) -> bytes:
-    """The CA with the token's fingerprint. Raises Refused if it is not among these."""
+    """Return the trusted CA that has the token's fingerprint, as PEM. Raises `Refused` if there is none."""
     for certificate in split(trusted, "--tls-ca"):
         if fingerprint_of(certificate) == token.fingerprint:
             return pem_of(certificate)
@@ -90,26 +107,26 @@ def _of_token(trusted: bytes, token: JoinToken) -> bytes:
     )
 
 
-async def _ask(where: str, context: ssl.SSLContext, token: JoinToken, body: JoinBody, now: float) -> JoinAnswer:
+async def _ask(address: str, context: ssl.SSLContext, token: JoinToken, body: JoinBody, now: float) -> JoinAnswer:
     try:
-        connection = await Connection.open(HttpEndpoint(where, context), HANDSHAKE)
+        connection = await Connection.open(HttpEndpoint(address, context), HANDSHAKE)
     except ConnectError as error:
-        why = explain(error.__cause__, now) or getattr(error.__cause__, "strerror", None) or "no answer in time"
-        raise Unreachable(f"{where}: {why}", hint="--join takes the API address of a live peer") from error
+        reason = explain(error.__cause__, now) or getattr(error.__cause__, "strerror", None) or "no answer in time"
+        raise Unreachable(f"{address}: {reason}", hint="--join takes the API address of a live peer") from error
     try:
         proof = base64.b64encode(token.prove(connection.certificate, body.asked())).decode()
-        data = msgspec.json.encode(msgspec.structs.replace(body, token=token.id, proof=proof))
+        payload = msgspec.json.encode(msgspec.structs.replace(body, token=token.id, proof=proof))
         async with asyncio.timeout(limits.MEMBERSHIP_TIMEOUT + HANDSHAKE):
-            status = await connection.ask("POST", "/api/v1/join", {"Content-Type": "application/json"}, data)
-            answer = await connection.read(_ANSWER)
+            status = await connection.ask("POST", "/api/v1/join", {"Content-Type": "application/json"}, payload)
+            response = await connection.read(_ANSWER)
     except (NoAnswer, TimeoutError) as error:
-        raise Unreachable(f"{where} did not answer the join: {explain(error.__cause__, now) or error}") from error
+        raise Unreachable(f"{address} did not answer the join: {explain(error.__cause__, now) or error}") from error
     finally:
         connection.close()
     try:
         if status < 400:
-            return msgspec.json.decode(answer, type=JoinAnswer)
-        problem = error_of_problem(answer)
+            return msgspec.json.decode(response, type=JoinAnswer)
+        problem = error_of_problem(response)
     except ValueError:
-        raise Unreachable(f"{where} gave an invalid answer to the join") from None
+        raise Unreachable(f"{address} gave an invalid answer to the join") from None
     raise problem

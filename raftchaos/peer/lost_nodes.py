@@ -1,4 +1,4 @@
-"""Ends the faults of Kubernetes that a lost node has left: scaled Deployments, cordoned nodes, pods without images."""
+"""Reverts the Kubernetes faults that a lost node has left behind, such as scaled Deployments or cordoned nodes."""
 
 from __future__ import annotations
 
@@ -17,30 +17,37 @@ _LOOK: Final = 10.0
 log = logging.getLogger(__name__)
 
 
-async def revert_for_lost_nodes(name: str, nodes: Callable[[], Mapping[str, Node]], leased: Callable[[], bool]) -> None:
-    """Look until cancelled, if this peer (`name`) is the first that is on a node of Kubernetes and active.
+async def revert_for_lost_nodes(
+    name: str, nodes: Callable[[], Mapping[str, Node]], has_lease: Callable[[], bool]
+) -> None:
+    """Revert the faults of lost nodes until cancelled. Only the first active Kubernetes peer, by name, does so.
 
-    `nodes` are those of the registry: a node is failed there once its peer must have reverted its faults. Without a
-    lease (`leased`) they may be those of long ago, and the lost node may be back with other faults.
+    Args:
+        name: The name of this peer.
+        nodes: Returns the registry, which marks a node as failed only once it must have reverted its faults.
+        has_lease: Returns whether this node holds a lease. Without one, the registry may be stale, and a lost node may
+            have returned with new faults.
     """
     while True:
         await asyncio.sleep(_LOOK)
-        if not leased():
+        if not has_lease():
             continue
-        known = nodes()
-        able = (one for one in known.values() if one.status is NodeStatus.ACTIVE and NODE_LABEL in one.labels)
-        if name != min((one.name for one in able), default=""):
+        registry = nodes()
+        candidates = (
+            node for node in registry.values() if node.status is NodeStatus.ACTIVE and NODE_LABEL in node.labels
+        )
+        if name != min((node.name for node in candidates), default=""):
             continue
-        there = {one for one, node in known.items() if node.status is not NodeStatus.FAILED}
+        live_nodes = {node_name for node_name, node in registry.items() if node.status is not NodeStatus.FAILED}
         try:
-            for note, problem in (await asyncio.to_thread(_revert, there)).items():
+            for note, problem in (await asyncio.to_thread(_revert, live_nodes)).items():
                 if problem:
                     log.warning("cannot change back what %s says of a lost node: %s", note, problem)
                 else:
                     log.info("changed back what %s says of a lost node", note)
-        except (RaftchaosError, OSError) as error:  # the next look tries again
+        except (RaftchaosError, OSError) as error:  # The next iteration retries.
             log.warning("cannot see what lost nodes have left in Kubernetes: %s", error)
 
 
-def _revert(there: set[str]) -> dict[str, str]:
-    return revert_for_others(Kubernetes(server_of_pod()), lambda node: node not in there)
+def _revert(live_nodes: set[str]) -> dict[str, str]:
+    return revert_for_others(Kubernetes(server_of_pod()), lambda node: node not in live_nodes)

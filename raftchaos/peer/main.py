@@ -1,4 +1,7 @@
-"""Runs a peer as this process, once its reaper was started."""
+"""Runs the main process of a peer: its event loop, its signal handling, and its graceful shutdown.
+
+`raftchaos.peer.start` has already locked the data directory and started the reaper.
+"""
 
 from __future__ import annotations
 
@@ -26,18 +29,25 @@ from raftchaos.peer.identity import PeerIdentity
 from raftchaos.peer.membership import open_replica
 from raftchaos.subprocesses.starting import event_loop
 
-_DESCRIPTORS: Final = 4_096  # of main: three full HTTP ports, handshakes, and a connection to every node
+_DESCRIPTORS: Final = 4_096  # Enough for three full HTTP ports, handshakes, and all nodes.
 
-_YOUNG: Final = 10_000  # objects; a burst of requests makes thousands, which nearly all go without the collector
+_YOUNG: Final = 10_000  # A burst of requests creates thousands of objects, and reference counting frees most.
 
 LOGGER = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
 
-def run(settings: PeerSettings, directory: DataDirectory, offered: str, *, eager: bool = False) -> None:
-    """Run a peer on its data directory until SIGTERM or SIGINT. `offered` is a join token from the environment, or
-    empty; `eager` as for `run_peer`. Raises RaftchaosError with what ended it."""
+def run(settings: PeerSettings, directory: DataDirectory, token_text: str, *, eager: bool = False) -> None:
+    """Run a peer until SIGTERM or SIGINT.
+
+    Args:
+        token_text: A join token from the environment, or empty.
+        eager: See `run_peer`.
+
+    Raises:
+        RaftchaosError: If an error stops the peer.
+    """
     if eager:
         reading.prepare()
     packages.load()
@@ -47,106 +57,106 @@ def run(settings: PeerSettings, directory: DataDirectory, offered: str, *, eager
             "--insecure: anyone who can connect to %s or %s controls this peer", settings.listen, settings.raft_listen
         )
     with asyncio.Runner(loop_factory=event_loop) as runner:
-        runner.run(_run(settings, directory, offered, eager=eager))
+        runner.run(_run(settings, directory, token_text, eager=eager))
 
 
 def _take_descriptors() -> None:
-    """Raise the limit, often 1024 at first: busy ports must leave file descriptors for Raft and files."""
+    """Raise the open-file limit, often 1024, so that busy ports leave descriptors for Raft and for files."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft < _DESCRIPTORS:
         resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, _DESCRIPTORS), hard))
 
 
 class _Asked(Exception):
-    """The peer was told to end before it had started."""
+    """A shutdown was requested before the peer had finished starting."""
 
 
-async def _run(settings: PeerSettings, directory: DataDirectory, offered: str, *, eager: bool) -> None:
-    asked = asyncio.Event()
-    _listen_to_signals(asked)
+async def _run(settings: PeerSettings, directory: DataDirectory, token_text: str, *, eager: bool) -> None:
+    stop_requested = asyncio.Event()
+    _listen_to_signals(stop_requested)
     clock = SystemClock()
     try:
         identity = directory.begin(settings.name, clock)
         keys = None
         if not settings.insecure:
-            keys = PeerIdentity(settings, directory.path, identity.directory, clock, offered)
+            keys = PeerIdentity(settings, directory.path, identity.directory, clock, token_text)
         machine = ReplicatedState()
         log_clock = LogClock(clock, machine)
-        replica = await _unless(asked, open_replica(settings, directory, machine, keys, log_clock))
-        assembly = Assembly(settings, directory, replica, machine, clock, log_clock, keys)
+        replica = await _unless(stop_requested, open_replica(settings, directory, machine, keys, log_clock))
+        peer = Assembly(settings, directory, replica, machine, clock, log_clock, keys)
         if eager:
-            assembly.observation.probes.prepare()
-        await _live(settings, assembly, asked)
+            peer.observation.probes.prepare()
+        await _live(settings, peer, stop_requested)
     except _Asked:
         LOGGER.info("%s was ended before it had started", settings.name)
 
 
-def _listen_to_signals(asked: asyncio.Event) -> None:
-    def ask(number: signal.Signals) -> None:
+def _listen_to_signals(stop_requested: asyncio.Event) -> None:
+    def on_signal(number: signal.Signals) -> None:
         LOGGER.info("%s: ending", number.name)
-        if not asked.is_set():
+        if not stop_requested.is_set():
             _end_in_time()
-        asked.set()
+        stop_requested.set()
 
     for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, ask, number)
+        asyncio.get_running_loop().add_signal_handler(number, on_signal, number)
 
 
 def _end_in_time() -> None:
-    """After this time the kernel ends the process, whatever hangs, and the reaper reverts the remaining faults."""
+    """Have the kernel kill this process if the shutdown hangs. The reaper then reverts the remaining faults."""
     signal.alarm(limits.ENDING)
 
 
-async def _unless(asked: asyncio.Event, work: Coroutine[Any, Any, T]) -> T:
-    """What `work` returns. Cancels it and raises _Asked once the peer is told to end."""
-    working, asking = asyncio.create_task(work), asyncio.create_task(asked.wait())
+async def _unless(stop_requested: asyncio.Event, coroutine: Coroutine[Any, Any, T]) -> T:
+    """Return the result of a coroutine, or cancel it and raise `_StopRequestedError` on a shutdown request."""
+    task = asyncio.create_task(coroutine)
+    stop_waiter = asyncio.create_task(stop_requested.wait())
     try:
-        await asyncio.wait((working, asking), return_when=asyncio.FIRST_COMPLETED)
-        if not working.done():
+        await asyncio.wait((task, stop_waiter), return_when=asyncio.FIRST_COMPLETED)
+        if not task.done():
             raise _Asked
-        return working.result()
+        return task.result()
     finally:
-        working.cancel()
-        asking.cancel()
-        await asyncio.wait((working, asking))
+        task.cancel()
+        stop_waiter.cancel()
+        await asyncio.wait((task, stop_waiter))
 
 
-async def _live(settings: PeerSettings, assembly: Assembly, asked: asyncio.Event) -> None:
+async def _live(settings: PeerSettings, peer: Assembly, stop_requested: asyncio.Event) -> None:
     try:
-        await _unless(asked, assembly.start())
+        await _unless(stop_requested, peer.start())
     except BaseException:
-        await assembly.close(with_proxies=assembly.started_proxies)
+        await peer.close(with_proxies=peer.started_proxies)
         raise
     gc.collect()
-    gc.freeze()  # the present objects stay: the collector need not check them again
+    gc.freeze()  # The objects that exist now are long-lived, so the collector can skip them.
     gc.set_threshold(_YOUNG)
     LOGGER.info("%s serves its API at %s and Raft at %s", settings.name, settings.listen, settings.raft_listen)
-    running = asyncio.create_task(assembly.run())
+    running = asyncio.create_task(peer.run())
     crashed = False
     try:
-        await assembly.ending.wait(running, asked)
+        await peer.ending.wait(running, stop_requested)
     except RaftchaosError:
         raise
     except BaseException:
-        crashed = True  # as after a SIGKILL: the reaper reverts the faults, and the proxies continue relaying
+        crashed = True  # As after SIGKILL, the reaper reverts the faults and the proxies keep relaying.
         raise
     finally:
         try:
-            await _end(assembly, running)
+            await _end(peer, running)
         finally:
-            await assembly.close(with_proxies=not crashed)
+            await peer.close(with_proxies=not crashed)
     LOGGER.info("%s has ended", settings.name)
 
 
-async def _end(assembly: Assembly, running: asyncio.Task[None]) -> None:
+async def _end(peer: Assembly, running: asyncio.Task[None]) -> None:
     _end_in_time()
     if not running.done():
         with contextlib.suppress(TimeoutError, RaftchaosError):
-            await assembly.stop()
-            for sentence in await assembly.proxies.missed(assembly.registration.called.names):
-                LOGGER.warning("%s", sentence)
+            await peer.stop()
+            for warning in await peer.proxies.missed(peer.registration.called.names):
+                LOGGER.warning("%s", warning)
         running.cancel()
-        with contextlib.suppress(
-            asyncio.CancelledError, RaftchaosError
-        ):  # it ends for another reason, which is reported
+        # The peer is stopping for another reason, and that one is reported.
+        with contextlib.suppress(asyncio.CancelledError, RaftchaosError):
             await first_error(running)

@@ -1,4 +1,4 @@
-"""How a starting peer finds its cluster: from its data directory, by joining, or by founding one."""
+"""Bootstraps a peer's Raft replica: by reopening its data directory, joining a cluster, or founding one."""
 
 from __future__ import annotations
 
@@ -31,19 +31,21 @@ from raftchaos.model.nodes import Node
 from raftchaos.peer.identity import PeerIdentity
 from raftchaos.peer.joining import ask_with_token
 
-_JOIN_RETRY: Final = 3.0  # a new peer that is not let in asks again after this
-_JOIN_START: Final = 10.0  # a peer that is to be joined on the same machine may start this long
-_JOIN_TIMEOUT: Final = 60.0  # a new peer that is no member by then ends with an error
+_JOIN_RETRY: Final = 3.0  # A peer that has not been admitted by then asks again.
+_JOIN_START: Final = 10.0  # How long to wait for the socket of a peer on the same machine.
+_JOIN_TIMEOUT: Final = 60.0  # A peer that is not a member by then exits with an error.
 
 LOGGER = logging.getLogger(__name__)
 
 
 class PeerReplica(Replica):
-    """The replica of a peer. It also measures how long its own proposals take, and refuses those that are newer than
-    another node's release."""
+    """A Raft replica that also uses the node registry.
+
+    It detects a rolled-back disk, rejects commands that some node's release does not know, and measures commit latency.
+    """
 
     nodes: Callable[[], Mapping[str, Node]] = staticmethod(dict)
-    """The registry, once it is there."""
+    """Returns the node registry. It is empty until the peer's components have been connected."""
 
     def on_peer_connected(self, peer: str) -> None:
         """Send a peer its last registered start, from which it can tell that its disk was rolled back."""
@@ -64,15 +66,15 @@ class PeerReplica(Replica):
             self.report_data_loss(f"{peer} knows of a later start than its data directory does")
 
     async def propose(self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT) -> Outcome:
-        """See ReplicatedLog. Raises Refused for a command that is newer than the release of some node."""
+        """Propose a command and wait for its outcome. Raises `Refused` if some node's release does not know it."""
         releases.check(command, self.nodes())
-        began = time.perf_counter()
+        started_at = time.perf_counter()
         outcome = await super().propose(request_id, command, timeout=timeout)
-        self.meter.committed(time.perf_counter() - began)
+        self.meter.committed(time.perf_counter() - started_at)
         return outcome
 
     def propose_as_leader(self, request_id: str, command: bytes, term: int) -> bool:
-        """See ReplicatedLog. False also for a command that is newer than the release of some node."""
+        """Propose a command without waiting. Return False also if some node's release does not know it."""
         try:
             releases.check(command, self.nodes())
         except Refused as error:
@@ -82,9 +84,9 @@ class PeerReplica(Replica):
 
 
 def advertised(address: str, host: str | None) -> str:
-    """The address at which others reach what listens at `address`."""
-    own, port = parse_address(address, what="an address")
-    return format_address(host or own, port)
+    """Return the address under which other peers reach a listener: `address`, with `host` substituted if given."""
+    listen_host, port = parse_address(address, what="an address")
+    return format_address(host or listen_host, port)
 
 
 async def open_replica(
@@ -94,21 +96,24 @@ async def open_replica(
     keys: PeerIdentity | None,
     clock: Clock | None = None,
 ) -> PeerReplica:
-    """The replica of this start, not yet started; `clock` stamps what it appends as the leader. Raises RaftchaosError
-    if it cannot be made."""
+    """Open or create the replica, without starting it. `clock` timestamps the entries that it appends as leader.
+
+    Raises:
+        RaftchaosError: If the replica cannot be opened, or the cluster cannot be joined.
+    """
     identity = directory.identity
     assert identity is not None
-    known = identity.member or PeerReplica.exists(directory.path)
-    _check_ports(settings, proxies=not known)
-    if known:
+    has_raft_files = identity.member or PeerReplica.exists(directory.path)
+    _check_ports(settings, proxies=not has_raft_files)
+    if has_raft_files:
         if keys is not None:
             keys.resume(identity.cluster)
         if settings.observer or settings.join is not None:
-            told = (
+            message = (
                 "--join and --observer are ignored: %s says which cluster this peer belongs to, and whether it votes; "
                 "to join another cluster it needs an empty data directory"
             )
-            LOGGER.info(told, directory.path)
+            LOGGER.info(message, directory.path)
         replica = PeerReplica.open(_config(settings, directory, identity.cluster, keys), machine, clock=clock)
     elif settings.join is not None:
         answer = await _ask_to_join(settings, identity, keys)
@@ -131,9 +136,11 @@ async def open_replica(
 async def wait_for_membership(
     settings: PeerSettings, directory: DataDirectory, replica: PeerReplica, keys: PeerIdentity | None
 ) -> None:
-    """Returns once this peer votes or observes. Repeats the request meanwhile, as the leader may have changed before it
-    was done. Raises NoQuorum after `_JOIN_TIMEOUT`, and Refused if this peer was a member and the others say that
-    it no longer is.
+    """Wait until this peer is a voter or an observer. The join is repeated, because the leader may have changed.
+
+    Raises:
+        NoQuorum: If a new peer is not admitted within `_JOIN_TIMEOUT_SECONDS`.
+        Refused: If this peer was a member and has been removed.
     """
     identity = directory.identity
     assert identity is not None
@@ -149,19 +156,21 @@ async def wait_for_membership(
                     with contextlib.suppress(Unreachable, NoQuorum, Busy, OutcomeUnknown):
                         await _ask_to_join(settings, identity, keys)
     except TimeoutError:
-        again = "start it again" if settings.join is not None else "start it with --join HOST:PORT of one of them"
+        advice = "start it again" if settings.join is not None else "start it with --join HOST:PORT of one of them"
         raise NoQuorum(
             f"{settings.name} did not become a member of the cluster within {_JOIN_TIMEOUT:g} s",
-            hint=f"check that the other peers can reach its Raft address, then {again}",
+            hint=f"check that the other peers can reach its Raft address, then {advice}",
         ) from None
     directory.let_in()
 
 
 def is_let_in(replica: PeerReplica, identity: Identity) -> bool:
-    """Whether this peer is a member. A new peer first gets the old log, in which another peer may have had its name:
-    for it, only membership after the registry has its data directory counts.
+    """Return whether this peer is a member.
+
+    A new peer first replays the old log, in which another peer may have had the same name. Its membership therefore
+    counts only once the registry contains its own data directory ID.
     """
-    if identity.voted:  # it was a member before, or founded the cluster
+    if identity.voted:  # The peer has been a member before, or founded the cluster.
         return replica.is_member
     if not replica.is_committed_member:
         return False
@@ -170,7 +179,7 @@ def is_let_in(replica: PeerReplica, identity: Identity) -> bool:
 
 
 def removed(name: str) -> Refused:
-    """The error that ends a peer that is no longer a member."""
+    """Return the error that stops a peer that has been removed from the cluster."""
     return Refused(
         f"{name} was removed from the cluster",
         hint="to let it join again, start it with an empty data directory and --join",
@@ -178,15 +187,16 @@ def removed(name: str) -> Refused:
 
 
 def _check_removed(replica: PeerReplica) -> None:
-    """Raises Refused if this peer's own log and most voters say that it is not a member."""
+    """Raise `Refused` if both this peer's log and a majority of voters say that it is not a member."""
     if not replica.is_member and replica.refused:
         raise removed(replica.name)
 
 
 async def _ask_to_join(settings: PeerSettings, identity: Identity, keys: PeerIdentity | None) -> JoinAnswer:
-    """The cluster's answer; with `keys` it contains a certificate, which is used from then on.
+    """Send a join request and return the response. With `keys`, also install the certificate in the response.
 
-    Raises Refused if there is neither a token nor a peer of this user on this machine.
+    Raises:
+        Refused: If there is no join token and the address is on another machine.
     """
     assert settings.join is not None
     body = JoinBody(
@@ -206,18 +216,20 @@ async def _ask_to_join(settings: PeerSettings, identity: Identity, keys: PeerIde
     if token is not None:
         answer = await ask_with_token(settings.join, token, body, now=keys.now(), trusted=keys.own_authorities())
     else:
-        # Another user's program may have taken that port on this machine: only the socket is safe.
-        only = Credentials(socket=await _find_socket(settings.join))
-        async with Client([settings.join], credentials=only) as client:
+        # Only the Unix socket is safe, because another user's program may have taken the port.
+        socket_only = Credentials(socket=await _find_socket(settings.join))
+        async with Client([settings.join], credentials=socket_only) as client:
             answer = await client.join(body)
     keys.joined(answer.cluster, answer.certificate, answer.authorities)
     return answer
 
 
 async def _find_socket(address: str) -> Path:
-    """The socket of this user's peer at this address, which may still be starting.
+    """Return the Unix socket of this user's peer at a local address, waiting for that peer to start.
 
-    Raises Unreachable, and Refused for an address of another machine.
+    Raises:
+        Refused: If the address belongs to another machine.
+        Unreachable: If the socket does not appear in time.
     """
     hint = "`raftchaos token create --join` on the machine of one of its peers prints the command to type here"
     host, _ = parse_address(address, what="--join")
@@ -225,20 +237,22 @@ async def _find_socket(address: str) -> Path:
         raise Refused(f"found no join token for the cluster at {address}", hint=hint)
     try:
         async with asyncio.timeout(_JOIN_START):
-            while (found := socket_of(address)) is None:  # noqa: ASYNC110 - a file that another process makes
+            while (path := socket_of(address)) is None:  # noqa: ASYNC110 - another process creates the file
                 await asyncio.sleep(limits.CONTROL_RETRY)
-            return found
+            return path
     except TimeoutError:
         raise Unreachable(f"found no peer of this user at {address}, and no join token", hint=hint) from None
 
 
 def _check_ports(settings: PeerSettings, *, proxies: bool) -> None:
-    """Check that it can listen, before it joins or founds a cluster for nothing. The proxies' ports may be open in a
-    proxy process that the last start left. Raises MachineUnusable."""
-    listens = [listen for _, listen, *_ in settings.proxies] if proxies else []
+    """Raise `HostEnvironmentError` if a port is unavailable, so that the peer does not join or found in vain.
+
+    Pass `proxies=False` on a restart, when a surviving proxy process may still hold the ports of the proxies.
+    """
+    other_addresses = [listen for _, listen, *_ in settings.proxies] if proxies else []
     if settings.toxiproxy_listen is not None:
-        listens.append(settings.toxiproxy_listen)
-    for address in (settings.listen, settings.raft_listen, *listens):
+        other_addresses.append(settings.toxiproxy_listen)
+    for address in (settings.listen, settings.raft_listen, *other_addresses):
         listen_on(address).close()
 
 

@@ -1,4 +1,7 @@
-"""What a peer sees: the processes that ask, send and analyse for it, and who gets what they find."""
+"""Connects the probe process, the load process and the analyst to the components that use their results.
+
+Traffic is passed around in *traffic buckets*, each of which holds the serialized statistics of one second.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ from raftchaos.telemetry.live_events import LiveEvents
 
 
 class Observation:
-    """Main's side of all that."""
+    """The main process's side of probes, loads, hooks, health and analytics."""
 
     def __init__(
         self,
@@ -38,68 +41,75 @@ class Observation:
         proxy: ProxyProcess,
         *,
         reverting: Callable[[], Sequence[str]],
-        on_cell: Callable[[bytes], None],
+        on_bucket: Callable[[bytes], None],
     ) -> None:
-        """`reverting` names the runs that cannot be reverted so far; `on_cell` gets each second of traffic."""
-        data = settings.data_dir
-        self._peer, self._also = peer, on_cell
+        """Create and connect the components.
+
+        Args:
+            reverting: Returns the IDs of the runs whose revert has failed so far.
+            on_bucket: Receives each traffic bucket of the proxies.
+        """
+        data_dir = settings.data_dir
+        self._peer = peer
+        self._also = on_bucket
         self._live_events = LiveEvents(counts)
-        self.analyst = AnalystProcess(data, settings.name, clock)
-        self.health = NodeHealth(settings.name, data, clock=clock, analyst=self.analyst, reverting=reverting)
-        allowed = _allowed(settings)
-        self.probes = ProbeProcess(clock, allowed, self._on_answer)
+        self.analyst = AnalystProcess(data_dir, settings.name, clock)
+        self.health = NodeHealth(settings.name, data_dir, clock=clock, analyst=self.analyst, reverting=reverting)
+        permissions = _allowed(settings)
+        self.probes = ProbeProcess(clock, permissions, self._on_answer)
         self.questions = Questions(self.probes.ask)
         self._hooks = Hooks(peer, partial(self.questions.want, "hooks"))
         self.recorder = Recorder(self.analyst, self.health, proxy, settings.name)
-        self.load = LoadProcess(clock, allowed, self.recorder.on_load)
+        self.load = LoadProcess(clock, permissions, self.recorder.on_load)
         self._observer = Observer(
             peer,
-            ask=partial(self.questions.want, "steady states"),
-            load=self.load.send,
-            keep=self.load.keep,
-            reading=lambda: self.health.reading,
-            analysis=self.analyst.findings,
+            set_probes=partial(self.questions.want, "steady states"),
+            set_loads=self.load.send,
+            set_write_audits=self.load.keep,
+            latest_health=lambda: self.health.reading,
+            latest_analysis=self.analyst.findings,
         )
         self.load.on_tally = self._observer.tallied
-        self.task_files = TaskFiles(data / "reports", peer, self._observer.readings)
-        self.recorder.ended, self.recorder.on_cell = self._ended, self._on_cell
+        self.task_files = TaskFiles(data_dir / "reports", peer, self._observer.readings)
+        self.recorder.ended = self._ended
+        self.recorder.on_cell = self._on_cell
         self.recorder.on_cell_of_load = self._on_cell_of_load
         peer.machine.events.subscribe(self._on_event)
 
     def parts(self) -> tuple[Coroutine[Any, Any, None], ...]:
-        """What runs as long as the peer."""
-        parts = self.analyst, self.recorder, self._observer, self._hooks, self.probes, self.load, self.task_files
-        return tuple(part.run() for part in parts)
+        """Return the coroutines that must run for the lifetime of the peer."""
+        components = self.analyst, self.recorder, self._observer, self._hooks, self.probes, self.load, self.task_files
+        return tuple(component.run() for component in components)
 
-    def _on_answer(self, found: ProbeResult) -> None:
-        """Each knows its own."""
-        self._observer.answered(found.key, found.failure, found.took_ms, found.found)
-        self._hooks.answered(found.key, found.failure)
-        self.questions.answered(found)
+    def _on_answer(self, result: ProbeResult) -> None:
+        """Pass a probe result to all consumers. Each ignores the keys that are not its own."""
+        self._observer.answered(result.key, result.failure, result.took_ms, result.found)
+        self._hooks.answered(result.key, result.failure)
+        self.questions.answered(result)
 
     def _on_event(self, event: Event) -> None:
-        if self._peer.log.status().ready:  # entries replayed at a start were counted when they happened
+        if self._peer.log.status().ready:  # Entries that are replayed at startup have already been counted.
             self._live_events.on_event(event, self._peer.state)
             self.recorder.on_event(event)
             self.task_files.on_event(event)
 
-    def _on_cell(self, cell: bytes) -> None:
-        self._observer.take(cell)
-        self._also(cell)
-        self.task_files.take(cell)
+    def _on_cell(self, bucket: bytes) -> None:
+        self._observer.take(bucket)
+        self._also(bucket)
+        self.task_files.take(bucket)
 
-    def _on_cell_of_load(self, key: str, cell: bytes) -> None:
-        self._observer.loaded(key, cell)
-        self.task_files.take_load(key, cell)
+    def _on_cell_of_load(self, key: str, bucket: bytes) -> None:
+        self._observer.loaded(key, bucket)
+        self.task_files.take_load(key, bucket)
 
-    def _ended(self, run: str) -> float | None:
-        """For the recorder."""
-        found = self._peer.state.runs.get(RunId.parse(run))
-        if found is not None and not found.ended:
+    def _ended(self, run_id: str) -> float | None:
+        """Return the Unix time at which a run ended, None if it has not, or the current time if it is unknown."""
+        run = self._peer.state.runs.get(RunId.parse(run_id))
+        if run is not None and not run.ended:
             return None
-        return self._peer.clock.wall() if found is None else found.ended_ms / 1000
+        return self._peer.clock.wall() if run is None else run.ended_ms / 1000
 
 
 def _allowed(settings: PeerSettings) -> Allowed:
-    """What experiments may ask from this peer."""
+    """Return the restrictions that this peer imposes on the probes and loads of experiments."""
     return Allowed(settings.plugins, settings.probe_link_local, settings.secrets, settings.own_ports)

@@ -1,4 +1,8 @@
-"""Finds the pods that an orchestration means, before it is submitted: Kubernetes is asked, and the seed chooses."""
+"""Resolves the pod rules of an experiment to concrete Kubernetes pods.
+
+The API server lists the pods that match a rule. Among those that are running and have opted in to faults, the
+experiment's seed makes a reproducible choice.
+"""
 
 from __future__ import annotations
 
@@ -33,12 +37,16 @@ from raftchaos.model.resolved import Pod, PodRule, ResolvedOrchestration
 from raftchaos.records.record import pack
 
 _LOOK: Final = 10.0
-"""Seconds for all questions that one orchestration needs."""
+"""The time limit for all API requests of one experiment."""
 
 
 async def with_pods(orchestration: ResolvedOrchestration, nodes: Mapping[str, Node]) -> ResolvedOrchestration:
-    """The orchestration with the pods that its rules choose now: first those that it has already. Raises `Refused` with
-    the reason if there are none, or if its user may not reach what it asks, and `ApiServerFailed`."""
+    """Return the experiment with the pods that its rules select now, preferring those that it already has.
+
+    Raises:
+        Refused: If a rule selects no pods, or the experiment's user lacks access to them.
+        ApiServerFailed: If the API server fails or does not respond in time.
+    """
     if not orchestration.in_pods:
         return orchestration
     peers = {node.labels[NODE_LABEL]: name for name, node in sorted(nodes.items()) if NODE_LABEL in node.labels}
@@ -56,40 +64,49 @@ async def with_pods(orchestration: ResolvedOrchestration, nodes: Mapping[str, No
         raise ApiServerFailed(f"the API server has not said within {_LOOK:.0f} s which pods are meant") from None
 
 
-def _looked_up(server: Kubernetes, wanted: ResolvedOrchestration, peers: Mapping[str, str]) -> ResolvedOrchestration:
-    check_asked(server, wanted)
-    known: dict[tuple[bytes, bool], list[Pod]] = {}
-    before = frozenset(pod.uid for step in wanted.steps for pod in step.pods)
+def _looked_up(
+    server: Kubernetes, orchestration: ResolvedOrchestration, peers: Mapping[str, str]
+) -> ResolvedOrchestration:
+    check_asked(server, orchestration)
+    pods_by_rule: dict[tuple[bytes, bool], list[Pod]] = {}
+    preferred_uids = frozenset(pod.uid for step in orchestration.steps for pod in step.pods)
     steps = []
-    for step in wanted.steps:
-        found: dict[str, Pod] = {}
-        of_makers = all(fault.type in FAULTS and FAULTS[fault.type].parameters.of_makers for fault in step.faults)
+    for step in orchestration.steps:
+        pods_by_uid: dict[str, Pod] = {}
+        one_per_owner = all(fault.type in FAULTS and FAULTS[fault.type].parameters.of_makers for fault in step.faults)
         for rule in step.pod_rules:
-            key = pack(rule), of_makers
-            if key not in known:
-                known[key] = choose(rule, *_asked(server, rule), wanted.seed, peers, before, of_makers=of_makers)
-            found |= {pod.uid: pod for pod in known[key]}
-        if len(found) > limits.PODS:
-            raise Refused(f"the step {step.name!r} would be done to {len(found)} pods, expected at most {limits.PODS}")
-        steps.append(replace(step, pods=tuple(found.values())))
-    return replace(wanted, steps=tuple(steps))
+            key = pack(rule), one_per_owner
+            if key not in pods_by_rule:
+                pods_by_rule[key] = choose(
+                    rule, *_asked(server, rule), orchestration.seed, peers, preferred_uids, one_per_owner=one_per_owner
+                )
+            pods_by_uid |= {pod.uid: pod for pod in pods_by_rule[key]}
+        if len(pods_by_uid) > limits.PODS:
+            raise Refused(
+                f"the step {step.name!r} would be done to {len(pods_by_uid)} pods, expected at most {limits.PODS}"
+            )
+        steps.append(replace(step, pods=tuple(pods_by_uid.values())))
+    return replace(orchestration, steps=tuple(steps))
 
 
 def _asked(server: Kubernetes, rule: PodRule) -> tuple[Json, Sequence[Json], Sequence[int | str]]:
-    """The namespace of a rule, its pods with the right labels, and the numbers or names of the ports that are meant."""
-    place = f"/api/v1/namespaces/{rule.namespace}"
-    selector, ports = dict(rule.selector), [rule.port] if rule.port else []
+    """Return a rule's namespace, the pods that match its labels, and the numbers or names of its target ports."""
+    namespace_path = f"/api/v1/namespaces/{rule.namespace}"
+    selector = dict(rule.selector)
+    ports = [rule.port] if rule.port else []
     try:
-        namespace = server.get(place)
+        namespace = server.get(namespace_path)
         if rule.service:
-            service = server.get(f"{place}/services/{rule.service}")["spec"]
-            asked = service.get("selector") or {}
-            for key in asked.keys() & selector.keys():
-                if asked[key] != selector[key]:
-                    found = f"the service {rule.namespace}/{rule.service} selects pods with {key}={asked[key]}"
-                    raise Refused(f"{found}, expected {key}={selector[key]}", hint="correct targetServices")
-            selector |= asked
-            ports = ports or [one.get("targetPort") or one["port"] for one in service.get("ports", [])]
+            service = server.get(f"{namespace_path}/services/{rule.service}")["spec"]
+            service_selector = service.get("selector") or {}
+            for key in service_selector.keys() & selector.keys():
+                if service_selector[key] != selector[key]:
+                    conflict = (
+                        f"the service {rule.namespace}/{rule.service} selects pods with {key}={service_selector[key]}"
+                    )
+                    raise Refused(f"{conflict}, expected {key}={selector[key]}", hint="correct targetServices")
+            selector |= service_selector
+            ports = ports or [port.get("targetPort") or port["port"] for port in service.get("ports", [])]
     except ApiServerFailed as error:
         if error.status != GONE:
             raise
@@ -98,13 +115,13 @@ def _asked(server: Kubernetes, rule: PodRule) -> tuple[Json, Sequence[Json], Seq
         raise Refused(f"the service {rule.namespace}/{rule.service} selects no pods", hint="say which: `selector`")
     pods = pods_with(server, rule.namespace, selector)
     if rule.node_selector:
-        there = nodes_with(server, rule.node_selector)
-        if not there:
+        node_names = nodes_with(server, rule.node_selector)
+        if not node_names:
             raise Refused(
                 f"no node of Kubernetes has the labels {labels_text(rule.node_selector)}",
                 hint=InspectWith("kubectl get nodes --show-labels", "them"),
             )
-        pods = [pod for pod in pods if pod["spec"].get("nodeName") in there]
+        pods = [pod for pod in pods if pod["spec"].get("nodeName") in node_names]
     return namespace, pods, ports
 
 
@@ -115,44 +132,50 @@ def choose(
     ports: Sequence[int | str],
     seed: int,
     peers: Mapping[str, str],
-    before: Container[str] = (),
+    preferred_uids: Container[str] = (),
     *,
-    of_makers: bool = False,
+    one_per_owner: bool = False,
 ) -> list[Pod]:
-    """The chosen pods of those that match, as Kubernetes describes them. Raises `Refused`.
+    """Choose the target pods of a rule from the candidates.
 
-    `ports` are those that are meant, by number or name; none: all that a pod declares. `peers` are the nodes of this
-    cluster by the node of Kubernetes that they are on. Pods of `before`, by their UID, are chosen first. `of_makers`:
-    one of those that the same has made is enough.
+    Args:
+        ports: The target ports by number or name. If empty, all ports that a pod declares.
+        peers: The names of this cluster's peers, by the Kubernetes node on which they run.
+        preferred_uids: The pods to choose first.
+        one_per_owner: Keep only one pod of each owner, such as a ReplicaSet.
+
+    Raises:
+        Refused: If the required pods are not running, do not allow faults, or cannot be targeted.
     """
-    said = f"{rule.namespace}/{rule.service or labels_text(rule.selector) or ','.join(rule.names) or '*'}"
+    description = f"{rule.namespace}/{rule.service or labels_text(rule.selector) or ','.join(rule.names) or '*'}"
     if rule.node_selector:
-        said += f" on nodes with {labels_text(rule.node_selector)}"
+        description += f" on nodes with {labels_text(rule.node_selector)}"
     running = [pod for pod in pods if pod["status"].get("phase") == "Running" and "deletionTimestamp" not in _meta(pod)]
     if rule.names:
         running = [pod for pod in running if _meta(pod)["name"] in rule.names]
     if not running:
-        raise Refused(f"no pod of {said} is running", hint=InspectWith("kubectl get pods", "them"))
-    default = consent(namespace)
-    allowed = {_meta(pod)["name"]: pod for pod in running if consent(pod, default) == "enabled"}
+        raise Refused(f"no pod of {description} is running", hint=InspectWith("kubectl get pods", "them"))
+    namespace_consent = consent(namespace)
+    allowed = {_meta(pod)["name"]: pod for pod in running if consent(pod, namespace_consent) == "enabled"}
     if not allowed:
         raise Refused(
-            f"no pod of {said} allows faults",
+            f"no pod of {description} allows faults",
             hint=f"kubectl annotate namespace {rule.namespace} {CONSENT}=enabled",
         )
-    wanted = wanted_of(rule, len(allowed))
-    if wanted is None and (missing := sorted(set(rule.names) - set(allowed))):
-        raise Refused(f"of the pods {said} these do not run or allow no faults: {', '.join(missing)}")
-    order = sorted(by_hash(seed, list(allowed)), key=lambda name: _meta(allowed[name])["uid"] not in before)
-    names = sorted(order[: wanted or len(rule.names) or 1])
-    if of_makers:
+    count = wanted_of(rule, len(allowed))
+    if count is None and (missing := sorted(set(rule.names) - set(allowed))):
+        raise Refused(f"of the pods {description} these do not run or allow no faults: {', '.join(missing)}")
+    ranked = sorted(by_hash(seed, list(allowed)), key=lambda name: _meta(allowed[name])["uid"] not in preferred_uids)
+    names = sorted(ranked[: count or len(rule.names) or 1])
+    if one_per_owner:
         names = sorted({maker_of(_meta(allowed[name])): name for name in names}.values())
     return [_pod(rule, allowed[name], ports, peers) for name in names]
 
 
-def _pod(rule: PodRule, found: Json, ports: Sequence[int | str], peers: Mapping[str, str]) -> Pod:
-    name, node = _meta(found)["name"], found["spec"]["nodeName"]
-    containers = [one["name"] for one in found["spec"]["containers"]]
+def _pod(rule: PodRule, manifest: Json, ports: Sequence[int | str], peers: Mapping[str, str]) -> Pod:
+    name = _meta(manifest)["name"]
+    node = manifest["spec"]["nodeName"]
+    containers = [entry["name"] for entry in manifest["spec"]["containers"]]
     if rule.container and rule.container not in containers:
         raise Refused(f"the pod {rule.namespace}/{name} has no container {rule.container}: {', '.join(containers)}")
     if node not in peers:
@@ -161,39 +184,40 @@ def _pod(rule: PodRule, found: Json, ports: Sequence[int | str], peers: Mapping[
             hint="deploy/kubernetes/nodes starts one on each node",
         )
     container = rule.container or containers[0]
-    open_ports = _ports(found, ports)
-    probes = tuple(dict.fromkeys(one for one in _probes(found["spec"]) if one.port in open_ports))
-    return Pod(rule.namespace, name, _meta(found)["uid"], container, peers[node], open_ports, probes)
+    open_ports = _ports(manifest, ports)
+    probes = tuple(dict.fromkeys(probe for probe in _probes(manifest["spec"]) if probe.port in open_ports))
+    return Pod(rule.namespace, name, _meta(manifest)["uid"], container, peers[node], open_ports, probes)
 
 
-def _ports(pod: Json, wanted: Sequence[int | str]) -> tuple[int, ...]:
-    """The numbers of the wanted TCP ports of a pod; of all that its containers declare if none is wanted."""
-    declared = [port for one in pod["spec"]["containers"] for port in one.get("ports", [])]
-    known = {port.get("name", ""): port["containerPort"] for port in declared if port.get("protocol", "TCP") == "TCP"}
-    if not wanted:
+def _ports(pod: Json, requested: Sequence[int | str]) -> tuple[int, ...]:
+    """Return the numbers of the requested TCP ports of a pod, or of all declared ones if none is requested."""
+    declared = [port for container in pod["spec"]["containers"] for port in container.get("ports", [])]
+    by_name = {port.get("name", ""): port["containerPort"] for port in declared if port.get("protocol", "TCP") == "TCP"}
+    if not requested:
         return tuple(sorted({port["containerPort"] for port in declared if port.get("protocol", "TCP") == "TCP"}))
-    found = {port if isinstance(port, int) else known.get(port, 0) for port in wanted}
-    return tuple(sorted(found - {0}))
+    numbers = {port if isinstance(port, int) else by_name.get(port, 0) for port in requested}
+    return tuple(sorted(numbers - {0}))
 
 
 def _probes(spec: Json) -> Iterator[PodProbe]:
-    """What the kubelet asks the containers of a pod over the network."""
+    """Yield the network probes that the kubelet sends to the containers of a pod."""
     for container in [*spec["containers"], *spec.get("initContainers", [])]:
-        named = {port.get("name", ""): port["containerPort"] for port in container.get("ports", [])}
+        ports_by_name = {port.get("name", ""): port["containerPort"] for port in container.get("ports", [])}
         for kind in ("startupProbe", "livenessProbe", "readinessProbe"):
             probe = container.get(kind, {})
-            http, tcp, grpc = (probe.get(way) for way in ("httpGet", "tcpSocket", "grpc"))
-            if (asked := http or tcp or grpc) is None or asked.get("host"):  # that is asked instead of the pod
+            http, tcp, grpc = (probe.get(field) for field in ("httpGet", "tcpSocket", "grpc"))
+            # With `host`, the probe bypasses the pod.
+            if (handler := http or tcp or grpc) is None or handler.get("host"):
                 continue
-            port = asked["port"] if isinstance(asked["port"], int) else named.get(asked["port"], 0)
+            port = handler["port"] if isinstance(handler["port"], int) else ports_by_name.get(handler["port"], 0)
             if http:
-                said = {header["name"].lower(): header["value"] for header in http.get("httpHeaders", [])}
+                headers = {header["name"].lower(): header["value"] for header in http.get("httpHeaders", [])}
                 path = "/" + http.get("path", "").removeprefix("/")
-                yield PodProbe(port, path, said.get("user-agent", KUBELET), http.get("scheme") == "HTTPS")
+                yield PodProbe(port, path, headers.get("user-agent", KUBELET), http.get("scheme") == "HTTPS")
             else:
                 yield PodProbe(port, GRPC if grpc else "")
 
 
 def _meta(resource: Json) -> dict[str, Any]:
-    found: dict[str, Any] = resource["metadata"]
-    return found
+    metadata: dict[str, Any] = resource["metadata"]
+    return metadata

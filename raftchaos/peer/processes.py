@@ -1,4 +1,4 @@
-"""The processes of a peer, by component: their ids, what they use, and how often they were restarted."""
+"""The IDs, resource usage and restart counts of a peer's processes."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from raftchaos.telemetry.source import ProcessUse
 
 
 class Child(Protocol):
-    """Main's side of another process."""
+    """The main process's handle on a child process."""
 
     @property
     def pid(self) -> int | None:
-        """None or 0 while it does not run."""
+        """The process ID, or None or 0 while the process is not running."""
 
     @property
     def restarts(self) -> int:
-        """How often it was replaced."""
+        """The number of times that the process has been restarted."""
 
 
 class Processes:
-    """Main, the proxy process, and the others by their names."""
+    """The main process and its children, by component name."""
 
     def __init__(self, proxy: ProxyProcess, **others: Child) -> None:
         self._proxy = proxy
@@ -34,19 +34,19 @@ class Processes:
 
     @property
     def traffic(self) -> Traffic:
-        """What the proxy process has relayed."""
+        """The totals of the traffic that the proxy process has relayed."""
         return self._proxy.traffic
 
     def pids(self) -> frozenset[int]:
-        """Of those that run, main included: no fault may hit them."""
+        """Return the IDs of all running processes, including the main process. Faults must never target them."""
         return frozenset({os.getpid(), *(child.pid for child in self._children.values() if child.pid)})
 
     def uses(self) -> dict[str, ProcessUse | None]:
-        """The resources that each uses now."""
+        """Return the current resource usage of each process, or None for one that is not running."""
         return {"main": _use(self._main), **{name: _use_of(child.pid) for name, child in self._children.items()}}
 
     def restarts(self) -> dict[str, int]:
-        """How often each but main was restarted."""
+        """Return the number of restarts of each child process."""
         return {name: child.restarts for name, child in self._children.items()}
 
 

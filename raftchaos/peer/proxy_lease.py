@@ -1,4 +1,4 @@
-"""The lease, told to the proxy process."""
+"""Lease renewals are forwarded to the proxy process, which enforces the lease's expiry by itself."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from raftchaos.core.interfaces import ProxyControl
 
 
 class ProxyLease:
-    """The lease listener of the proxy process, which knows the end and acts by itself."""
+    """A lease listener that forwards renewals to the proxy process."""
 
     def __init__(self, proxy: ProxyControl) -> None:
         self._proxy = proxy
 
     def on_renewed(self, end: float, epoch: int) -> None:
-        """Tell the process."""
+        """Send the new end of the lease to the proxy process."""
         self._proxy.set_lease(end)
 
     def on_lapsed(self, epoch: int) -> None:
-        """The process has noticed by itself."""
+        """Do nothing, because the proxy process detects the expiry by itself."""

@@ -1,4 +1,4 @@
-"""Who has questions for the process that asks them: the observer, the hooks and the notifiers."""
+"""Steady-state probes, hooks and notifiers share the probe process through `ProbeMultiplexer`."""
 
 from __future__ import annotations
 
@@ -14,25 +14,25 @@ from raftchaos.model.resolved import ResolvedProbe
 from raftchaos.probes.messages import ProbeResult
 
 _ONCE: Final = 3600.0
-"""Seconds until that process would repeat a question by itself."""
+"""A probe interval so long that the probe process in effect runs the probe only once."""
 
 
 class Questions:
-    """All of them are one set for that process."""
+    """Merges the probes of several owners into the single set that the probe process runs."""
 
-    def __init__(self, ask: Callable[[Mapping[str, ResolvedProbe]], None]) -> None:
-        """`ask` has these asked until it is told others; each answer goes to `answered`."""
-        self._ask = ask
+    def __init__(self, set_all_probes: Callable[[Mapping[str, ResolvedProbe]], None]) -> None:
+        """Create the multiplexer. `set_all_probes` replaces the running probes, whose results go to `on_result`."""
+        self._ask = set_all_probes
         self._of: dict[str, Mapping[str, ResolvedProbe]] = {}
         self._waiting: dict[str, asyncio.Future[ProbeFailure | None]] = {}
         self._count = 0
 
-    def want(self, who: str, probes: Mapping[str, ResolvedProbe]) -> None:
-        """Have these probes asked for somebody from now on, and those of others."""
-        self._of[who] = probes
+    def want(self, owner: str, probes: Mapping[str, ResolvedProbe]) -> None:
+        """Replace the probes of one owner, and leave those of the others running."""
+        self._of[owner] = probes
         if not probes:
-            del self._of[who]
-        self._ask({key: probe for some in self._of.values() for key, probe in some.items()})
+            del self._of[owner]
+        self._ask({key: probe for owned in self._of.values() for key, probe in owned.items()})
 
     async def once(self, probe: ResolvedProbe) -> ProbeFailure | None:
         """Run a probe once and return its failure, or None if it passed."""
@@ -50,7 +50,7 @@ class Questions:
             del self._waiting[key]
             self.want(key, {})
 
-    def answered(self, found: ProbeResult) -> None:
-        """Each knows its own."""
-        if found.key in self._waiting and not self._waiting[found.key].done():
-            self._waiting[found.key].set_result(found.failure)
+    def answered(self, result: ProbeResult) -> None:
+        """Deliver the result of a `run_once` probe, and ignore all others."""
+        if result.key in self._waiting and not self._waiting[result.key].done():
+            self._waiting[result.key].set_result(result.failure)

@@ -1,7 +1,8 @@
-"""`python -m raftchaos.peer.reading`: forks the processes that read documents.
+"""A fork server for the sandboxed workers that parse and validate documents.
 
-Started by `raftchaos.http_server.reading`. Anyone who may read the state may write such documents, so these processes
-have no rights: they compute, and answer."""
+`raftchaos.http_server.reading` starts it as `python -m raftchaos.peer.reading`. Even callers with read-only access can
+submit documents, so the workers have no privileges: they can only compute and respond.
+"""
 
 from __future__ import annotations
 
@@ -30,39 +31,49 @@ from raftchaos.patterns import problem_of
 from raftchaos.subprocesses import sandbox
 
 _MODULES: Final = (
-    "raftchaos.core.planning.preview", "raftchaos.operator.examining", "cronsim", "difflib", "jinja2.debug",
-    "encodings.unicode_escape", "encodings.utf_8_sig", "encodings.idna", "encodings.punycode",
-)  # fmt: skip
-"""What is done here, beside all that is in `model`, and what that imports late."""
+    "raftchaos.core.planning.preview",
+    "raftchaos.operator.examining",
+    "cronsim",
+    "difflib",
+    "jinja2.debug",
+    "encodings.unicode_escape",
+    "encodings.utf_8_sig",
+    "encodings.idna",
+    "encodings.punycode",
+)
+"""The modules that workers need in addition to `raftchaos.model`, including lazily imported ones."""
 
 
 def main() -> None:
-    """Fork a process for each connection that comes, until main is gone."""
+    """Fork a worker for each connection that the main process passes in, until the main process exits."""
     parser = argparse.ArgumentParser(prog="raftchaos.peer.reading", description="reads documents for a raftchaos peer")
     parser.add_argument("--socket", required=True, type=int, help="number of an open, connected socket")
-    line = socket.socket(fileno=parser.parse_args().socket)
-    if os.sched_getscheduler(0) != os.SCHED_OTHER:  # main may have a real-time priority
+    control_socket = socket.socket(fileno=parser.parse_args().socket)
+    if os.sched_getscheduler(0) != os.SCHED_OTHER:  # The main process may have a real-time priority.
         os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
     zones = _load_all()
     sandbox.lower()
     gc.freeze()
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # nobody waits for them
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # Let the kernel reap the workers.
     while True:
-        said, (*connections,), _, _ = socket.recv_fds(line, 1, 1)
-        if not said:
+        message, (*connections,), _, _ = socket.recv_fds(control_socket, 1, 1)
+        if not message:
             del zones
             return
         if os.fork() == 0:
-            line.close()
+            control_socket.close()
             _serve(socket.socket(fileno=connections[0]))
         os.close(connections[0])
 
 
 def _load_all() -> list[ZoneInfo]:
-    """Whatever a document may need: the processes that read one can open no file. Returns the time zones, which Python
-    knows while somebody has them."""
+    """Load everything that a document may need, because workers cannot open files.
+
+    Returns:
+        All time zones. `ZoneInfo` caches them only while they are referenced.
+    """
     packages.load()
-    for name in (*_MODULES, *(one.name for one in pkgutil.walk_packages(model.__path__, f"{model.__name__}."))):
+    for name in (*_MODULES, *(module.name for module in pkgutil.walk_packages(model.__path__, f"{model.__name__}."))):
         importlib.import_module(name)
     scenarios.questions()
     problem_of_path("$")
@@ -71,36 +82,38 @@ def _load_all() -> list[ZoneInfo]:
 
 
 def _serve(connection: socket.socket) -> None:
-    """Answer until main needs no more, and end."""
+    """Enter the sandbox, answer requests until the connection closes, and exit the process."""
     try:
         resource.setrlimit(resource.RLIMIT_DATA, (limits.READING_MEMORY, limits.READING_MEMORY))
         sandbox.seal()
         with connection, connection.makefile("rb") as stream:
             while size := stream.read(SIZE):
-                function, data = msgspec.json.decode(stream.read(int.from_bytes(size)))
-                signal.setitimer(signal.ITIMER_PROF, limits.READING_TIME)  # the signal ends this process
-                said = _said(pkgutil.resolve_name(function), data)
+                function_name, arguments = msgspec.json.decode(stream.read(int.from_bytes(size)))
+                # On expiry, the signal kills this worker.
+                signal.setitimer(signal.ITIMER_PROF, limits.READING_TIME)
+                response = _said(pkgutil.resolve_name(function_name), arguments)
                 signal.setitimer(signal.ITIMER_PROF, 0)
-                connection.sendall(len(said).to_bytes(SIZE) + said)
-    except ConnectionError:  # nobody waits for it any more
+                connection.sendall(len(response).to_bytes(SIZE) + response)
+    except ConnectionError:  # The main process is no longer waiting for the response.
         pass
-    except BaseException:  # noqa: BLE001 - whatever it is, nothing of the parent's code may run here
+    except BaseException:  # noqa: BLE001 - a forked worker must never return into its parent's code
         sys.excepthook(*sys.exc_info())
     finally:
         os._exit(0)
 
 
-def _said(function: Callable[..., Any], data: Sequence[Any]) -> bytes:
+def _said(function: Callable[..., Any], arguments: Sequence[Any]) -> bytes:
     try:
-        said = GOOD + msgspec.json.encode(function(*data))  # not `pack`: parameters keep their order
+        # Unlike `pack`, JSON preserves the order of parameters.
+        response = GOOD + msgspec.json.encode(function(*arguments))
     except RaftchaosError as error:
-        said = BAD + msgspec.json.encode(error.problem())
-    except Exception:  # noqa: BLE001 - a defect, which only main may write down
+        response = BAD + msgspec.json.encode(error.problem())
+    except Exception:  # noqa: BLE001 - this is a bug, and only the main process can log it
         return DEFECT + traceback.format_exc()[-limits.LINE_KEPT :].encode(errors="replace")
-    if len(said) <= limits.COMMAND:
-        return said
-    more = TooLarge(f"found a document that says {len(said)} bytes in full, expected at most {limits.COMMAND}")
-    return BAD + msgspec.json.encode(more.problem())
+    if len(response) <= limits.COMMAND:
+        return response
+    too_large = TooLarge(f"found a document that says {len(response)} bytes in full, expected at most {limits.COMMAND}")
+    return BAD + msgspec.json.encode(too_large.problem())
 
 
 if __name__ == "__main__":

@@ -1,4 +1,7 @@
-"""What this peer sends to its analyst: its proxies' traffic, the cluster's events, and which faults are active."""
+"""Feeds proxy traffic, cluster events and active faults to the analyst process and to the health score.
+
+Traffic arrives in *traffic buckets*, each of which holds the serialized statistics of one second.
+"""
 
 from __future__ import annotations
 
@@ -24,37 +27,44 @@ _ENDED = frozenset(map(str, ENDED))
 
 
 class Recorder:
-    """Feeds the analyst of one peer, for which nothing here waits, and the health that main works out."""
+    """Forwards this node's data to the analyst, without ever waiting for it."""
 
     def __init__(self, analyst: AnalystProcess, health: NodeHealth, proxy: ProxyControl, node: str) -> None:
-        self._analyst, self._health, self._proxy, self._node = analyst, health, proxy, node
+        self._analyst = analyst
+        self._health = health
+        self._proxy = proxy
+        self._node = node
         self._faults: dict[str, KnownFault] = {}
-        self.on_cell: Callable[[bytes], None] = lambda cell: None
-        """Called with each second of traffic."""
-        self.on_cell_of_load: Callable[[str, bytes], None] = lambda key, cell: None
+        self.on_cell: Callable[[bytes], None] = lambda bucket: None
+        """Called with each traffic bucket of the proxies."""
+        self.on_cell_of_load: Callable[[str, bytes], None] = lambda key, bucket: None
         self.ended: Callable[[str], float | None] = lambda run: None
-        """When a run ended, by the newest applied state, in seconds since the epoch; None if it is still active."""
+        """Returns the Unix time at which a run ended according to the replicated state, or None if it is active."""
 
-    def on_load(self, key: str, cell: bytes) -> None:
-        """One second of the load with this key."""
-        self._analyst.tell(Traffic(cell, load=True))
-        self.on_cell_of_load(key, cell)
+    def on_load(self, key: str, bucket: bytes) -> None:
+        """Forward one traffic bucket of the load with this key."""
+        self._analyst.tell(Traffic(bucket, load=True))
+        self.on_cell_of_load(key, bucket)
 
     async def run(self) -> None:
-        """Pass on the proxies' cells, second by second, until cancelled. An analyst that is new, or has missed
-        something, is told which faults are active: it would otherwise believe that one never ended."""
-        told: tuple[int | None, int] = None, 0
+        """Forward the proxies' traffic buckets every second, until cancelled.
+
+        An analyst that has restarted or missed messages is sent the full list of active faults. It might otherwise
+        believe that a fault never ended.
+        """
+        last_sync: tuple[int | None, int] = None, 0
         while True:
             await asyncio.sleep(limits.CELL_SECONDS)
-            if (self._analyst.pid, self._analyst.dropped) != told:
-                told = self._analyst.pid, self._analyst.dropped
+            if (self._analyst.pid, self._analyst.dropped) != last_sync:
+                last_sync = self._analyst.pid, self._analyst.dropped
                 self._analyst.tell(Faults(tuple(self._faults.values()), complete=True), start=False)
-            for cell in self._proxy.take_cells():
+            for bucket in self._proxy.take_cells():
                 try:
-                    if self._analyst.wanted or _has_traffic(cell):  # it takes as much memory as the rest of a peer
-                        self._analyst.tell(Traffic(cell))
-                    self._health.take(cell)
-                    self.on_cell(cell)
+                    # Without traffic, do not start the analyst: it doubles the peer's memory.
+                    if self._analyst.wanted or _has_traffic(bucket):
+                        self._analyst.tell(Traffic(bucket))
+                    self._health.take(bucket)
+                    self.on_cell(bucket)
                 except UsageError as error:
                     LOGGER.warning("the proxy process sent invalid figures: %s", error)
             self._health.look()
@@ -62,11 +72,11 @@ class Recorder:
 
     @property
     def dropped(self) -> int:
-        """Cells and messages that never reached the analyst, because it or main did not keep up."""
+        """The number of buckets and messages that were dropped because the analyst or this process fell behind."""
         return self._analyst.dropped + self._proxy.cells_dropped
 
     def on_event(self, event: Event) -> None:
-        """An event in the cluster. Each peer records only its own node's runs."""
+        """Forward a cluster event. Events about the runs of other nodes are left to those nodes."""
         self._health.on_event(event)
         if event.type is EventType.RUN_STATUS:
             if event.node == self._node:
@@ -86,24 +96,24 @@ class Recorder:
             self._end(event.run, event.wall_ms / 1000)
         self._tell(event, f"run_{status}")
 
-    def _end(self, run: str, at: float) -> None:
-        self._analyst.tell(Faults((replace(self._faults.pop(run), end=at),)), start=False)
+    def _end(self, run: str, ended_at: float) -> None:
+        self._analyst.tell(Faults((replace(self._faults.pop(run), end=ended_at),)), start=False)
 
     def _end_unseen(self) -> None:
-        """There was no event for the end of a run if this peer got a snapshot instead of that part of the log."""
+        """End the faults of runs whose final event was missed because this peer received a snapshot instead."""
         for run in list(self._faults):
-            at = self.ended(run)
-            if at is not None:
-                self._end(run, at)
+            ended_at = self.ended(run)
+            if ended_at is not None:
+                self._end(run, ended_at)
                 self._health.forget(run)
 
     def _tell(self, event: Event, kind: str) -> None:
         failed = kind in ("run_failed", "run_revertFailed")
-        told = ClusterEvent(kind, event.wall_ms / 1000, event.node or self._node, failed)
-        self._analyst.tell(told, start=False)
+        message = ClusterEvent(kind, event.wall_ms / 1000, event.node or self._node, failed)
+        self._analyst.tell(message, start=False)
 
 
-def _has_traffic(cell: bytes) -> bool:
-    """Whether a request has ended in this second, or waits. Raises UsageError."""
-    found = totals(cell)
-    return found.requests > 0 or found.waiting.oldest > 0
+def _has_traffic(bucket: bytes) -> bool:
+    """Return whether a request ended or was pending in this bucket. Raises `UsageError` if it is invalid."""
+    summary = totals(bucket)
+    return summary.requests > 0 or summary.waiting.oldest > 0

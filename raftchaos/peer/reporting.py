@@ -1,4 +1,4 @@
-"""A peer's reports to people: its audit trail, and notices to receivers while it leads."""
+"""Runs a peer's audit trail and, while the peer leads, the delivery of notifications."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from raftchaos.telemetry.counts import Counts
 
 
 class Reporting:
-    """Made before the first command of this start is applied."""
+    """The audit trail and the notifiers. It must be created before the first command is applied."""
 
     def __init__(
         self,
@@ -26,11 +26,14 @@ class Reporting:
         leader: Leader,
         clock: Clock,
         counts: Counts,
-        ask: Ask,
+        run_probe: Ask,
     ) -> None:
-        """`ask` as for `Notifier`. Raises MachineUnusable if a notifier's secret cannot be read, or the audit trail
-        cannot be written."""
-        notifiers = [Notifier(one, clock, cluster, ask) for one in settings.notifiers]
+        """Create the notifiers, which send their requests through `run_probe`, and open the audit trail.
+
+        Raises:
+            HostEnvironmentError: If a notifier's secret is unreadable, or the audit trail is not writable.
+        """
+        notifiers = [Notifier(notifier_settings, clock, cluster, run_probe) for notifier_settings in settings.notifiers]
         self._couriers = [
             Courier(
                 notifier,
@@ -47,12 +50,12 @@ class Reporting:
         peer.machine.audit = self.audit.take
 
     async def run(self) -> None:
-        """Until it is cancelled."""
+        """Write the audit trail and deliver notifications until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.audit.run())
-            for courier in self._couriers:
-                group.create_task(courier.run())
+            for dispatcher in self._couriers:
+                group.create_task(dispatcher.run())
 
     def close(self) -> None:
-        """Write the rest of the audit trail."""
+        """Flush and close the audit trail."""
         self.audit.close()

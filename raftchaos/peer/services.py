@@ -1,4 +1,4 @@
-"""Answers the API's requests with the peer's parts. Decides nothing."""
+"""The backend of the HTTP API: a facade that delegates each operation to a component of the peer."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ from raftchaos.telemetry.audit_file import AuditFile
 
 @dataclass
 class Services:
-    """Implements `core.services.PeerServices`."""
+    """The implementation of `PeerServices`, which documents the operations in full."""
 
     peer: ThisPeer
     replica: Replica
@@ -65,33 +65,44 @@ class Services:
     vitals: Vitals
     children: Processes
     exposition: Callable[[], str]
-    """The metrics as text."""
+    """Returns the metrics as text."""
     analyst: AnalystProcess
-    """See PeerServices."""
     recorder: Recorder
     node_health: NodeHealth
     audit_file: AuditFile
     identity: PeerIdentity | None
-    """None with --insecure."""
+    """The peer's TLS credentials, or None with `--insecure`."""
     lease: Lease
     fault_looks: FaultLooks
     records: TaskFiles
-    """See PeerServices."""
 
     def __post_init__(self) -> None:
-        # See PeerServices.
-        self.name, self.cluster, self.insecure = self.peer.name, self.replica.config.cluster_id, self.identity is None
-        self.access, self.peers = Access(self.peer, self.identity), Peers(self.peer, self.identity)
-        self.status, self.behind, self.figures = self.replica.status, self.replica.behind, self.replica.figures
-        self.processes, self.restarts = self.children.uses, self.children.restarts
-        self.health, self.health_score = self.vitals.health, self.node_health.score
-        self.active_faults, self.seen_faults = self.agent.active_faults, Look(self.executor.inventory)
-        self.audit, self.events, self.metrics_text = self.audit_file.read, self.feed.stream, self.exposition
-        self.decide, self.halt = self.peer.write, self.halts.halt
-        self.remove_node, self.promote_node = self.membership.remove, self.membership.promote
-        self.proxies, self.remove_proxy = Look(self.node_proxies.records), self.node_proxies.remove
+        # These members of `PeerServices` are plain values, or are delegated unchanged.
+        self.name = self.peer.name
+        self.cluster = self.replica.config.cluster_id
+        self.insecure = self.identity is None
+        self.access = Access(self.peer, self.identity)
+        self.peers = Peers(self.peer, self.identity)
+        self.status = self.replica.status
+        self.behind = self.replica.behind
+        self.figures = self.replica.figures
+        self.processes = self.children.uses
+        self.restarts = self.children.restarts
+        self.health = self.vitals.health
+        self.health_score = self.node_health.score
+        self.active_faults = self.agent.active_faults
+        self.seen_faults = Look(self.executor.inventory)
+        self.audit = self.audit_file.read
+        self.events = self.feed.stream
+        self.metrics_text = self.exposition
+        self.decide = self.peer.write
+        self.halt = self.halts.halt
+        self.remove_node = self.membership.remove
+        self.promote_node = self.membership.promote
+        self.proxies = Look(self.node_proxies.records)
+        self.remove_proxy = self.node_proxies.remove
 
-    # ---- reads
+    # ---- Reads
 
     @property
     def analytics(self) -> AnalystReport:
@@ -101,7 +112,7 @@ class Services:
 
     @property
     def checkpoint(self) -> tuple[int, str]:
-        """See MetricsSource, as the next ones."""
+        """The log index and state hash of the state machine's latest checkpoint."""
         return self.peer.machine.checkpoint
 
     @property
@@ -111,72 +122,74 @@ class Services:
 
     @property
     def fault_look(self) -> FaultLook:
-        """The faults that were read back last."""
+        """The result of the latest scan of the machine for faults."""
         return self.fault_looks.newest
 
     @property
     def certificate_end(self) -> float:
-        """See PeerServices."""
+        """The Unix time at which this peer's certificate expires, or 0 without TLS."""
         return self.identity.valid.ends if self.identity is not None else 0.0
 
     @property
     def confirmed(self) -> float:
-        """See PeerServices."""
-        clock, sent = self.peer.clock, self.lease.end - limits.LEASE
-        return clock.wall() - clock.boot() + sent if self.lease.end else 0.0
+        """The Unix time of the latest ping that a leader has answered, or 0 if there is none."""
+        clock = self.peer.clock
+        ping_sent_at = self.lease.end - limits.LEASE
+        return clock.wall() - clock.boot() + ping_sent_at if self.lease.end else 0.0
 
     @property
     def state(self) -> ClusterState:
-        """See PeerServices."""
+        """The latest applied cluster state."""
         return self.peer.state
 
     @property
     def applied_index(self) -> int:
-        """See PeerServices."""
+        """The index of the latest applied log entry."""
         return self.peer.machine.applied_index
 
     def state_hash(self) -> str:
-        """See PeerServices."""
+        """Return a hash of the applied state."""
         return self.peer.machine.state_hash()
 
     @property
     def unable(self) -> Mapping[str, str]:
-        """See PeerServices."""
+        """The fault types that this node cannot inject, each with the reason."""
         return self.executor.unable
 
     def local_halts(self) -> Sequence[HaltRecord]:
-        """See PeerServices."""
+        """Return the halts that this peer obeys but that are not in the log yet."""
         return self.halts.unlogged
 
     async def read_barrier(self) -> int:
-        """See PeerServices."""
+        """Wait until the local state includes every write that was committed before this call."""
         return await self.replica.read_barrier(timeout=limits.WRITE_TIMEOUT)
 
     def backup(self) -> bytes:
-        """See PeerServices."""
+        """Return an encoded backup of the applied state."""
         machine = self.peer.machine
         wall_ms = int(self.peer.clock.wall() * 1000)
         saved = Backup(self.cluster, self.name, VERSION, machine.applied_index, wall_ms, machine.snapshot())
         return encode_backup(saved)
 
-    # ---- writes
+    # ---- Writes
 
     async def with_pods(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
-        """See PeerServices."""
+        """Return the experiment with its pod rules resolved to pods."""
         return await with_pods(orchestration, self.state.nodes)
 
     async def check(self, task: str, orchestration: ResolvedOrchestration) -> Deeds:
-        """See PeerServices."""
+        """Dry-run a task on its target nodes, and return the actions of each step. Raises `Refused` if they cannot."""
         if self._accepted(task):
-            return ()  # its own running steps would conflict with it
-        of_pods = [node for step in orchestration.steps for node in step.nodes]
-        await self.abilities.until_well(of_pods or orchestration.targets.names)
+            return ()  # The dry run would conflict with the task's own running steps.
+        pod_nodes = [node for step in orchestration.steps for node in step.nodes]
+        await self.abilities.until_well(pod_nodes or orchestration.targets.names)
         admission = admit(self.state, task, orchestration, int(self.peer.clock.wall() * 1000))
         if admission.task is None or (admission.refusals and not admission.unable):
-            return ()  # the next write is refused
+            return ()  # The submission itself will be refused.
         try:
             return await self.abilities.check(orchestration, admission.task.targets)
-        except Refused:  # a repeated submit: the first one may have been accepted, and this peer does not know it yet
+        # This may be a retry of a submission that was accepted without this peer knowing yet.
+        except Refused:
             await self.read_barrier()
             if not self._accepted(task):
                 raise
@@ -186,15 +199,15 @@ class Services:
         return task in self.state.tasks or task in self.state.finished
 
     async def submit(self, task: str, orchestration: ResolvedOrchestration) -> Outcome:
-        """See PeerServices."""
+        """Submit a task. Repeating the same submission has no further effect."""
         outcome = await self.peer.write(SubmitTask(task, orchestration), of_task(task))
-        # Another submit under this id at the same time has the same request id, so the answer may be that one's.
-        known = known_task(self.state, task, orchestration)
-        raise_for_result(known or outcome.result)
+        # A concurrent submission with this task ID has the same request ID, so the outcome may belong to that one.
+        existing_result = known_task(self.state, task, orchestration)
+        raise_for_result(existing_result or outcome.result)
         return outcome
 
     async def join(self, body: JoinBody) -> JoinAnswer:
-        """See PeerServices."""
+        """Admit a new peer, and return the cluster's members and the peer's certificate."""
         key = self.access.check(body)
         if body.name not in self.replica.members:
             check_reachable(body.raft_address, self.replica.members.values())
@@ -206,18 +219,18 @@ class Services:
         return JoinAnswer(self.cluster, members, certificate, authorities)
 
     async def resume(self, halts: Sequence[str] | None) -> Sequence[str]:
-        """See PeerServices."""
-        known = {*self.state.halts, *(halt.id for halt in self.halts.unlogged)}
-        wanted = sorted(known) if halts is None else sorted(set(halts))
-        unknown = [halt for halt in wanted if halt not in known]
+        """Lift these halts, or all if None, and return their IDs. Raises `NotFound` for an unknown halt."""
+        in_force = {*self.state.halts, *(halt.id for halt in self.halts.unlogged)}
+        to_lift = sorted(in_force) if halts is None else sorted(set(halts))
+        unknown = [halt for halt in to_lift if halt not in in_force]
         if unknown:
-            raise NotFound(f"there is no halt {unknown[0]!r}; in force: {', '.join(sorted(known)) or 'none'}")
-        outcome = await self.peer.write(Resume(wanted))
+            raise NotFound(f"there is no halt {unknown[0]!r}; in force: {', '.join(sorted(in_force)) or 'none'}")
+        outcome = await self.peer.write(Resume(to_lift))
         lifted: Sequence[str] = outcome.result["lifted"]
         return lifted
 
-    # ---- proxies
+    # ---- Proxies
 
     async def add_proxy(self, name: str, listen: str, upstream: str, *files: str, cluster: str = "") -> ProxyRecord:
-        """See PeerServices."""
+        """Add a proxy to this node and return its record."""
         return (await self.node_proxies.add(name, listen, upstream, *files, cluster=cluster)).record()

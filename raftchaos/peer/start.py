@@ -1,4 +1,7 @@
-"""The first steps of a peer, before the rest of it is imported, which takes seconds on a slow machine."""
+"""The entry point of a peer, which locks the data directory and starts the reaper before anything else.
+
+Importing the rest of the peer takes seconds on a slow machine, and leftover faults should not wait for that.
+"""
 
 from __future__ import annotations
 
@@ -23,19 +26,23 @@ LOGGER = logging.getLogger(__name__)
 
 
 def run_peer(settings: PeerSettings, *, eager: bool = False) -> int:
-    """Run a peer until SIGTERM or SIGINT. Returns 0; raises RaftchaosError with what ended it.
+    """Run a peer until SIGTERM or SIGINT, and return the exit code 0.
 
-    `eager`: an experiment is about to come. The processes that read it and ask its probes start beside the rest of the
-    peer, instead of one after the other when they are needed.
+    Args:
+        eager: Whether an experiment is about to be submitted. If so, the validator and probe processes start in
+            parallel with the peer instead of on demand.
+
+    Raises:
+        RaftchaosError: If an error stops the peer.
     """
-    offered = os.environ.pop(JOIN_TOKEN, "")  # first of all: no child process inherits it
+    token_text = os.environ.pop(JOIN_TOKEN, "")  # Remove it first, so that no child process inherits it.
     starting.begin()
     logs.set_up(settings.log_level, settings.log_format, settings.name)
     try:
         try:
             directory = DataDirectory(settings.data_dir)
         except UnsupportedFormat:
-            raise  # Without starting a reaper, which would write to the directory.
+            raise  # Do not start a reaper, which would write to the directory.
         except MachineUnusable as error:
             with contextlib.suppress(OSError):
                 if is_locked(settings.data_dir / "lock") and (pid := pid_of(settings.listen)):
@@ -48,17 +55,19 @@ def run_peer(settings: PeerSettings, *, eager: bool = False) -> int:
         try:
             with contextlib.suppress(OSError, RaftchaosError):
                 recover(directory.path)
-            with contextlib.suppress(OSError):  # main tries again, and says why there is none
-                start_reaper(directory.path)  # it reverts at once the faults that a killed peer left
-            gc.disable()  # imported objects stay: collecting garbage among them takes a seventh of the time
+            with contextlib.suppress(OSError):  # The peer retries later, and reports the error then.
+                # It immediately reverts the faults that a killed peer left behind.
+                start_reaper(directory.path)
+            # Imports create long-lived objects, and collecting would take a seventh of the time.
+            gc.disable()
             from raftchaos.peer.main import run
 
             gc.enable()
-            run(settings, directory, offered, eager=eager)
+            run(settings, directory, token_text, eager=eager)
         finally:
             directory.close()
     except RaftchaosError as error:
-        if settings.log_format == logs.JSON:  # else the caller shows it
+        if settings.log_format == logs.JSON:  # With other formats, the caller prints the error.
             LOGGER.critical("%s ends: %s", settings.name, error)
         raise
     return 0

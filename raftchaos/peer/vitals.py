@@ -1,4 +1,7 @@
-"""Whether this peer is healthy: for its leader and its API."""
+"""The liveness and readiness checks of a peer, and the reasons why its node is degraded.
+
+A degraded node gets no new runs. The checks cover the event loop, the disk, the replica and the child processes.
+"""
 
 from __future__ import annotations
 
@@ -17,26 +20,28 @@ from raftchaos.faults.reaper_process import ReaperProcess
 from raftchaos.peer.disk_health import DiskHealth
 from raftchaos.proxy.process import ProxyProcess
 
-_LOOP_PROBE: Final = 0.25  # how often the lateness of the event loop is measured
-_LOOP_LATE_WEIGHT: Final = 0.4  # of the newest probe; it counts as 2 * LOOP_LATE at most
-_DISK_LOOK: Final = 2.0  # how often that is looked at
-_DISK_ANSWER: Final = 5.0  # a disk that takes longer to answer makes a node degraded
+_LOOP_PROBE: Final = 0.25
+_LOOP_LATE_WEIGHT: Final = 0.4  # The weight of the newest measurement in the moving average.
+_DISK_LOOK: Final = 2.0
+_DISK_ANSWER: Final = 5.0  # A slower disk check marks the node as degraded.
 
 
 class LoopLateness:
-    """Seconds by which an event loop is late on average. A machine that stood still once is not busy: one stall counts
-    for too little to make a node degraded, whose experiments would be refused for it."""
+    """An exponentially weighted moving average of the event loop's lag, in seconds.
+
+    Each measurement is capped, so that a single stall cannot degrade the node and cause experiments to be refused.
+    """
 
     def __init__(self) -> None:
         self.average = 0.0
 
-    def add(self, late: float) -> None:
-        """What the next probe has found."""
-        self.average += _LOOP_LATE_WEIGHT * (min(late, 2 * limits.LOOP_LATE) - self.average)
+    def add(self, lag: float) -> None:
+        """Add a measurement, in seconds."""
+        self.average += _LOOP_LATE_WEIGHT * (min(lag, 2 * limits.LOOP_LATE) - self.average)
 
 
 class Vitals:
-    """Watches the event loop, the disk and the other parts."""
+    """Monitors the event loop, the disk and the other components of the peer."""
 
     def __init__(
         self,
@@ -50,15 +55,20 @@ class Vitals:
         proxy: ProxyProcess,
         proxies: NodeProxies,
     ) -> None:
-        self._disk, self._peer, self._replica = DiskHealth(data_dir), peer, replica
-        self._agent, self._registration, self._reaper, self._proxy = agent, registration, reaper, proxy
+        self._disk = DiskHealth(data_dir)
+        self._peer = peer
+        self._replica = replica
+        self._agent = agent
+        self._registration = registration
+        self._reaper = reaper
+        self._proxy = proxy
         self._proxies = proxies
         self._late = LoopLateness()
         self._disk_problems: list[str] = []
         self._disk_asked_at = float("inf")
 
     def unwell(self) -> list[str]:
-        """Why this node should get no new runs, in plain words; the leader hears it with every ping."""
+        """Return the reasons why this node should get no new runs. They are sent to the leader with every ping."""
         reasons = list(self._agent.problems())
         if not self._proxy.ready:
             reasons.append("its proxy process is restarting")
@@ -73,10 +83,10 @@ class Vitals:
         return [*reasons, *self._disk_problems]
 
     def health(self) -> Health:
-        """For /healthz and /readyz.
+        """Return the result for `/healthz` and `/readyz`.
 
-        A peer that is not registered yet is not ready: the registry still has its previous start, and may be about to
-        fail that node with all its runs.
+        A peer is not ready until it has registered: the registry still holds its previous incarnation, and may be about
+        to mark that node and all its runs as failed.
         """
         live = not self._replica.stopped.is_set() and not self._peer.machine.incompatible
         status = self._replica.status()
@@ -94,7 +104,7 @@ class Vitals:
         return Health(live, live and status.ready and self._registration.registered, tuple(reasons))
 
     async def run(self) -> None:
-        """Measure how late the loop is, and check the disk, until cancelled."""
+        """Measure the event loop's lag and check the disk, until cancelled."""
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._watch_loop())
@@ -113,11 +123,11 @@ class Vitals:
             await asyncio.sleep(_DISK_LOOK)
 
     async def _watch_loop(self) -> None:
-        due = self._peer.clock.boot() + _LOOP_PROBE
+        expected_at = self._peer.clock.boot() + _LOOP_PROBE
         while True:
             await asyncio.sleep(_LOOP_PROBE)
             now = self._peer.clock.boot()
-            late = max(0.0, now - due)
-            self._peer.meter.loop_late(late)
-            self._late.add(late)
-            due = self._peer.clock.boot() + _LOOP_PROBE
+            lag = max(0.0, now - expected_at)
+            self._peer.meter.loop_late(lag)
+            self._late.add(lag)
+            expected_at = self._peer.clock.boot() + _LOOP_PROBE

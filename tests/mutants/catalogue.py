@@ -165,7 +165,7 @@ MUTANTS = (
            STORAGE),
     Mutant("every sync leaves evidence", "consensus.storage.wal:DurableJournal._write", "move_to", STORAGE, "pass"),
     Mutant("starts from copies of a directory differ", "agent.data_directory:DataDirectory.begin", "randbelow",
-           "unit/peer/test_ending.py", "later = old.incarnation + 1"),
+           "unit/peer/test_ending.py", "later = previous.incarnation + 1"),
     Mutant("others know the last start", "peer.membership:PeerReplica.on_peer_message", "previous_incarnation",
            "unit/peer/test_peer_membership.py", "is_forgotten = False"),
     Mutant("a leader reports what was acknowledged", "consensus.raft.data_loss_recovery:DataLossRecovery.on_connected",

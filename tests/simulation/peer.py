@@ -207,9 +207,13 @@ class PeerProcess:
         self.dealer = Dealer(peer, acting=lambda: self.leader.acting)
         self.tickets = Tickets(peer, self.proxy)
         self.membership = Membership(peer)
-        self.scheduler = Scheduler(peer, acting=lambda: self.leader.acting, complete=_without_pods)
+        self.scheduler = Scheduler(peer, acting=lambda: self.leader.acting, resolve_pods=_without_pods)
         self.observer = Observer(
-            peer, ask=Prober(self).ask, load=lambda loads: None, reading=HealthReading, analysis=AnalystReport
+            peer,
+            set_probes=Prober(self).ask,
+            set_loads=lambda loads: None,
+            latest_health=HealthReading,
+            latest_analysis=AnalystReport,
         )
         self.services = self._services(peer)
         for listener in (self.proxy, self.reaper, self.executor, self.agent, self):

@@ -69,7 +69,7 @@ class ToxiproxyApiDriver:
         self.own = OwnFaults(self.executor, self.proxy, SystemClock(), incarnation=1, check=self.check)
         self.node = NodeProxies(data_dir, control=self.proxy, in_use=self.own.uses_target)
         self.server = ToxiproxyServer(
-            PeerCallerProxies(self.node, self.own, of_tasks=lambda name: name in self.busy), self.own
+            PeerCallerProxies(self.node, self.own, used_by_task=lambda name: name in self.busy), self.own
         )
         self.url = ""
 

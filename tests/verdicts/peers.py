@@ -42,7 +42,13 @@ class Peer:
         self._loads: dict[str, tuple[Calls, list[Answer]]] = {}
         self._acknowledged: Heard | None = None
         me: Any = self
-        self._observer = Observer(me, ask=self._ask, load=self._load, reading=lambda: _CALM, analysis=lambda: _NOTHING)
+        self._observer = Observer(
+            me,
+            set_probes=self._ask,
+            set_loads=self._load,
+            latest_health=lambda: _CALM,
+            latest_analysis=lambda: _NOTHING,
+        )
 
     @property
     def state(self) -> Any:

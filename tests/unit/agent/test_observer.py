@@ -58,10 +58,10 @@ class Watching:
         self.heard: dict[str, list[Sent]] = {name: [] for name in cluster.names}
         self.observer = Observer(
             self.peers["b"].this,
-            ask=self._ask,
-            load=self.loads.append,
-            reading=lambda: self.health,
-            analysis=lambda: self.analysis,
+            set_probes=self._ask,
+            set_loads=self.loads.append,
+            latest_health=lambda: self.health,
+            latest_analysis=lambda: self.analysis,
         )
         for name, other in self.peers.items():
             other.mailbox.register(Readings, self._listener(name, other))

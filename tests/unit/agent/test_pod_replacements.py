@@ -55,7 +55,7 @@ async def both_pods_ended(kubernetes: Kubernetes, status: str = "interrupted") -
     async with asyncio.TaskGroup() as group:
         tasks = [task for peer in peers.values() for task in peer.start(group)]
         for peer in peers.values():
-            finder = PodReplacements(peer.this, acting=lambda peer=peer: peer.leader.acting, complete=kubernetes)  # type: ignore[misc]
+            finder = PodReplacements(peer.this, acting=lambda peer=peer: peer.leader.acting, resolve_pods=kubernetes)  # type: ignore[misc]
             tasks.append(group.create_task(finder.run()))
         cluster.elect("a")
         await until(lambda: all(peer.registration.registered for peer in peers.values()))

@@ -42,7 +42,7 @@ def play(scenario: Callable[[Cluster, dict[str, Peer], Looked], Awaitable[None]]
         cluster, looked = Cluster("a", "b", "c"), Looked()
         peers = {name: Peer(cluster, name) for name in cluster.names}
         schedulers = [
-            Scheduler(peer.this, acting=lambda peer=peer: peer.leader.acting, complete=looked)  # type: ignore[misc]
+            Scheduler(peer.this, acting=lambda peer=peer: peer.leader.acting, resolve_pods=looked)  # type: ignore[misc]
             for peer in peers.values()
         ]
         async with asyncio.TaskGroup() as group:

@@ -18,7 +18,7 @@ from raftchaos.core.machine import ReplicatedState
 from raftchaos.core.state import ClusterState
 from raftchaos.identity.certificates import Authority, new_key, pem_of, request_for
 from raftchaos.peer.identity import PeerIdentity
-from raftchaos.peer.keeper import IdentityKeeper
+from raftchaos.peer.keeper import AskCertificate, Certificate, IdentityKeeper, Key
 from tests.in_memory.replica import InMemoryNetwork, InMemoryReplica
 from tests.unit.peer.identities import CLUSTER, Wall, certify, founder, let_in, peer
 from tests.waiting import until
@@ -98,18 +98,18 @@ async def test_late_and_foreign_certificates_are_not_taken(tmp_path: Path) -> No
     foreign = certify(first, second, request=request_for(new_key(), "b").decode())
     async with world.running("a", "b"):
         before = serial(second)
-        world.logs["a"].lost.add("Certificate")
+        world.logs["a"].lost.add(Certificate.__name__)
         world.clock.now += DUE
-        await until(lambda: "AskCertificate" in log.sent)
-        log._deliver("a", {"type": "Certificate", "chain": foreign})
-        log._deliver("a", {"type": "Certificate", "chain": "nonsense"})
+        await until(lambda: AskCertificate.__name__ in log.sent)
+        log._deliver("a", {"type": Certificate.__name__, "chain": foreign})
+        log._deliver("a", {"type": Certificate.__name__, "chain": "nonsense"})
         assert serial(second) == before
-        log._deliver("a", {"type": "Certificate", "chain": certify(first, second)})
-        log._deliver("a", {"type": "Certificate", "chain": foreign})
+        log._deliver("a", {"type": Certificate.__name__, "chain": certify(first, second)})
+        log._deliver("a", {"type": Certificate.__name__, "chain": foreign})
         await until(lambda: serial(second) != before)
         good = second.folder.peer.read_bytes()
-        log._deliver("a", {"type": "Certificate", "chain": foreign})
-        log._deliver("a", {"type": "Certificate", "chain": certify(first, second)})
+        log._deliver("a", {"type": Certificate.__name__, "chain": foreign})
+        log._deliver("a", {"type": Certificate.__name__, "chain": certify(first, second)})
         await asyncio.sleep(0.3)
         assert second.folder.peer.read_bytes() == good
 
@@ -119,7 +119,7 @@ async def test_a_new_ca_signs_only_when_each_voter_has_its_key(tmp_path: Path) -
     second = world.identities["b"]
     async with world.running("a", "b"):
         await until(lambda: second.signer() is not None and world.state.access.identities["b"].trusts)
-        world.logs["a"].lost.add("Key")
+        world.logs["a"].lost.add(Key.__name__)
         new = await rotation(world)
         await until(lambda: new.certificate in second.folder.authorities())
         await until(lambda: new.fingerprint in world.state.access.identities["a"].trusts)

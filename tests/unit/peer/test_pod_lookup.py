@@ -165,5 +165,5 @@ def test_of_what_is_done_to_a_deployment_one_pod_is_enough() -> None:
 
     pods = [made("web-1", "worker-1", "web"), made("web-2", "worker-2", "web"), made("cart-1", "worker-2", "cart")]
     everybody = PodRule("shop", {"tier": "front"}, percent=100)
-    found = choose(everybody, OPEN, pods, [], 7, PEERS, of_makers=True)
+    found = choose(everybody, OPEN, pods, [], 7, PEERS, one_per_owner=True)
     assert [each.name.partition("-")[0] for each in found] == ["cart", "web"]

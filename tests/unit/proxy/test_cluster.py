@@ -113,7 +113,7 @@ async def test_a_client_is_not_led_to_the_peer_by_what_it_lets_a_server_announce
     async with contextlib.AsyncExitStack() as stack:
         server = await stack.enter_async_context(await asyncio.start_server(redirects, "127.0.0.1", 0))
         own = stack.enter_context(listen_on("127.0.0.1:0"))
-        proxies = NodeProxies(tmp_path, control=plane, closed=[own.getsockname()[1]])
+        proxies = NodeProxies(tmp_path, control=plane, forbidden_ports=[own.getsockname()[1]])
         await plane.start()
         stack.push_async_callback(plane.stop)
         stack.callback(proxies.close)

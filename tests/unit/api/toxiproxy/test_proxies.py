@@ -196,7 +196,7 @@ async def test_a_test_makes_its_proxies_at_each_start_of_the_peer(api: Toxiproxy
     """toxiproxy forgets them when it ends. Those that the peer's own user has made stay."""
     await api.create()
     await api.node.add("own", "127.0.0.1:0", UPSTREAM_ADDRESS)
-    later = Collection(PeerCallerProxies(api.node, api.own, of_tasks=lambda _: False), api.own)
+    later = Collection(PeerCallerProxies(api.node, api.own, used_by_task=lambda _: False), api.own)
     again = {"name": "web", "listen": "127.0.0.1:0", "upstream": "127.0.0.1:10"}
     assert (await later.create(again))["upstream"] == "127.0.0.1:10"
     for name in "web", "own":
