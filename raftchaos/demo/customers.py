@@ -13,13 +13,15 @@ from typing import Final
 
 from aiohttp import ClientError, ClientSession, ClientTimeout, TCPConnector
 
+from raftchaos.http_client import http_session
+
 _TIMEOUT_SECONDS: Final = 5.0
 
 
 async def send_customers(url: str, requests_per_second: float) -> None:
     """Request `url` at a constant rate until cancelled."""
     loop = asyncio.get_running_loop()
-    session = ClientSession(connector=TCPConnector(limit=0), timeout=ClientTimeout(total=_TIMEOUT_SECONDS))
+    session = http_session(connector=TCPConnector(limit=0), timeout=ClientTimeout(total=_TIMEOUT_SECONDS))
     async with session, asyncio.TaskGroup() as checkouts:
         due_at = loop.time()
         while True:

@@ -1,4 +1,4 @@
-"""Answers on the wire: those that leave at once, and those of callers who ask in another way."""
+"""Responses of the API on the wire, for each way in which HTTP lets a caller send a request."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ async def ask(address: str, *requests: str) -> list[tuple[bytes, bytes]]:
     return found
 
 
-async def test_an_answer_is_the_same_whichever_way_it_leaves(served: Served) -> None:
+async def test_a_response_is_the_same_with_and_without_keep_alive(served: Served) -> None:
     asked = f"POST {API}/nodes/node-1/drain HTTP/1.1\nHost: localhost\n"
     (first, one), (last, two) = await ask(served.addresses[0], asked + "\n", asked + "Connection: close\n\n")
     ((old, three),) = await ask(served.addresses[0], asked.replace("1.1", "1.0") + "\n")
@@ -37,7 +37,7 @@ async def test_an_answer_is_the_same_whichever_way_it_leaves(served: Served) -> 
     assert names == ["node-1"] * 3
     for head in (first, last, old):
         assert head.split()[1] == b"200"
-        assert b"content-type: application/json; charset=utf-8\r\n" in head.lower()
+        assert b"content-type: application/json\r\n" in head.lower()
         assert b"\r\ndate: " in head.lower()
 
 
