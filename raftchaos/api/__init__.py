@@ -1,4 +1,20 @@
-"""The HTTP API of a peer: one table of routes, plain JSON, errors that say what to do, live events."""
+"""The HTTP API that every peer serves: JSON requests, errors with hints, and a stream of events.
+
+Any peer accepts any request. A write is forwarded to the leader. A read is served from the local copy of the replicated
+state, and its *envelope* gives the Raft index of that copy and says whether it may be stale.
+
+A *route* binds a method and a path to a *handler* and to the *role* that a caller needs. The server and the OpenAPI
+document are both built from the one table of routes. A *view* is the form in which the API returns a piece of state;
+its types are defined in `raftchaos.model.api`.
+
+- `server` listens on TCP and on a Unix socket, and `auth` authenticates and authorizes each request.
+- `routes` is the table of routes, `route_spec` defines its entries, and `openapi` describes it.
+- `handlers` contains the handlers. `context` gives them access to the peer, and `requests` validates their input.
+- `views` and `task_views` build the responses. `fault_periods` finds the times at which a task's faults were active.
+- `events` streams the cluster's events as server-sent events.
+- `forward` passes a request to the peer of another node.
+- `toxiproxy` serves toxiproxy's API on a separate port.
+"""
 
 from raftchaos.api.feed import EventFeed
 from raftchaos.api.server import ApiServer

@@ -1,4 +1,4 @@
-"""The handlers about tokens and certificate authorities."""
+"""Handlers for sessions, tokens, client certificates and certificate authorities (CAs)."""
 
 from __future__ import annotations
 
@@ -34,26 +34,28 @@ _API_TOKEN_LIFE: Final = 90 * 24 * 3600.0
 
 
 async def session(context: Context, request: web.Request) -> web.StreamResponse:
-    """Who asks, and with which role; 401 for nobody."""
+    """Return the caller's name and role, or 401 if the request has no credentials."""
     caller = CALLER.get()
-    if caller is None:  # not raised: a page that asks whether it has to show its form is guessing nothing
+    if caller is None:
+        # A raised error would count as a failed login, but the console only asks whether to show its sign-in form.
         return problem_response(Unauthenticated("nobody has signed in", hint="sign in with a token"))
-    kept = context.services.state.access.tokens.get(caller.token)
+    token = context.services.state.access.tokens.get(caller.token)
     view = SessionView(
         name=caller.name,
         role=str(caller.role),
         node=context.services.name,
         cluster=context.services.cluster,
-        expires_ms=kept.expires_ms if kept is not None else 0,
+        expires_ms=token.expires_ms if token is not None else 0,
     )
     return answer(view, headers={"Cache-Control": "no-store"})
 
 
 async def tokens(context: Context, request: web.Request) -> web.StreamResponse:
     """List all tokens, without their secrets."""
-    seen = await look(context, request)
-    access, now_ms = seen.state.access, context.now_ms()
-    api = [
+    read = await look(context, request)
+    access = read.state.access
+    now_ms = context.now_ms()
+    api_tokens = [
         TokenView(
             id=token.id,
             name=token.name,
@@ -65,7 +67,7 @@ async def tokens(context: Context, request: web.Request) -> web.StreamResponse:
         )
         for _, token in sorted(access.tokens.items())
     ]
-    joins = [
+    join_tokens = [
         JoinTokenView(
             id=token.id,
             single=token.single,
@@ -77,56 +79,56 @@ async def tokens(context: Context, request: web.Request) -> web.StreamResponse:
         )
         for _, token in sorted(access.joins.items())
     ]
-    return answer(Tokens(tuple(api), tuple(joins), **seen.envelope))
+    return answer(Tokens(tuple(api_tokens), tuple(join_tokens), **read.envelope))
 
 
 async def create_token(context: Context, request: web.Request) -> web.StreamResponse:
-    """Create a token; only this answer contains it."""
+    """Create an API token. Its secret is returned only in this response."""
     body = await body_of(request, TokenBody)
-    making = context.services.access.create_token(body.name, body.role, body.seconds or _API_TOKEN_LIFE)
-    return answer(replace(await written(context, making), **context.index), status=201)
+    creation = context.services.access.create_token(body.name, body.role, body.seconds or _API_TOKEN_LIFE)
+    return answer(replace(await written(context, creation), **context.index), status=201)
 
 
 async def create_certificate(context: Context, request: web.Request) -> web.StreamResponse:
-    """Create a certificate for a caller; it is listed and revoked like a token."""
+    """Issue a client certificate, which is listed and revoked like a token."""
     body = await body_of(request, CertificateBody)
     seconds = body.seconds or _API_TOKEN_LIFE
-    making = context.services.access.create_certificate(body.name, body.role, seconds, body.request)
-    chain, authorities = await written(context, making)
+    creation = context.services.access.create_certificate(body.name, body.role, seconds, body.request)
+    chain, authorities = await written(context, creation)
     return answer(IssuedCertificate(chain, authorities, **context.index), status=201)
 
 
 async def create_join_token(context: Context, request: web.Request) -> web.StreamResponse:
-    """Create a join token; only this answer contains it."""
+    """Create a join token. Its secret is returned only in this response."""
     body = await body_of(request, JoinTokenBody)
-    making = context.services.access.create_join_token(body.seconds or limits.JOIN_TOKEN_LIFE, body.single)
-    return answer(replace(await written(context, making), **context.index), status=201)
+    creation = context.services.access.create_join_token(body.seconds or limits.JOIN_TOKEN_LIFE, body.single)
+    return answer(replace(await written(context, creation), **context.index), status=201)
 
 
 async def revoke_token(context: Context, request: web.Request) -> web.StreamResponse:
-    """Revoke a token, by its id or name."""
-    revoked = await written(context, context.services.access.revoke_token(id_of(request.match_info["id"])))
-    return answer(RevokedToken(revoked, **context.index))
+    """Revoke a token by its id or name."""
+    revoked_id = await written(context, context.services.access.revoke_token(id_of(request.match_info["id"])))
+    return answer(RevokedToken(revoked_id, **context.index))
 
 
 async def authority(context: Context, request: web.Request) -> web.StreamResponse:
-    """Return the trusted CAs, and the nodes that lack the newest."""
-    seen = await look(context, request)
-    access = seen.state.access
-    newest = list(access.authorities)[-1] if access.authorities else ""
-    behind = {}
-    for name in sorted(seen.state.nodes):
-        known = access.identities.get(name)
-        if known is None or newest not in known.trusts:
-            behind[name] = "does not trust the newest CA"
-        elif known.issuer != newest:
-            behind[name] = "has an old certificate"
-    found = [AuthorityView(key, one.certificate, key == access.signer) for key, one in access.authorities.items()]
-    return answer(Authorities(tuple(found), behind, **seen.envelope))
+    """Return the trusted CAs, and the nodes that have not yet switched to the newest."""
+    read = await look(context, request)
+    access = read.state.access
+    newest_ca = list(access.authorities)[-1] if access.authorities else ""
+    outdated_nodes = {}
+    for name in sorted(read.state.nodes):
+        identity = access.identities.get(name)
+        if identity is None or newest_ca not in identity.trusts:
+            outdated_nodes[name] = "does not trust the newest CA"
+        elif identity.issuer != newest_ca:
+            outdated_nodes[name] = "has an old certificate"
+    views = [AuthorityView(key, ca.certificate, key == access.signer) for key, ca in access.authorities.items()]
+    return answer(Authorities(tuple(views), outdated_nodes, **read.envelope))
 
 
 async def rotate_authority(context: Context, request: web.Request) -> web.StreamResponse:
-    """Replace the CA without closing connections."""
+    """Start to replace the cluster's CA, without closing any connections."""
     await body_of(request, Nothing)
-    begun = await written(context, context.services.access.rotate())
-    return answer(RotatedAuthority(begun, **context.index))
+    rotation = await written(context, context.services.access.rotate())
+    return answer(RotatedAuthority(rotation, **context.index))

@@ -1,4 +1,4 @@
-"""The handlers that ask this peer's analyst about its own recording."""
+"""Handlers that query this peer's analyst process about the metrics that it has recorded."""
 
 from __future__ import annotations
 
@@ -15,13 +15,18 @@ from raftchaos.api.tasks_view import find_task
 from raftchaos.errors import UsageError
 from raftchaos.model.api.analytics import HealthAnswer
 
-_SERIES_ANSWER: Final = 11_000  # readings in one answer, as in Prometheus
+_SERIES_ANSWER: Final = 11_000  # Prometheus has the same limit.
+_MAX_STEP_SECONDS: Final = 86_400
+_MAX_TIME_SECONDS: Final = 2**35  # About 1,000 years. The bound also rejects infinity and timestamps in milliseconds.
+_DEFAULT_HORIZON_MINUTES: Final = 30
+_BASELINE_LENGTHS: Final = 6
+"""The impact analysis receives other tasks' faults up to this many times the task's length (at least an hour) back."""
 
 HOUR = 3600.0
 
 
 async def anomalies(context: Context, request: web.Request) -> web.StreamResponse:
-    """List anomalies; those that no fault explains come first."""
+    """List anomalies, starting with those that no fault explains."""
     return await _asked(context, "anomalies", since=_time(request, "since", context.clock.wall() - HOUR))
 
 
@@ -31,7 +36,7 @@ async def metrics(context: Context, request: web.Request) -> web.StreamResponse:
 
 
 async def series(context: Context, request: web.Request) -> web.StreamResponse:
-    """Return the recorded values of a metric; null is a gap."""
+    """Return the recorded values of a metric, with null for missing values."""
     start, end = _range(context, request)
     step = _step(request, start, end)
     metric = request.match_info["metric"]
@@ -45,47 +50,50 @@ async def trend(context: Context, request: web.Request) -> web.StreamResponse:
 
 
 async def decomposition(context: Context, request: web.Request) -> web.StreamResponse:
-    """Split a metric into trend, seasons and remainder."""
+    """Decompose a metric into trend, seasonal components and remainder."""
     start, end = _range(context, request, limits.DECOMPOSED_SECONDS)
-    if "start" not in request.query and (step := number_parameter(request, "stepSeconds", 0, least=0, most=86_400)):
-        start = max(start, end - step * (_SERIES_ANSWER - 1))
+    if "start" not in request.query:
+        step = number_parameter(request, "stepSeconds", 0, minimum=0, maximum=_MAX_STEP_SECONDS)
+        if step:  # Shorten the default range so that it fits into one response.
+            start = max(start, end - step * (_SERIES_ANSWER - 1))
     fields = {"start": start, "end": end, "step": _step(request, start, end), "periods": _periods(request)}
     return await _asked(context, "decomposition", metric=request.match_info["metric"], **fields)
 
 
 async def forecast(context: Context, request: web.Request) -> web.StreamResponse:
-    """Forecast the next minutes of a metric."""
-    horizon = number_parameter(request, "horizon", 30, least=1, most=limits.FORECAST_MINUTES)
+    """Forecast a metric for the next `horizon` minutes."""
+    horizon = number_parameter(request, "horizon", _DEFAULT_HORIZON_MINUTES, minimum=1, maximum=limits.FORECAST_MINUTES)
     return await _asked(context, "forecast", metric=request.match_info["metric"], horizon=horizon)
 
 
 async def insights(context: Context, request: web.Request) -> web.StreamResponse:
-    """List predictions with recommendations, and how accurate past ones were."""
+    """List predictions with recommendations, and the accuracy of past predictions."""
     return await _asked(context, "insights")
 
 
 async def health(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the health score of the node with its factors."""
-    own = context.services.health_score()
-    return answer(HealthAnswer(node=context.services.name, now_ms=context.now_ms(), health=own))
+    score = context.services.health_score()
+    return answer(HealthAnswer(node=context.services.name, now_ms=context.now_ms(), health=score))
 
 
 async def impact(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the impact of a task on latency and errors."""
-    seen = await look(context, request)
-    task, now_ms = request.match_info["id"], context.now_ms()
-    start, end = faults_on(find_task(seen.state, task, now_ms), now_ms)
-    faults = other_faults(seen.state, task, start - 6 * max(HOUR, end - start), now_ms)
+    read = await look(context, request)
+    task = request.match_info["id"]
+    now_ms = context.now_ms()
+    start, end = faults_on(find_task(read.state, task, now_ms), now_ms)
+    faults = other_faults(read.state, task, start - _BASELINE_LENGTHS * max(HOUR, end - start), now_ms)
     return await _asked(context, "impact", start=start, end=end, faults=faults)
 
 
-async def _asked(context: Context, what: str, **fields: Any) -> web.StreamResponse:
-    return web.json_response(body=await context.services.analyst.ask(what, **fields))
+async def _asked(context: Context, query_name: str, **fields: Any) -> web.StreamResponse:
+    return web.json_response(body=await context.services.analyst.ask(query_name, **fields))
 
 
 def _step(request: web.Request, start: float, end: float) -> int | None:
-    """Return `stepSeconds` of the query, if it has one. Raises UsageError if the range has too many such steps."""
-    step = number_parameter(request, "stepSeconds", 0, least=0, most=86_400)
+    """Return the query parameter `stepSeconds`, if given. Raise UsageError if the range has too many steps."""
+    step = number_parameter(request, "stepSeconds", 0, minimum=0, maximum=_MAX_STEP_SECONDS)
     if step and (end - start) / step > _SERIES_ANSWER:
         raise UsageError(
             f"found {(end - start) / step:.0f} steps of {step} s, expected at most {_SERIES_ANSWER}",
@@ -95,13 +103,13 @@ def _step(request: web.Request, start: float, end: float) -> int | None:
 
 
 def _periods(request: web.Request) -> list[float]:
-    """Return `periodSeconds` of the query, a list separated by commas. Raises UsageError."""
+    """Return the comma-separated query parameter `periodSeconds`. Raise UsageError if it is invalid."""
     text = request.query.get("periodSeconds", "")
     try:
         periods = [float(part) for part in text.split(",")] if text else []
     except ValueError:
         periods = [math.nan]
-    if len(periods) > limits.SEASONS or not all(0 < period < 2**35 for period in periods):
+    if len(periods) > limits.SEASONS or not all(0 < period < _MAX_TIME_SECONDS for period in periods):
         raise UsageError(
             f"found periodSeconds={text[:60]!r} in the query, expected up to {limits.SEASONS} positive numbers"
         )
@@ -109,7 +117,7 @@ def _periods(request: web.Request) -> list[float]:
 
 
 def _range(context: Context, request: web.Request, default_seconds: float = HOUR) -> tuple[float, float]:
-    """`start` and `end` of the query; the last `default_seconds` without them. Raises UsageError."""
+    """Return the query parameters `start` and `end`, which default to the last `default_seconds`."""
     now = context.clock.wall()
     end = _time(request, "end", now)
     start = _time(request, "start", end - default_seconds)
@@ -119,7 +127,7 @@ def _range(context: Context, request: web.Request, default_seconds: float = HOUR
 
 
 def _time(request: web.Request, key: str, default: float) -> float:
-    """A time in the query, seconds since the epoch. Raises UsageError."""
+    """Return a query parameter in seconds since the epoch. Raise UsageError if it is invalid."""
     text = request.query.get(key)
     if text is None:
         return default
@@ -127,6 +135,6 @@ def _time(request: web.Request, key: str, default: float) -> float:
         value = float(text)
     except ValueError:
         value = math.nan
-    if not 0 <= value < 2**35:
+    if not 0 <= value < _MAX_TIME_SECONDS:
         raise UsageError(f"found {key}={text[:60]!r} in the query, expected seconds since 1970-01-01 UTC")
     return value

@@ -1,4 +1,4 @@
-"""The replicated state as one file."""
+"""The handler that exports the replicated state as a backup file."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from raftchaos import limits
 from raftchaos.api.context import Context, look
 from raftchaos.errors import Busy
 
-_BACKUPS: Final = 2  # backups of one peer that are sent at the same time, of SNAPSHOT bytes each
+_BACKUPS: Final = 2  # Each backup in progress holds a whole snapshot in memory.
 
 PIECE: Final = 256 * 1024
 
@@ -19,7 +19,7 @@ PIECE: Final = 256 * 1024
 async def backup(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the replicated state as a file for `raftchaos restore`.
 
-    Sent in pieces; a reader that takes nothing for `limits.EVENT_STREAM_WRITE` seconds is disconnected.
+    The file is sent in chunks. A client that stops reading for `limits.EVENT_STREAM_WRITE` seconds is disconnected.
     """
     await look(context, request)
     if context.backups >= _BACKUPS:
@@ -36,9 +36,9 @@ async def _send(request: web.Request, data: bytes) -> web.StreamResponse:
     response.content_length = len(data)
     try:
         await response.prepare(request)
-        for place in range(0, len(data), PIECE):
+        for offset in range(0, len(data), PIECE):
             async with asyncio.timeout(limits.EVENT_STREAM_WRITE):
-                await response.write(data[place : place + PIECE])
+                await response.write(data[offset : offset + PIECE])
         await response.write_eof()
     except (ConnectionError, TimeoutError):
         response.force_close()

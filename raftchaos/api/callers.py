@@ -1,4 +1,9 @@
-"""Authenticates and authorises callers: the only way into every handler."""
+"""Authentication and role-based authorization of API requests.
+
+`Guard` wraps every handler. It identifies the caller by the user of a Unix socket, a bearer token or a TLS client
+certificate, checks the caller's role, and rejects addresses that fail to authenticate too often. It also protects
+against cross-site requests and DNS rebinding, and queues requests fairly between callers.
+"""
 
 from __future__ import annotations
 
@@ -30,38 +35,45 @@ from raftchaos.model.roles import Role
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
-_FAILURES: Final = 20  # from one address in a minute, before it is refused
-_CREDENTIALS: Final = struct.Struct("3i")  # pid, uid, gid
+_FAILURES: Final = 20  # Failed authentications of one address, after which it receives TooManyFailures.
+_CREDENTIALS: Final = struct.Struct("3i")  # struct ucred: pid, uid, gid.
 _LONGEST: Final = 200
-_HOSTS: Final = 64  # names by which callers reach this peer, cached: nearly all use the same
+_HOSTS: Final = 64  # A small cache suffices, because nearly all callers use the same host name.
 
 
 @dataclass(frozen=True, slots=True)
 class Door:
-    """The rules for callers at one listening socket."""
+    """The authentication rules of one listening socket."""
 
     local: bool = False
-    """The Unix socket of the user who runs the peer."""
+    """Whether this is the Unix socket, which only root and the peer's own user may use."""
     insecure: bool = False
-    """--insecure: everybody may do everything."""
+    """Whether the peer runs with `--insecure`, which makes every caller an admin."""
     hosts: frozenset[str] = frozenset()
-    """Names by which this peer may be called, in lower case, besides `localhost`, its own name and any address."""
+    """The accepted host names in lower case, in addition to `localhost`, the node's name and any IP address."""
     metrics_allow: tuple[str, ...] = ()
-    """Networks from which the metrics need no token."""
+    """The networks from which the metrics can be scraped without a token."""
 
 
 def is_good(caller: Caller, state: ClusterState, clock: Clock) -> bool:
-    """Whether its credentials are (still) valid: a token is listed and has not expired, a peer is a member."""
+    """Return whether the caller's token is still listed and unexpired, or the calling peer is still a member."""
     if caller.token:
-        kept = state.access.tokens.get(caller.token)
-        return kept is not None and kept.expires_ms > clock.wall() * 1000
+        token = state.access.tokens.get(caller.token)
+        return token is not None and token.expires_ms > clock.wall() * 1000
     return caller.way != CERTIFICATE or caller.name in state.nodes
 
 
 def check_site(request: web.Request, hosts: Set[str]) -> None:
-    """Keep pages of other sites from using a permitted user's browser, be it through a name that they point here (DNS
-    rebinding) or across sites. `hosts` are names of this server, besides `localhost` and any address. Raises
-    Forbidden."""
+    """Prevent pages of other sites from sending requests through the browser of an authorized user.
+
+    The check of `Host` stops DNS rebinding, and the check of `Origin` stops cross-site requests.
+
+    Args:
+        hosts: The names of this server, in addition to `localhost` and any IP address.
+
+    Raises:
+        Forbidden: The host is unknown, or the request comes from another origin.
+    """
     host = _host_of(f"//{request.headers.get('Host', '')}")
     if not (host in hosts or host == "localhost" or _is_address(host)):
         raise Forbidden(
@@ -74,97 +86,113 @@ def check_site(request: web.Request, hosts: Set[str]) -> None:
 
 
 class Guard:
-    """Checks the caller before every handler."""
+    """A wrapper for handlers that authenticates and authorizes the caller of each request."""
 
     def __init__(
         self,
         services: PeerServices,
         clock: Clock,
         failures: MinuteCounts,
-        times: Times,
-        door: Door,
-        remember: Callable[[web.Request, str], None],
+        fair_queue: Times,
+        policy: Door,
+        on_authenticated: Callable[[web.Request, str], None],
     ) -> None:
-        """`remember` gets each request of an authenticated caller, and his key."""
-        self._remember, self._times = remember, times
-        self._services, self._clock, self._failures, self._door = services, clock, failures, door
-        self._hosts = door.hosts | {services.name}
-        self._networks = [ipaddress.ip_network(text, strict=False) for text in door.metrics_allow]
+        """Create a guard that calls `on_authenticated` with each authenticated request and its caller's key."""
+        self._remember = on_authenticated
+        self._times = fair_queue
+        self._services = services
+        self._clock = clock
+        self._failures = failures
+        self._door = policy
+        self._hosts = policy.hosts | {services.name}
+        self._networks = [ipaddress.ip_network(text, strict=False) for text in policy.metrics_allow]
 
     def guarded(self, role: Role, handler: Handler, *, scraped: bool = False) -> Handler:
-        """The handler, for callers who have at least this role; `scraped`: or from an allowed network."""
+        """Return a handler that admits only callers with at least the given role.
 
-        async def answer(request: web.Request) -> web.StreamResponse:
+        With `scraped`, it also admits any request from the networks in `ListenerPolicy.metrics_allow`.
+        """
+
+        async def protected_handler(request: web.Request) -> web.StreamResponse:
             check_site(request, self._hosts)
             caller = self._recognise(request)
             if caller is not None:
                 self._remember(request, caller.key)
             if not (role is Role.OPEN or (scraped and self._may_scrape(request))):
                 self._check_role(request, caller, role)
-            token = CALLER.set(caller)
+            context_token = CALLER.set(caller)
             try:
-                if role is Role.OPEN if caller is None else _may_hurry(request, caller):
+                skips_queue = role is Role.OPEN if caller is None else _may_hurry(request, caller)
+                if skips_queue:
                     return await handler(request)
                 return await self._times.fair(caller.key if caller else request.remote or "", handler(request))
-            except Unauthenticated as error:  # an invalid proof counts like a bad token
+            except Unauthenticated as error:  # An invalid proof of a join token counts as a failed authentication.
                 if not self._door.local:
                     self._fail((request.remote or "")[: limits.CALLER_TEXT], error)
                 raise
             finally:
-                CALLER.reset(token)
+                CALLER.reset(context_token)
 
-        return answer
+        return protected_handler
 
-    # ---- who it is
+    # ---- Authentication
 
     def _recognise(self, request: web.Request) -> Caller | None:
-        """The caller; None without credentials. Raises Unauthenticated for invalid ones."""
+        """Return the caller, or None without credentials. Raise Unauthenticated for invalid credentials."""
         if self._door.local:
             return self._of_socket(request)
         address = (request.remote or "")[: limits.CALLER_TEXT]
         if self._door.insecure:
             return Caller("anonymous", Role.ADMIN, address, INSECURE)
-        words = request.headers.get("Authorization", "").split()
-        if words:
-            found = self._of_token(words, address)
-        elif request.transport is not None and (shown := request.transport.get_extra_info("peercert")):
-            found = self._of_certificate(shown, address)
+        authorization = request.headers.get("Authorization", "").split()
+        if authorization:
+            caller = self._of_token(authorization, address)
+        elif request.transport is not None and (certificate := request.transport.get_extra_info("peercert")):
+            caller = self._of_certificate(certificate, address)
         else:
             return None
-        if found is None:
+        if caller is None:
             self._fail(
                 address, Unauthenticated("token or client certificate not accepted: unknown, expired or revoked")
             )
-        return found
+        return caller
 
     def _of_socket(self, request: web.Request) -> Caller:
         sock = request.transport.get_extra_info("socket") if request.transport is not None else None
         if sock is None:
             raise Unauthenticated("the connection is gone")
-        data = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-        _, user, _ = _CREDENTIALS.unpack(data)
-        if user not in (0, os.geteuid()):
-            raise Forbidden(f"the socket is for the user {os.geteuid()}, found {user}")
+        credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+        _, uid, _ = _CREDENTIALS.unpack(credentials)
+        if uid not in (0, os.geteuid()):
+            raise Forbidden(f"the socket is for the user {os.geteuid()}, found {uid}")
         try:
-            name = pwd.getpwuid(user).pw_name
+            name = pwd.getpwuid(uid).pw_name
         except KeyError:
-            name = str(user)
+            name = str(uid)
         return Caller(name, Role.ADMIN, "", SOCKET)
 
-    def _of_token(self, words: Sequence[str], address: str) -> Caller | None:
-        if len(words) != 2 or words[0].lower() != "bearer":
+    def _of_token(self, authorization: Sequence[str], address: str) -> Caller | None:
+        if len(authorization) != 2 or authorization[0].lower() != "bearer":
             return None
-        parts, state = read_api_token(words[1].partition("@")[0]), self._services.state
-        token = state.access.tokens.get(parts[0]) if parts is not None else None
-        if parts is None or token is None or not matches(parts[1], token.digest):
+        id_and_secret = read_api_token(authorization[1].partition("@")[0])
+        if id_and_secret is None:
+            return None
+        token_id, secret = id_and_secret
+        token = self._services.state.access.tokens.get(token_id)
+        if token is None or not matches(secret, token.digest):
             return None
         return self._still(Caller(token.name, token.role, address, f"{TOKEN}:{token.id}"))
 
-    def _of_certificate(self, shown: Mapping[str, Any], address: str) -> Caller | None:
-        subject, cluster, nodes = subject_of(shown), self._services.cluster, self._services.state.nodes
-        if subject is not None and subject.kind != PEER and subject.cluster == cluster:
+    def _of_certificate(self, certificate: Mapping[str, Any], address: str) -> Caller | None:
+        """Return the user or the member peer that a TLS client certificate identifies. Peers act as admins."""
+        subject = subject_of(certificate)
+        if subject is None:
+            return None
+        cluster = self._services.cluster
+        nodes = self._services.state.nodes
+        if subject.kind != PEER and subject.cluster == cluster:
             return self._still(Caller(subject.names[0], subject.kind, address, f"{CERTIFICATE}:{subject.id}"))
-        for name in subject.names if subject is not None else ():
+        for name in subject.names:
             if name in nodes and not misnamed(subject, cluster=cluster, name=name, directory=nodes[name].directory):
                 return Caller(name, Role.ADMIN, address, CERTIFICATE)
         return None
@@ -172,19 +200,20 @@ class Guard:
     def _still(self, caller: Caller) -> Caller | None:
         return caller if is_good(caller, self._services.state, self._clock) else None
 
-    # ---- whether he may
+    # ---- Authorization
 
     def _check_role(self, request: web.Request, caller: Caller | None, role: Role) -> None:
         if caller is None:
-            nobody = Unauthenticated("found nothing that says who calls")
-            self._fail((request.remote or "")[: limits.CALLER_TEXT], nobody)
+            error = Unauthenticated("found nothing that says who calls")
+            self._fail((request.remote or "")[: limits.CALLER_TEXT], error)
         elif not caller.allows(role):
             raise Forbidden(f"{caller.name} has the role {caller.role}; this request requires {role}")
 
-    def _fail(self, address: str, why: Unauthenticated) -> None:
+    def _fail(self, address: str, error: Unauthenticated) -> None:
+        """Count a failed authentication and raise `error`, or TooManyFailures if the address is over its limit."""
         if self._failures.note(address, self._clock.boot()) >= _FAILURES:
             raise TooManyFailures(f"found more than {_FAILURES} requests from {address} that do not say who calls")
-        raise why
+        raise error
 
     def _may_scrape(self, request: web.Request) -> bool:
         try:
@@ -195,7 +224,11 @@ class Guard:
 
 
 def _may_hurry(request: web.Request, caller: Caller) -> bool:
-    """Whether he may halt all anyway. What a peer reads it reads for others, who may have asked all peers."""
+    """Return whether the request bypasses the fair queue.
+
+    Operators do, since they could halt the whole cluster anyway. Reads by other peers do not, because a peer reads on
+    behalf of its own callers, who may have sent their request to every peer.
+    """
     return caller.allows(Role.OPERATOR) and not (caller.way == CERTIFICATE and request.method == "GET")
 
 

@@ -11,26 +11,33 @@ from raftchaos.model.api.tasks import TaskView
 
 
 def faults_on(task: TaskView, now_ms: int) -> tuple[float, float]:
-    """When the faults of a task were active, seconds since the epoch. Raises Refused if none was, or nothing is
-    known."""
+    """Return the start and end of a task's faults, in seconds since the epoch.
+
+    Raises:
+        Refused: No fault of the task is known to have been active.
+    """
     runs = [run for step in task.steps for run in step.runs if run.active_ms or run.granted_ms]
     if not runs and "runs" in (task.shed or ()) and task.started_ms:
-        return task.started_ms / 1000, (task.recovering_ms or task.ended_ms) / 1000  # too many runs to keep their times
+        # The summary of the task omits the runs because there were too many.
+        return task.started_ms / 1000, (task.recovering_ms or task.ended_ms) / 1000
     if not runs:
         raise Refused(f"no fault of {task.id} was active, so that it had no impact", hint="look again once it runs")
-    begun = min(run.active_ms or run.granted_ms for run in runs)
-    return begun / 1000, max(run.ended_ms or now_ms for run in runs) / 1000
+    start_ms = min(run.active_ms or run.granted_ms for run in runs)
+    return start_ms / 1000, max(run.ended_ms or now_ms for run in runs) / 1000
 
 
 def other_faults(state: ClusterState, task: str, since: float, now_ms: int) -> list[tuple[float, float]]:
-    """When faults of other tasks were active, anywhere in the cluster, for tasks that had not ended by `since`; all
-    times are seconds since the epoch."""
-    found = []
-    for other in [*state.tasks, *reversed(state.finished)]:  # the latest end first
-        view = find_task(state, other, now_ms)
+    """Return the fault periods of all other tasks in the cluster that had not ended before `since`.
+
+    `since` and the periods are in seconds since the epoch.
+    """
+    periods = []
+    # Finished tasks are visited from the newest to the oldest.
+    for other_task in [*state.tasks, *reversed(state.finished)]:
+        view = find_task(state, other_task, now_ms)
         if view.ended_ms and view.ended_ms / 1000 < since:
             break
-        with contextlib.suppress(Refused):  # none of its faults was active
-            if other != task:
-                found.append(faults_on(view, now_ms))
-    return found
+        with contextlib.suppress(Refused):  # A task whose faults were never active has no period.
+            if other_task != task:
+                periods.append(faults_on(view, now_ms))
+    return periods

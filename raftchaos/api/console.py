@@ -1,4 +1,7 @@
-"""The console's page. Its files hold no data, so everybody gets them; what the page shows, it asks the API for."""
+"""Handlers that serve the static files of the web console.
+
+The files contain no data about the cluster, so they need no credentials. The page fetches all its data from the API.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ from raftchaos.report.html import SCRIPT, STYLE
 FILES: Final = Path(__file__).parents[1] / "console" / "static"
 INDEX: Final = "index.html"
 
-_POLICY: Final = (  # also that of a report, to which this page leads
+_POLICY: Final = (  # The policy also covers reports, which the console opens.
     f"default-src 'none'; script-src 'self' {SCRIPT}; style-src 'self' {STYLE}; img-src 'self' data:; "
     "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 )
@@ -30,15 +33,15 @@ _HEADERS: Final = {
     "Content-Security-Policy": _POLICY,
     "X-Content-Type-Options": "nosniff",
     "Referrer-Policy": "no-referrer",
-    "Cache-Control": "no-cache",  # a browser asks each time whether its copy is still good, so a new release shows
+    "Cache-Control": "no-cache",  # Browsers revalidate their copy each time, so they notice a new release.
 }
 
 _TIMES: Final = Times(cpu_share=0.05, burst_seconds=0.1)
-"""Nobody knows who asks for the files, and TLS for a large one takes a millisecond."""
+"""Limits the time spent on these anonymous requests, since encrypting a large file takes about a millisecond."""
 
 
 class _File(NamedTuple):
-    """A file of the page, ready to be sent: anybody may ask for it, so that must cost a peer little."""
+    """A file that is compressed and hashed in advance, so that anonymous requests cost the peer little."""
 
     content: bytes
     compressed: bytes
@@ -47,38 +50,44 @@ class _File(NamedTuple):
 
 
 async def index(context: Context, request: web.Request) -> web.StreamResponse:
-    """Return the console, a page for browsers."""
+    """Return the HTML page of the web console."""
     return await _TIMES.fair(request.remote or "", static(request, INDEX))
 
 
 async def file(context: Context, request: web.Request) -> web.StreamResponse:
-    """Return a file of the console."""
+    """Return a static file of the web console."""
     return await _TIMES.fair(request.remote or "", static(request, request.match_info["file"]))
 
 
 async def static(request: web.Request, name: str) -> web.StreamResponse:
-    """Answer with one of the page's files. Raises NotFound for any other name."""
-    found = (_files() if _files.cache_info().currsize else await asyncio.to_thread(_files)).get(name)
-    if found is None:
+    """Send one of the console's files. Raise NotFound for any other name."""
+    is_loaded = _files.cache_info().currsize > 0
+    files = _files() if is_loaded else await asyncio.to_thread(_files)
+    static_file = files.get(name)
+    if static_file is None:
         raise NotFound(f"the console has no file {name[: limits.NAME]!r}", hint="/ is its page")
-    answer = web.Response(headers={**_HEADERS, "ETag": found.tag, "Vary": "Accept-Encoding"}, content_type=found.type)
-    if found.tag in request.headers.get("If-None-Match", ""):
-        answer.set_status(304)
+    headers = {**_HEADERS, "ETag": static_file.tag, "Vary": "Accept-Encoding"}
+    response = web.Response(headers=headers, content_type=static_file.type)
+    if static_file.tag in request.headers.get("If-None-Match", ""):
+        response.set_status(304)
     elif "gzip" in request.headers.get("Accept-Encoding", ""):
-        answer.headers["Content-Encoding"], answer.body = "gzip", found.compressed
+        response.headers["Content-Encoding"] = "gzip"
+        response.body = static_file.compressed
     else:
-        answer.body = found.content
-    await answer.prepare(request)
-    await answer.write_eof()  # now, so that its time counts
-    return answer
+        response.body = static_file.content
+    await response.prepare(request)
+    await response.write_eof()  # Sending it here lets the fair queue account for the time.
+    return response
 
 
 @cache
 def _files() -> Mapping[str, _File]:
-    """By name; a name that is none of these may lead anywhere."""
-    found = {}
-    for each in filter(Path.is_file, FILES.iterdir()):
-        content = each.read_bytes()
-        kind = mimetypes.guess_type(each.name)[0] or "application/octet-stream"
-        found[each.name] = _File(content, gzip.compress(content), kind, f'"{hashlib.sha256(content).hexdigest()[:32]}"')
-    return found
+    """Return all static files by name. Requests are looked up in this table, which rules out path traversal."""
+    files = {}
+    for path in filter(Path.is_file, FILES.iterdir()):
+        content = path.read_bytes()
+        content_type = mimetypes.guess_type(path.name)[0] or "application/octet-stream"
+        files[path.name] = _File(
+            content, gzip.compress(content), content_type, f'"{hashlib.sha256(content).hexdigest()[:32]}"'
+        )
+    return files

@@ -1,4 +1,4 @@
-"""What every handler gets, and how it reads the state."""
+"""The context that every handler receives, and helpers to read the state, await writes and build responses."""
 
 from __future__ import annotations
 
@@ -22,7 +22,8 @@ from raftchaos.http_server.shares import Places
 
 T = TypeVar("T")
 
-CATCH_UP = 1.0  # seconds that a read waits for an index that its caller has seen elsewhere
+CATCH_UP = 1.0
+"""The longest time that a read waits for an index that its caller has seen at another peer."""
 CATCH_UP_STEP = 0.02
 
 NEWEST_INDEX = 2**62
@@ -30,62 +31,68 @@ NEWEST_INDEX = 2**62
 
 @dataclass(slots=True)
 class Context:
-    """The peer that is served, and objects that last as long as its server."""
+    """The peer that the server exposes, and the resources that all of its requests share."""
 
     services: PeerServices
     clock: Clock
     streams: Places = field(default_factory=Places)
-    """Open event streams."""
+    """The slots that limit the number of open event streams."""
     backups: int = 0
-    """Backups that are being sent."""
     reader: Reader = field(default_factory=Reader)
-    """Reads what callers have written."""
+    """Parses and validates the documents that callers submit."""
     closing: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when the server stops: endless answers end."""
+    """Set when the server stops, so that event streams end."""
 
     @property
     def index(self) -> EnvelopeFields:
-        """The index of the newest state, which includes what was just written, for an answer."""
+        """The envelope for the response to a write: the applied index, which includes that write."""
         return {"index": self.services.applied_index}
 
     def now_ms(self) -> int:
-        """The wall clock in milliseconds."""
+        """Return the wall-clock time in milliseconds since the epoch."""
         return int(self.clock.wall() * 1000)
 
 
 @dataclass(frozen=True, slots=True)
 class Look:
-    """The state at one moment, consistent."""
+    """A consistent view of the replicated state at one index."""
 
     state: ClusterState
     envelope: EnvelopeFields
-    """What the answer says about itself."""
+    """The fields that tell the caller the index of the state and whether it may be stale."""
 
 
 async def look(context: Context, request: web.Request) -> Look:
-    """The state for the answer to this request.
+    """Return the replicated state with the consistency that the request asks for.
 
-    `?consistency=strong` waits for everything that was committed before (NoQuorum without a majority);
-    `?atLeast=INDEX` waits a second at most for an index that the caller has seen at another peer.
+    `?consistency=strong` makes the read linearizable. `?atLeast=INDEX` waits up to a second for an index that the
+    caller has seen at another peer, and marks the result as stale if this peer has not reached it by then.
+
+    Raises:
+        NoQuorum: A linearizable read was requested, but no majority is available.
     """
     services = context.services
     if wants_strong(request):
         await services.read_barrier()
         return Look(services.state, envelope(services.applied_index, ""))
-    least = number_parameter(request, "atLeast", 0, least=0, most=NEWEST_INDEX)
+    min_index = number_parameter(request, "atLeast", 0, minimum=0, maximum=NEWEST_INDEX)
     loop = asyncio.get_running_loop()
     deadline = loop.time() + CATCH_UP
-    while services.applied_index < least and loop.time() < deadline:  # noqa: ASYNC110 - rare, short and bounded
+    while services.applied_index < min_index and loop.time() < deadline:  # noqa: ASYNC110 - rare, short and bounded
         await asyncio.sleep(CATCH_UP_STEP)
-    reason = staleness(services.status())
-    if services.applied_index < least:
-        reason = reason or f"this peer is at index {services.applied_index}, the caller has seen {least}"
-    return Look(services.state, envelope(services.applied_index, reason))
+    stale_reason = staleness(services.status())
+    if services.applied_index < min_index:
+        stale_reason = (
+            stale_reason or f"this peer is at index {services.applied_index}, the caller has seen {min_index}"
+        )
+    return Look(services.state, envelope(services.applied_index, stale_reason))
 
 
 async def written(context: Context, write: Awaitable[T]) -> T:
-    """The result of a write, which `PeerServices` ends in time: another timer here would take a twentieth of its time.
-    The error for a missing quorum names the missing peers."""
+    """Return the result of a write, and name the missing peers if it fails with NoQuorum.
+
+    `PeerServices` already limits the duration of a write. A second timer here would add about 5% to its cost.
+    """
     try:
         return await write
     except NoQuorum as error:
@@ -95,10 +102,10 @@ async def written(context: Context, write: Awaitable[T]) -> T:
 
 
 def answer(data: Any, *, status: int = 200, headers: dict[str, str] | None = None) -> web.Response:
-    """A JSON answer."""
+    """Return a response with `data` encoded as JSON."""
     try:
         body = msgspec.json.encode(data)
-    except UnicodeEncodeError:  # a file name on this machine may not be valid text
-        plain = json.dumps(msgspec.to_builtins(data), ensure_ascii=False, separators=(",", ":"))
-        body = plain.encode("utf-8", "replace")
+    except UnicodeEncodeError:  # A file name on this machine may not be valid Unicode.
+        text = json.dumps(msgspec.to_builtins(data), ensure_ascii=False, separators=(",", ":"))
+        body = text.encode("utf-8", "replace")
     return web.json_response(body=body, status=status, headers=headers)

@@ -1,4 +1,4 @@
-"""Checks the text of an experiment while somebody writes it."""
+"""The handler that validates the text of an experiment while a user edits it."""
 
 from __future__ import annotations
 
@@ -11,6 +11,6 @@ from raftchaos.model.api.tasks import CheckBody
 
 
 async def check(context: Context, request: web.Request) -> web.StreamResponse:
-    """Check the YAML text of an experiment: returns its problems by line, or the `documents` for `POST /tasks`."""
+    """Validate the YAML of an experiment, and return its problems by line or the `documents` for `POST /tasks`."""
     body = await body_of(request, CheckBody)
     return answer(await context.reader.text(caller_key(), body.text))

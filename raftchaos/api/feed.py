@@ -1,4 +1,8 @@
-"""The events of a peer, for any number of readers at their own pace."""
+"""The stream of cluster events.
+
+`EventFeed` lets any number of readers follow the peer's event log, each at its own pace. The log is bounded, so a
+reader that falls behind receives a *gap*, which gives the range of events that it has missed.
+"""
 
 from __future__ import annotations
 
@@ -11,9 +15,9 @@ from raftchaos.model.events import Event
 
 
 class EventFeed:
-    """Streams of the events that `log` keeps. All readers share them, so a slow reader costs no memory: it gets a gap.
+    """A source of event streams that all read from one `EventLog`.
 
-    Used from the loop's thread only.
+    There is no buffer per reader, so a slow reader costs no memory. Use the feed only from the event loop's thread.
     """
 
     def __init__(self, log: EventLog) -> None:
@@ -23,28 +27,30 @@ class EventFeed:
         self._unsubscribe = log.subscribe(self._wake)
 
     def close(self) -> None:
-        """Ends all streams."""
+        """End all streams."""
         self._closed = True
         self._unsubscribe()
         self._wake()
 
     async def stream(self, after: EventId | None) -> AsyncGenerator[Event | Gap, None]:
-        """The events after that place (None: from now on), and a `Gap` wherever some are missing, until `close`.
+        """Yield events until the feed is closed, and a `Gap` for each range that the log no longer has.
 
-        A place that this peer has not reached yet is fine: the stream begins there.
+        Args:
+            after: The position after which to start, or None for new events only. This peer need not have reached it
+                yet.
         """
-        place = EventId(*self._log.last) if after is None else after
+        position = EventId(*self._log.last) if after is None else after
         while not self._closed:
             changed = self._changed
             floor = EventId(*self._log.floor)
-            if place < floor:
-                yield Gap(place, floor)
-                place = floor
-            for event in self._log.after(place.index, place.number):
+            if position < floor:
+                yield Gap(position, floor)
+                position = floor
+            for event in self._log.after(position.index, position.number):
                 yield event
-                place = EventId(event.index, event.number)
-                if self._closed or place < EventId(*self._log.floor):
-                    break  # the reader was slow, and the next events are gone: report the gap
+                position = EventId(event.index, event.number)
+                if self._closed or position < EventId(*self._log.floor):
+                    break  # If the log has dropped the next events, the outer loop reports the gap.
             else:
                 if changed is self._changed:
                     await changed.wait()

@@ -1,4 +1,4 @@
-"""The OpenAPI description, built from the table of routes, so that the two always agree."""
+"""The OpenAPI document of the API. It is built from the table of routes, so the two always agree."""
 
 from __future__ import annotations
 
@@ -22,16 +22,16 @@ REFERENCE = "#/components/schemas/{name}"
 
 
 def document(routes: Iterable[Route]) -> Json:
-    """The whole description (OpenAPI 3.1)."""
+    """Return the OpenAPI 3.1 document that describes the routes."""
     routes = list(routes)
-    kinds = [kind for route in routes for kind in (route.answer, route.body) if kind is not None]
-    references, schemas = msgspec.json.schema_components(kinds, ref_template=REFERENCE)
-    schemas |= {kind: schema_of(document) for kind, document in DOCUMENT_KINDS.items()}
+    body_types = [body_type for route in routes for body_type in (route.answer, route.body) if body_type is not None]
+    references, schemas = msgspec.json.schema_components(body_types, ref_template=REFERENCE)
+    schemas |= {kind: schema_of(document_class) for kind, document_class in DOCUMENT_KINDS.items()}
     schemas["Problem"] = _problem_schema()
-    of = dict(zip(kinds, references, strict=True))
+    schema_by_type = dict(zip(body_types, references, strict=True))
     paths: dict[str, Json] = {}
     for route in routes:
-        paths.setdefault(route.path, {})[route.method.lower()] = _operation(route, of)
+        paths.setdefault(route.path, {})[route.method.lower()] = _operation(route, schema_by_type)
     return {
         "openapi": "3.1.0",
         "info": {
@@ -45,16 +45,16 @@ def document(routes: Iterable[Route]) -> Json:
     }
 
 
-def _operation(route: Route, of: Mapping[Any, Json]) -> Json:
-    """`of`: the schema of each body and answer."""
-    answer = of[route.answer] if route.media == "application/json" else {"type": "string"}
-    found: Json = {
+def _operation(route: Route, schema_by_type: Mapping[Any, Json]) -> Json:
+    """Return the OpenAPI operation of a route, given the schemas of all request and response bodies."""
+    response_schema = schema_by_type[route.answer] if route.media == "application/json" else {"type": "string"}
+    operation: Json = {
         "operationId": _operation_id(route),
         "summary": route.summary,
         "x-role": str(route.role),
         "parameters": _parameters(route),
         "responses": {
-            "2XX": {"description": "done", "content": {route.media: {"schema": answer}}},
+            "2XX": {"description": "done", "content": {route.media: {"schema": response_schema}}},
             "default": {
                 "description": "why not",
                 "content": {PROBLEM: {"schema": {"$ref": REFERENCE.format(name="Problem")}}},
@@ -63,9 +63,9 @@ def _operation(route: Route, of: Mapping[Any, Json]) -> Json:
     }
     if route.body is not None:
         required = any(field.required for field in msgspec.structs.fields(route.body))
-        content = {"application/json": {"schema": of[route.body]}}
-        found["requestBody"] = {"required": required, "content": content}
-    return found
+        content = {"application/json": {"schema": schema_by_type[route.body]}}
+        operation["requestBody"] = {"required": required, "content": content}
+    return operation
 
 
 def _operation_id(route: Route) -> str:
@@ -74,24 +74,24 @@ def _operation_id(route: Route) -> str:
 
 
 def _parameters(route: Route) -> list[Json]:
-    inside = [
+    path_parameters = [
         {"name": name, "in": "path", "required": True, "schema": {"type": "string"}}
         for name in re.findall(r"{(\w+)}", route.path)
     ]
-    query = [
-        {"name": name, "in": "query", "required": False, "description": meaning, "schema": {"type": "string"}}
-        for name, meaning in route.query.items()
+    query_parameters = [
+        {"name": name, "in": "query", "required": False, "description": description, "schema": {"type": "string"}}
+        for name, description in route.query.items()
     ]
-    return inside + query
+    return path_parameters + query_parameters
 
 
 def _problem_schema() -> Json:
-    texts = ("type", "title", "detail", "hint")
+    string_fields = ("type", "title", "detail", "hint")
     return {
         "type": "object",
         "required": ["type", "title", "status", "detail", "code", "hint", "details", "definite"],
         "properties": {
-            **{name: {"type": "string"} for name in texts},
+            **{name: {"type": "string"} for name in string_fields},
             "status": {"type": "integer"},
             "code": {"type": "string", "enum": sorted(all_errors())},
             "hintDetails": {

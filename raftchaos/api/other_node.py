@@ -1,4 +1,4 @@
-"""What only the peer of a node knows and does, asked of any peer."""
+"""Forwarding of requests that only the peer of one node can serve, such as those about its proxies."""
 
 from __future__ import annotations
 
@@ -14,26 +14,27 @@ from raftchaos.errors import Unreachable
 from raftchaos.http_server.bodies import data_of
 
 _PASSED: Final = "passed"
-"""In the query of what a peer has passed on: it is not passed on again."""
+"""The query parameter that marks a forwarded request, which prevents forwarding loops."""
 
 
 def of_node(handler: RouteHandler) -> RouteHandler:
-    """The handler; a request with `?node=NAME` is passed to the peer of that node, which takes this one for the caller.
+    """Wrap a handler so that a request with `?node=NAME` is forwarded to the peer of that node.
 
-    So the role of the real one has to be checked before.
+    The other peer sees this peer as the caller, so the role of the original caller must already have been checked.
     """
 
     @wraps(handler)
-    async def there(context: Context, request: web.Request) -> web.StreamResponse:
+    async def handle_or_forward(context: Context, request: web.Request) -> web.StreamResponse:
         services = context.services
         node = request.query.get("node", services.name)
         if node == services.name:
             return await handler(context, request)
-        body, target = await data_of(request), f"{request.raw_path}&{_PASSED}=true"
+        body = await data_of(request)
+        target = f"{request.raw_path}&{_PASSED}=true"
         if node not in services.state.nodes:
             raise no_node(node)
         if _PASSED in request.query:
             raise Unreachable(f"the address of {node} leads to {services.name}", hint="start its peer with --advertise")
         return web.json_response(body=await services.peers.pass_on(node, request.method, target, body))
 
-    return there
+    return handle_or_forward

@@ -1,4 +1,4 @@
-"""The handlers that only read."""
+"""Read-only handlers for the status, nodes, tasks, proxies, faults, audit trail, metrics and health checks."""
 
 from __future__ import annotations
 
@@ -36,71 +36,75 @@ METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 
 async def status(context: Context, request: web.Request) -> web.StreamResponse:
-    """Return the state of the cluster and this peer: leader, quorum, nodes, halts and active faults. `unsafe` lists why
-    no experiment should begin now."""
-    seen = await look(context, request)
-    return answer(status_view(context.services, seen.envelope))
+    """Return the status of the cluster and this peer: leader, quorum, nodes, halts and active faults. `unsafe` lists
+    the reasons not to start an experiment now.
+    """
+    read = await look(context, request)
+    return answer(status_view(context.services, read.envelope))
 
 
 async def nodes(context: Context, request: web.Request) -> web.StreamResponse:
     """List all nodes."""
-    seen = await look(context, request)
-    return answer(Nodes(nodes_view(context.services, seen.state), **seen.envelope))
+    read = await look(context, request)
+    return answer(Nodes(nodes_view(context.services, read.state), **read.envelope))
 
 
 async def node(context: Context, request: web.Request) -> web.StreamResponse:
     """Return a node with its live runs."""
-    seen = await look(context, request)
+    read = await look(context, request)
     name = request.match_info["name"]
-    if name not in seen.state.nodes:
+    if name not in read.state.nodes:
         raise no_node(name)
-    return answer(node_view(context.services, seen.state, seen.state.nodes[name], seen.envelope))
+    return answer(node_view(context.services, read.state, read.state.nodes[name], read.envelope))
 
 
 async def tasks(context: Context, request: web.Request) -> web.StreamResponse:
     """List a page of tasks: unfinished ones first, then the newest."""
-    seen = await look(context, request)
-    limit = number_parameter(request, "limit", limits.PAGE_DEFAULT, least=1, most=limits.PAGE)
-    found, following = page_of_tasks(seen.state, limit, request.query.get("after", ""), context.now_ms())
-    return answer(Tasks(found, following, **seen.envelope))
+    read = await look(context, request)
+    limit = number_parameter(request, "limit", limits.PAGE_DEFAULT, minimum=1, maximum=limits.PAGE)
+    rows, next_cursor = page_of_tasks(read.state, limit, request.query.get("after", ""), context.now_ms())
+    return answer(Tasks(rows, next_cursor, **read.envelope))
 
 
 async def task(context: Context, request: web.Request) -> web.StreamResponse:
     """Return a task with its steps and runs."""
-    seen = await look(context, request)
-    found = find_task(seen.state, request.match_info["id"], context.now_ms())
-    if found.exploration is not None and found.shed:  # most searches find more than a summary has room for
-        kept = await context.services.records.read(found.id)
-        found = ended_task(load(seen.state.finished[found.id]), kept.asked if kept else None, context.now_ms())
-    return answer(msgspec.structs.replace(found, **seen.envelope))
+    read = await look(context, request)
+    view = find_task(read.state, request.match_info["id"], context.now_ms())
+    # The findings of most explorations do not fit into a summary.
+    if view.exploration is not None and view.shed:
+        record = await context.services.records.read(view.id)
+        view = ended_task(load(read.state.finished[view.id]), record.asked if record else None, context.now_ms())
+    return answer(msgspec.structs.replace(view, **read.envelope))
 
 
 async def proxies(context: Context, request: web.Request) -> web.StreamResponse:
     """List the proxies of a node with their counters."""
     name = context.services.name
-    found = [proxy_view(name, proxy, {}) for proxy in await context.services.proxies()]
-    operations = tuple(one.view() for one in busiest(context.services.traffic.operations))
-    return answer(Proxies(name, tuple(found), operations, **_here(context)))
+    views = [proxy_view(name, proxy, {}) for proxy in await context.services.proxies()]
+    operations = tuple(operation.view() for operation in busiest(context.services.traffic.operations))
+    return answer(Proxies(name, tuple(views), operations, **_here(context)))
 
 
 async def faults(context: Context, request: web.Request) -> web.StreamResponse:
     """List the fault types with the schemas of their parameters, and why this machine cannot inject some of them."""
-    unable = context.services.unable
-    known = await asyncio.to_thread(fault_types)  # slow the first time, and must not block the loop
-    found = tuple(msgspec.structs.replace(fault, why_not=unable.get(fault.type, "")) for fault in known)
-    return answer(FaultTypes(context.services.name, found, **_here(context)))
+    unsupported_reasons = context.services.unable
+    all_types = await asyncio.to_thread(fault_types)  # The first call is slow and must not block the event loop.
+    views = tuple(
+        msgspec.structs.replace(fault, why_not=unsupported_reasons.get(fault.type, "")) for fault in all_types
+    )
+    return answer(FaultTypes(context.services.name, views, **_here(context)))
 
 
 async def active_faults(context: Context, request: web.Request) -> web.StreamResponse:
     """List the active faults of a node, compared with its undo journal; `mark` shows differences."""
-    found = tuple(await context.services.seen_faults())
-    return answer(SeenFaults(context.services.name, found, **_here(context)))
+    fault_states = tuple(await context.services.seen_faults())
+    return answer(SeenFaults(context.services.name, fault_states, **_here(context)))
 
 
 async def audit(context: Context, request: web.Request) -> web.StreamResponse:
     """Return lines of this peer's audit trail, oldest first."""
-    limit = number_parameter(request, "limit", limits.PAGE_DEFAULT, least=1, most=limits.PAGE)
-    after = number_parameter(request, "after", 0, least=0, most=NEWEST_INDEX) if "after" in request.query else None
+    limit = number_parameter(request, "limit", limits.PAGE_DEFAULT, minimum=1, maximum=limits.PAGE)
+    after = number_parameter(request, "after", 0, minimum=0, maximum=NEWEST_INDEX) if "after" in request.query else None
     lines = await context.services.audit(after, limit)
     return answer(AuditTrail(context.services.name, tuple(lines), **_here(context)))
 
@@ -112,26 +116,26 @@ async def metrics(context: Context, request: web.Request) -> web.StreamResponse:
 
 
 async def healthz(context: Context, request: web.Request) -> web.StreamResponse:
-    """Return 200 while the peer works, and 503 if it needs a restart."""
+    """Liveness check: return 200 while the peer works, and 503 if it needs a restart."""
     health = context.services.health()
     return answer(_health(context, health), status=200 if health.live else 503)
 
 
 async def readyz(context: Context, request: web.Request) -> web.StreamResponse:
-    """Return 200 while the peer has caught up, sees a leader and is registered, otherwise 503."""
+    """Readiness check: return 200 if the peer has caught up, knows a leader and is registered, otherwise 503."""
     health = context.services.health()
     return answer(_health(context, health), status=200 if health.live and health.ready else 503)
 
 
 def _health(context: Context, health: Health) -> HealthCheck:
-    """Callers without credentials get the status only."""
+    """Return the body of a health check. Only authenticated callers see the node's name and the reasons."""
     if CALLER.get() is None:
         return HealthCheck(health.live, health.ready)
     return HealthCheck(health.live, health.ready, context.services.name, health.reasons)
 
 
 def no_node(name: str) -> NotFound:
-    """The error for an unknown node."""
+    """Return the error for an unknown node."""
     return NotFound(f"there is no node {name[: limits.NAME]!r}", hint=InspectWith("raftchaos node list", "the nodes"))
 
 

@@ -1,4 +1,8 @@
-"""The report of a task: made by the peer that is asked, from what all peers have kept of it."""
+"""Handlers for the report of a task.
+
+Each node keeps its own record of a task (`TaskRecord`), with the traffic and the probe results that it observed. The
+peer that receives the request fetches the records of all other nodes and merges them into the report.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +40,7 @@ from raftchaos.report import rendered
 from raftchaos.report.weak_spots import summary_of
 
 LOGGER = logging.getLogger(__name__)
-_PAGE: Final = {  # the page itself says what it may load
+_PAGE: Final = {  # The page declares the rest of its content security policy itself.
     "Content-Security-Policy": "frame-ancestors 'none'",
     "X-Content-Type-Options": "nosniff",
     "Cache-Control": "no-store",
@@ -50,58 +54,67 @@ async def report(context: Context, request: web.Request) -> web.StreamResponse:
 
 
 async def page(context: Context, request: web.Request) -> web.StreamResponse:
-    """Return the report of a task as a page for browsers."""
+    """Return the report of a task as an HTML page."""
     text = await ASIDE.aside(caller_share(), partial(rendered, form="html"), await _made(context, request))
     return web.Response(text=text, content_type="text/html", headers=_PAGE)
 
 
 async def _made(context: Context, request: web.Request) -> TaskReport:
-    found, services = await look(context, request), context.services
+    read = await look(context, request)
+    services = context.services
     task = request.match_info["id"]
-    view = find_task(found.state, task, context.now_ms())
+    view = find_task(read.state, task, context.now_ms())
     if view.status not in FINAL:
         if request.query.get("soFar") == "true":
-            return replace(await _so_far(context, view), **found.envelope)
+            return replace(await _so_far(context, view), **read.envelope)
         raise Refused(
             f"the task {task} is {view.status}: its report is made when it has ended",
             hint=RunCommand("to wait for that", f"raftchaos task watch {task}"),
         )
-    own = await services.records.read(task)
-    query = {"atLeast": str(services.applied_index), "asked": str(own is None).lower()}
-    others = await services.peers.ask(f"report/{task}", query, {*found.state.nodes, *view.targets})
-    summary = load(found.state.finished[task])
-    made = await ASIDE.aside(caller_share(), put_together, services.name, own, others, summary, context.now_ms())
-    return replace(made, anomalies=await _anomalies(context, view), **found.envelope)
+    local_record = await services.records.read(task)
+    query = {"atLeast": str(services.applied_index), "asked": str(local_record is None).lower()}
+    peer_responses = await services.peers.ask(f"report/{task}", query, {*read.state.nodes, *view.targets})
+    summary = load(read.state.finished[task])
+    merged_report = await ASIDE.aside(
+        caller_share(), put_together, services.name, local_record, peer_responses, summary, context.now_ms()
+    )
+    return replace(merged_report, anomalies=await _anomalies(context, view), **read.envelope)
 
 
 async def _so_far(context: Context, view: TaskView) -> TaskReport:
-    """That of a running task, until all nodes have told what they saw."""
-    services, until_ms = context.services, context.now_ms() - int(LATEST * 1000)
-    own = await services.records.so_far(view.id, until_ms)
-    others = await services.peers.ask(f"report/{view.id}", {"until": str(until_ms)}, {*services.state.nodes})
-    return await ASIDE.aside(caller_share(), put_together_so_far, services.name, own, others, view, until_ms)
+    """Return the report of a running task, up to the time for which all nodes have delivered their samples."""
+    services = context.services
+    until_ms = context.now_ms() - int(LATEST * 1000)
+    local_record = await services.records.so_far(view.id, until_ms)
+    peer_responses = await services.peers.ask(f"report/{view.id}", {"until": str(until_ms)}, {*services.state.nodes})
+    return await ASIDE.aside(
+        caller_share(), put_together_so_far, services.name, local_record, peer_responses, view, until_ms
+    )
 
 
 async def _anomalies(context: Context, task: TaskView) -> tuple[Anomaly, ...] | None:
-    """Those that began while faults were active, or after them until the task ended."""
+    """Return the anomalies that began during the task, or None if they could not be fetched."""
     if not task.started_ms:
         return ()
+    # Round down to a whole minute, in seconds.
     since = task.started_ms // 60_000 * 60
     services = context.services
     try:
-        own = await services.analyst.ask("anomalies", since=float(since))
-        others = await services.peers.ask("anomalies", {"since": str(since)})
+        local_response = await services.analyst.ask("anomalies", since=float(since))
+        peer_responses = await services.peers.ask("anomalies", {"since": str(since)})
     except RaftchaosError as error:
         LOGGER.warning("a report lacks anomalies: %s", error)
         return None
-    merged = await ASIDE.aside(caller_share(), anomalies_of_peers, {**others.answers, services.name: own})
+    merged = await ASIDE.aside(
+        caller_share(), anomalies_of_peers, {**peer_responses.answers, services.name: local_response}
+    )
     return tuple(anomaly for anomaly in merged if since <= anomaly.opened_at <= task.ended_ms / 1000)
 
 
-def anomalies_of_peers(answers: Mapping[str, bytes]) -> list[Anomaly]:
-    """Merge the JSON answers of peers, given by node name. An invalid answer, or that of another node, is skipped."""
+def anomalies_of_peers(responses: Mapping[str, bytes]) -> list[Anomaly]:
+    """Merge the JSON responses of peers, keyed by node name. Skip any that is invalid or names another node."""
     by_node = {}
-    for node, data in answers.items():
+    for node, data in responses.items():
         try:
             decoded = msgspec.json.decode(data, type=Anomalies)
         except (ValueError, RecursionError) as error:
@@ -113,47 +126,56 @@ def anomalies_of_peers(answers: Mapping[str, bytes]) -> list[Anomaly]:
 
 
 async def seen(context: Context, request: web.Request) -> web.StreamResponse:
-    """Return what this peer has seen of a task, for the peer that makes its report."""
-    found = await look(context, request)
+    """Return this peer's record of a task. Peers use this to build reports."""
+    read = await look(context, request)
     task = request.match_info["id"]
-    until_ms = number_parameter(request, "until", 0, least=0, most=INTEGER)
+    until_ms = number_parameter(request, "until", 0, minimum=0, maximum=INTEGER)
     records = context.services.records
     if until_ms:
         record = await records.so_far(task, until_ms)
     else:
-        record = await records.read(task) if task in found.state.finished else None
+        record = await records.read(task) if task in read.state.finished else None
     if record is not None and request.query.get("asked") != "true":
         record = replace(record, asked=None)
     body = b"" if record is None else await ASIDE.aside(caller_share(), pack, record)
     return web.Response(body=body, content_type="application/octet-stream")
 
 
-def put_together(name: str, own: TaskRecord | None, others: Gathered, summary: FinishedTask, now_ms: int) -> TaskReport:
-    """The report, from the records of all nodes; `own` is that of this one. It takes a while: hours of histograms."""
-    records, missing = _heard(name, own, others)
-    asked = next((one.asked for one in records if one.asked is not None), None)
-    spans = Spans(0, 1000, 0) if asked is None else Spans.of(asked.task, summary.ended_ms)
-    task = ended_task(summary, asked, now_ms)
+def put_together(
+    name: str, local_record: TaskRecord | None, peer_responses: Gathered, summary: FinishedTask, now_ms: int
+) -> TaskReport:
+    """Return the report of a finished task. This is slow, since it may merge hours of histograms.
+
+    Args:
+        name: The name of this node.
+    """
+    records, missing = _heard(name, local_record, peer_responses)
+    submission = next((record.asked for record in records if record.asked is not None), None)
+    spans = Spans(0, 1000, 0) if submission is None else Spans.of(submission.task, summary.ended_ms)
+    task = ended_task(summary, submission, now_ms)
     off_ms = max((run.ended_ms for step in task.steps for run in step.runs if run.granted_ms), default=0)
-    return _report(task, asked, spans, off_ms, records, missing)
+    return _report(task, submission, spans, off_ms, records, missing)
 
 
 def put_together_so_far(
-    name: str, own: TaskRecord | None, others: Gathered, task: TaskView, until_ms: int
+    name: str, local_record: TaskRecord | None, peer_responses: Gathered, task: TaskView, until_ms: int
 ) -> TaskReport:
-    """The same of a task that is running."""
-    records, missing = _heard(name, own, others)
-    asked = own.asked if own is not None else None
-    spans = Spans(0, 1000, 0) if asked is None else Spans.of(asked.task, until_ms, SO_FAR)
-    return _report(task, asked, spans, task.recovering_ms, records, missing)
+    """Return the report of a running task up to `until_ms`."""
+    records, missing = _heard(name, local_record, peer_responses)
+    submission = local_record.asked if local_record is not None else None
+    spans = Spans(0, 1000, 0) if submission is None else Spans.of(submission.task, until_ms, SO_FAR)
+    return _report(task, submission, spans, task.recovering_ms, records, missing)
 
 
-def _heard(name: str, own: TaskRecord | None, others: Gathered) -> tuple[list[TaskRecord], dict[str, str]]:
-    """What the nodes have told, and why others have not."""
-    records, missing = [] if own is None else [own], dict(others.unanswered)
-    if own is None:
+def _heard(
+    name: str, local_record: TaskRecord | None, peer_responses: Gathered
+) -> tuple[list[TaskRecord], dict[str, str]]:
+    """Return the records of the nodes that have one, and for each other node the reason why it is missing."""
+    records = [] if local_record is None else [local_record]
+    missing = dict(peer_responses.unanswered)
+    if local_record is None:
         missing[name] = _NOTHING
-    for node, data in others.answers.items():
+    for node, data in peer_responses.answers.items():
         try:
             if data:
                 records.append(unpack(data, TaskRecord))
@@ -166,7 +188,7 @@ def _heard(name: str, own: TaskRecord | None, others: Gathered) -> tuple[list[Ta
 
 def _report(
     task: TaskView,
-    asked: AskedFor | None,
+    submission: AskedFor | None,
     spans: Spans,
     off_ms: int,
     records: Sequence[TaskRecord],
@@ -175,15 +197,17 @@ def _report(
     return TaskReport(
         task=task,
         sentence=verdict_words(task),
-        experiment=None if asked is None else asked.task.orchestration,
+        experiment=None if submission is None else submission.task.orchestration,
         start_ms=spans.start_ms,
         step_ms=spans.step_ms,
         off_ms=off_ms,
         traffic=clients(spans, records, task.started_ms, off_ms, live=task.status not in FINAL),
-        probes=() if asked is None else probes(spans, asked, records),
-        operations=of_all_nodes(one for record in records for one in record.operations),
+        probes=() if submission is None else probes(spans, submission, records),
+        operations=of_all_nodes(operation for record in records for operation in record.operations),
         anomalies=None,
-        nodes=tuple(ReportedNode(one.node, one.version) for one in sorted(records, key=lambda one: one.node)),
-        missing=tuple(MissingNode(node, why) for node, why in sorted(missing.items())),
+        nodes=tuple(
+            ReportedNode(record.node, record.version) for record in sorted(records, key=lambda record: record.node)
+        ),
+        missing=tuple(MissingNode(node, reason) for node, reason in sorted(missing.items())),
         search=summary_of(task),
     )

@@ -1,4 +1,4 @@
-"""Validates what callers send."""
+"""Parsing and validation of request bodies and query parameters."""
 
 from __future__ import annotations
 
@@ -18,47 +18,51 @@ from raftchaos.model.problems import shown, spelling_hint
 B = TypeVar("B", bound=Body)
 
 JSON: Final = "application/json"
+_MAX_DIGITS: Final = 19  # Enough for any 64-bit index. Longer text is not even converted.
 
 
-async def body_of(request: web.Request, kind: type[B]) -> B:
-    """The JSON object in the body, as an instance of `kind`; no body counts as {}.
+async def body_of(request: web.Request, body_type: type[B]) -> B:
+    """Return the JSON body of a request as an instance of `body_type`. An empty body counts as `{}`.
 
-    Raises UsageError for anything else, and what `data_of` raises.
+    Raises:
+        UsageError: The body is not valid JSON for that type.
+        RaftchaosError: The body could not be read, for example because it is too large.
     """
     data = await data_of(request, limits.HTTP_BODY_STRANGER if CALLER.get() is None else limits.HTTP_BODY)
-    if data and request.headers.get("Content-Type") != JSON and request.content_type != JSON:  # the second takes long
+    # The raw header is compared first, because parsing it for `content_type` is slow.
+    if data and request.headers.get("Content-Type") != JSON and request.content_type != JSON:
         raise UsageError(
             f"found a body of type {request.content_type!r}, expected {JSON}",
             hint=f"send the header Content-Type: {JSON}",
         )
     try:
-        return msgspec.json.decode(data or b"{}", type=kind)
+        return msgspec.json.decode(data or b"{}", type=body_type)
     except msgspec.ValidationError as error:
-        raise _wrong(data or b"{}", kind, error) from None
+        raise _wrong(data or b"{}", body_type, error) from None
     except (msgspec.DecodeError, RecursionError) as error:
         raise _no_json(error) from None
 
 
 def task_id(text: str) -> str:
-    """The id of a task that a caller chose. Raises UsageError if it is invalid."""
-    wrong = bad_task_id(text)
-    if wrong:
-        raise UsageError(wrong)
+    """Return a task id that a caller has supplied. Raise UsageError if it is invalid."""
+    problem = bad_task_id(text)
+    if problem:
+        raise UsageError(problem)
     return text
 
 
-def number_parameter(request: web.Request, key: str, default: int, *, least: int, most: int) -> int:
-    """A whole number in the query. Raises UsageError for anything else, or out of bounds."""
+def number_parameter(request: web.Request, key: str, default: int, *, minimum: int, maximum: int) -> int:
+    """Return an integer query parameter. Raise UsageError if it is malformed or out of range."""
     text = request.query.get(key)
     if text is None:
         return default
-    if text.isascii() and text.isdigit() and len(text) < 20 and least <= int(text) <= most:
+    if text.isascii() and text.isdigit() and len(text) <= _MAX_DIGITS and minimum <= int(text) <= maximum:
         return int(text)
-    raise UsageError(f"found {key}={text[:60]!r} in the query, expected a whole number from {least} to {most}")
+    raise UsageError(f"found {key}={text[:60]!r} in the query, expected a whole number from {minimum} to {maximum}")
 
 
 def wants_strong(request: web.Request) -> bool:
-    """Whether the caller asks for a linearizable read. Raises UsageError for an unknown consistency."""
+    """Return whether the caller asks for a linearizable read. Raise UsageError for an unknown consistency."""
     text = request.query.get("consistency", "local")
     if text not in ("local", "strong"):
         raise UsageError(f"found consistency={text[:60]!r}, expected local or strong")
@@ -72,15 +76,15 @@ def _no_json(error: Exception) -> UsageError:
     )
 
 
-def _wrong(data: bytes, kind: type[Body], told: msgspec.ValidationError) -> UsageError:
-    """Why this JSON is not valid for `kind`: the first problem."""
+def _wrong(data: bytes, body_type: type[Body], validation_error: msgspec.ValidationError) -> UsageError:
+    """Return an error that describes the first reason why the JSON does not match `body_type`."""
     try:
         body = msgspec.json.decode(data)
     except (msgspec.DecodeError, RecursionError) as error:
         return _no_json(error)
     if not isinstance(body, dict):
         return UsageError("found JSON that is no object in the body, expected an object")
-    fields = {field.encode_name: field for field in msgspec.structs.fields(kind)}
+    fields = {field.encode_name: field for field in msgspec.structs.fields(body_type)}
     for key in body:
         if key not in fields:
             return UsageError(f"found the unknown field {key[:60]!r} in the body", hint=spelling_hint(key, fields))
@@ -93,9 +97,9 @@ def _wrong(data: bytes, kind: type[Body], told: msgspec.ValidationError) -> Usag
             msgspec.convert(body[key], field.type)
         except msgspec.ValidationError:
             return UsageError(f"found {shown(body[key])} in the field {key!r}, expected {_meaning(field.type)}")
-    return UsageError(f"found a body that says a field twice: {told}")
+    return UsageError(f"found a body that says a field twice: {validation_error}")
 
 
-def _meaning(kind: Any) -> str:
-    """The description of a type in a body, for messages."""
-    return next(str(meta.description) for meta in kind.__metadata__ if meta.description)
+def _meaning(field_type: Any) -> str:
+    """Return the description in the `Annotated` metadata of a field's type."""
+    return next(str(meta.description) for meta in field_type.__metadata__ if meta.description)

@@ -1,4 +1,4 @@
-"""Runs the experiment of a task again."""
+"""A rerun submits the experiment of an earlier task as a new task."""
 
 from __future__ import annotations
 
@@ -20,32 +20,38 @@ from raftchaos.records.record import unpack
 
 
 async def rerun(context: Context, request: web.Request) -> web.StreamResponse:
-    """Run the experiment of a task again; `seed: new` draws other targets."""
+    """Run the experiment of a task again. With `seed: new`, random targets are chosen anew."""
     body = await body_of(request, RerunBody)
-    state, task = context.services.state, task_id(request.match_info["id"])
-    find_task(state, task, context.now_ms())  # there is one
-    wanted = state.tasks[task].orchestration if task in state.tasks else await _kept(context, task)
+    state = context.services.state
+    task = task_id(request.match_info["id"])
+    find_task(state, task, context.now_ms())  # This raises NotFound for an unknown task.
+    orchestration = state.tasks[task].orchestration if task in state.tasks else await _kept(context, task)
     if body.seed == "new":
-        wanted = replace(wanted, seed=secrets.randbelow(SEED_MAX + 1))
-    return await accepted(context, body.id or f"{wanted.name}-{secrets.token_hex(4)}", wanted)
+        orchestration = replace(orchestration, seed=secrets.randbelow(SEED_MAX + 1))
+    return await accepted(context, body.id or f"{orchestration.name}-{secrets.token_hex(4)}", orchestration)
 
 
 async def _kept(context: Context, task: str) -> ResolvedOrchestration:
-    """The experiment of a task that has ended. The cluster keeps a summary; the nodes have it whole, but without its
-    secrets. Raises Refused if nobody has it, or it had some."""
+    """Return the experiment of a finished task from the record of any node.
+
+    The replicated state has only a summary. The nodes' records have the whole experiment, but without its secrets.
+
+    Raises:
+        Refused: No node has the experiment any longer, or it contained secrets.
+    """
     services = context.services
-    expected = load(services.state.finished[task]).fingerprint
-    own = await services.records.read(task)
-    records = [own] if own is not None else []
-    if own is None:
-        others = await services.peers.ask(f"report/{task}", {"asked": "true"}, {*services.state.nodes})
-        records = [unpack(data, TaskRecord) for data in others.answers.values() if data]
-    found = next((one.asked.task.orchestration for one in records if one.asked is not None), None)
-    if found is None:
+    expected_fingerprint = load(services.state.finished[task]).fingerprint
+    local_record = await services.records.read(task)
+    records = [local_record] if local_record is not None else []
+    if local_record is None:
+        peer_responses = await services.peers.ask(f"report/{task}", {"asked": "true"}, {*services.state.nodes})
+        records = [unpack(data, TaskRecord) for data in peer_responses.answers.values() if data]
+    orchestration = next((record.asked.task.orchestration for record in records if record.asked is not None), None)
+    if orchestration is None:
         raise Refused(f"no node has the experiment of the task {task} any longer", hint="run its file again")
-    if fingerprint(found) != expected:
+    if fingerprint(orchestration) != expected_fingerprint:
         raise Refused(
             f"the experiment of the task {task} had secrets, which nobody keeps after its end",
             hint="run its file again",
         )
-    return found
+    return orchestration

@@ -1,4 +1,4 @@
-"""What the API says of each of its routes, for the server and for its description."""
+"""The definition of an API route, from which both the server and the OpenAPI document are built."""
 
 from __future__ import annotations
 
@@ -17,27 +17,27 @@ RouteHandler = Callable[[Context, web.Request], Awaitable[web.StreamResponse]]
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """One method of one path."""
+    """An HTTP method and a path, with their handler, the required role, and the types of their bodies."""
 
     method: str
     path: str
-    """From the root; `{name}` in it is a parameter."""
+    """The absolute path, in which `{name}` is a parameter."""
     role: Role
     handler: RouteHandler
-    """Its docstring begins with what callers are told of the route."""
+    """The first paragraph of the handler's docstring is published as the summary of the route."""
     answer: Any = dict[str, Any]
-    """Type of the answer, if it is JSON."""
+    """The type of the response body, if that is JSON."""
     body: type[Body] | None = None
-    """None if it takes none."""
+    """The type of the request body, or None if the route takes none."""
     query: Mapping[str, str] = field(default_factory=dict)
-    """Parameters of the query, each with its meaning."""
+    """The description of each query parameter, by name."""
     media: str = "application/json"
-    """Media type of the answer."""
+    """The media type of the response."""
     scraped: bool = False
-    """Whether callers from allowed networks (`--metrics-allow`) need not say who they are."""
+    """Whether requests from the networks in `--metrics-allow` need no credentials."""
 
     @property
     def summary(self) -> str:
-        """What it does, in a sentence."""
-        first, _, _ = (self.handler.__doc__ or "").partition("\n\n")
-        return " ".join(first.split()).removesuffix(".")
+        """The first paragraph of the handler's docstring, on one line and without its final period."""
+        first_paragraph, _, _ = (self.handler.__doc__ or "").partition("\n\n")
+        return " ".join(first_paragraph.split()).removesuffix(".")

@@ -1,4 +1,4 @@
-"""The table of routes: the API serves these and no others."""
+"""The table of all routes of the API, with the role that each requires and the descriptions of its parameters."""
 
 from __future__ import annotations
 
@@ -27,17 +27,17 @@ from raftchaos.api import (
 from raftchaos.api.context import Context
 from raftchaos.api.other_node import of_node
 from raftchaos.api.route import Route, RouteHandler
-from raftchaos.model.api import access as tokens
-from raftchaos.model.api import analytics as findings
+from raftchaos.model.api import access as access_types
+from raftchaos.model.api import analytics as analytics_types
 from raftchaos.model.api import cluster, faults, tasks
-from raftchaos.model.api import scenarios as library
-from raftchaos.model.api import schedules as timed
+from raftchaos.model.api import scenarios as scenario_types
+from raftchaos.model.api import schedules as schedule_types
 from raftchaos.model.api.report import TaskReport
 from raftchaos.model.roles import Role
 
 PREFIX: Final = "/api/v1"
 
-# ---- parameters of queries
+# ---- Descriptions of query parameters, for the OpenAPI document
 
 _FRESH: Final = {
     "consistency": "`strong` waits for everything that was committed before the request; 503 without a majority",
@@ -76,12 +76,15 @@ _ASKED: Final = {
 BYTES: Final = "application/octet-stream"
 
 
-def _api(method: str, path: str, role: Role, handler: RouteHandler, answer: Any = dict[str, Any], **more: Any) -> Route:
-    return Route(method, PREFIX + path, role, handler, answer, **more)
+def _api(
+    method: str, path: str, role: Role, handler: RouteHandler, response_type: Any = dict[str, Any], **options: Any
+) -> Route:
+    """Return a route below `PREFIX`."""
+    return Route(method, PREFIX + path, role, handler, response_type, **options)
 
 
 async def _openapi(context: Context, request: web.Request) -> web.StreamResponse:
-    """Return this table as an OpenAPI document."""
+    """Return the OpenAPI document of this API."""
     return web.json_response(body=_description())
 
 
@@ -110,19 +113,26 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("POST", "/tasks/{id}/pause", Role.OPERATOR, writes.pause, tasks.TaskView),
     _api("POST", "/tasks/{id}/resume", Role.OPERATOR, writes.resume_task, tasks.TaskView),
     _api("POST", "/tasks/{id}/approve", Role.OPERATOR, writes.approve, tasks.TaskView),
-    _api("GET", "/schedules", Role.VIEWER, schedules.schedules, timed.Schedules, query=_FRESH),
-    _api("POST", "/schedules", Role.OPERATOR, schedules.save, timed.ScheduleView, body=tasks.PreviewBody),
-    _api("GET", "/schedules/{name}", Role.VIEWER, schedules.schedule, timed.ScheduleView, query=_FRESH),
-    _api("POST", "/schedules/{name}/suspend", Role.OPERATOR, schedules.suspend, timed.ScheduleView),
-    _api("POST", "/schedules/{name}/resume", Role.OPERATOR, schedules.resume, timed.ScheduleView),
-    _api("POST", "/schedules/{name}/trigger", Role.OPERATOR, schedules.trigger, tasks.TaskView, body=timed.TriggerBody),
+    _api("GET", "/schedules", Role.VIEWER, schedules.schedules, schedule_types.Schedules, query=_FRESH),
+    _api("POST", "/schedules", Role.OPERATOR, schedules.save, schedule_types.ScheduleView, body=tasks.PreviewBody),
+    _api("GET", "/schedules/{name}", Role.VIEWER, schedules.schedule, schedule_types.ScheduleView, query=_FRESH),
+    _api("POST", "/schedules/{name}/suspend", Role.OPERATOR, schedules.suspend, schedule_types.ScheduleView),
+    _api("POST", "/schedules/{name}/resume", Role.OPERATOR, schedules.resume, schedule_types.ScheduleView),
+    _api(
+        "POST",
+        "/schedules/{name}/trigger",
+        Role.OPERATOR,
+        schedules.trigger,
+        tasks.TaskView,
+        body=schedule_types.TriggerBody,
+    ),
     _api("DELETE", "/schedules/{name}", Role.OPERATOR, schedules.drop, cluster.Removed),
-    _api("GET", "/templates", Role.VIEWER, scenarios.templates, library.Templates),
-    _api("GET", "/freezes", Role.VIEWER, schedules.freezes, timed.Freezes, query=_FRESH),
-    _api("POST", "/freezes", Role.OPERATOR, schedules.freeze, timed.Freezes, body=timed.FreezeBody),
+    _api("GET", "/templates", Role.VIEWER, scenarios.templates, scenario_types.Templates),
+    _api("GET", "/freezes", Role.VIEWER, schedules.freezes, schedule_types.Freezes, query=_FRESH),
+    _api("POST", "/freezes", Role.OPERATOR, schedules.freeze, schedule_types.Freezes, body=schedule_types.FreezeBody),
     _api("DELETE", "/freezes/{id}", Role.OPERATOR, schedules.thaw, cluster.Removed),
     _api("GET", "/events", Role.VIEWER, streams.events, query=_EVENTS, media="text/event-stream"),
-    _api("GET", "/audit", Role.ADMIN, reads.audit, tokens.AuditTrail, query=_LINES),
+    _api("GET", "/audit", Role.ADMIN, reads.audit, access_types.AuditTrail, query=_LINES),
     _api("POST", "/halt", Role.OPERATOR, writes.halt, cluster.HaltAnswer, body=cluster.HaltBody),
     _api("POST", "/resume", Role.ADMIN, writes.resume, cluster.ResumeAnswer, body=cluster.ResumeBody),
     _api("GET", "/proxies", Role.VIEWER, of_node(reads.proxies), faults.Proxies, query=_NODE),
@@ -132,25 +142,37 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("DELETE", "/proxies/{name}", Role.ADMIN, of_node(writes.remove_proxy), cluster.Removed, query=_NODE),
     _api("GET", "/faults/active", Role.VIEWER, of_node(reads.active_faults), faults.SeenFaults, query=_NODE),
     _api("GET", "/faults", Role.VIEWER, reads.faults, faults.FaultTypes),
-    _api("GET", "/analytics/anomalies", Role.VIEWER, of_node(analytics.anomalies), findings.Anomalies, query=_SINCE),
-    _api("GET", "/analytics/metrics", Role.VIEWER, of_node(analytics.metrics), findings.Metrics, query=_NODE),
+    _api(
+        "GET",
+        "/analytics/anomalies",
+        Role.VIEWER,
+        of_node(analytics.anomalies),
+        analytics_types.Anomalies,
+        query=_SINCE,
+    ),
+    _api("GET", "/analytics/metrics", Role.VIEWER, of_node(analytics.metrics), analytics_types.Metrics, query=_NODE),
     _api(
         "GET",
         "/analytics/series/{metric}",
         Role.VIEWER,
         of_node(analytics.series),
-        findings.SeriesAnswer,
+        analytics_types.SeriesAnswer,
         query=_SERIES,
     ),
     _api(
-        "GET", "/analytics/trends/{metric}", Role.VIEWER, of_node(analytics.trend), findings.TrendAnswer, query=_RANGE
+        "GET",
+        "/analytics/trends/{metric}",
+        Role.VIEWER,
+        of_node(analytics.trend),
+        analytics_types.TrendAnswer,
+        query=_RANGE,
     ),
     _api(
         "GET",
         "/analytics/forecasts/{metric}",
         Role.VIEWER,
         of_node(analytics.forecast),
-        findings.ForecastAnswer,
+        analytics_types.ForecastAnswer,
         query=_HORIZON,
     ),
     _api(
@@ -158,29 +180,43 @@ ROUTES: Final[tuple[Route, ...]] = (
         "/analytics/decompositions/{metric}",
         Role.VIEWER,
         of_node(analytics.decomposition),
-        findings.DecompositionAnswer,
+        analytics_types.DecompositionAnswer,
         query=_DECOMPOSITION,
     ),
-    _api("GET", "/analytics/insights", Role.VIEWER, of_node(analytics.insights), findings.Insights, query=_NODE),
-    _api("GET", "/analytics/health", Role.VIEWER, of_node(analytics.health), findings.HealthAnswer, query=_NODE),
-    _api("GET", "/analytics/impact/{id}", Role.VIEWER, of_node(analytics.impact), findings.ImpactAnswer, query=_NODE),
+    _api("GET", "/analytics/insights", Role.VIEWER, of_node(analytics.insights), analytics_types.Insights, query=_NODE),
+    _api("GET", "/analytics/health", Role.VIEWER, of_node(analytics.health), analytics_types.HealthAnswer, query=_NODE),
+    _api(
+        "GET",
+        "/analytics/impact/{id}",
+        Role.VIEWER,
+        of_node(analytics.impact),
+        analytics_types.ImpactAnswer,
+        query=_NODE,
+    ),
     _api("GET", "/analytics/report/{id}", Role.VIEWER, reports.seen, query=_ASKED, media=BYTES),
     _api("POST", "/join", Role.OPEN, writes.join, cluster.JoinAnswer, body=cluster.JoinBody),
-    _api("GET", "/session", Role.OPEN, access.session, tokens.SessionView),
-    _api("GET", "/tokens", Role.ADMIN, access.tokens, tokens.Tokens, query=_FRESH),
-    _api("POST", "/tokens", Role.ADMIN, access.create_token, tokens.IssuedToken, body=tokens.TokenBody),
+    _api("GET", "/session", Role.OPEN, access.session, access_types.SessionView),
+    _api("GET", "/tokens", Role.ADMIN, access.tokens, access_types.Tokens, query=_FRESH),
+    _api("POST", "/tokens", Role.ADMIN, access.create_token, access_types.IssuedToken, body=access_types.TokenBody),
     _api(
         "POST",
         "/tokens/certificate",
         Role.ADMIN,
         access.create_certificate,
-        tokens.IssuedCertificate,
-        body=tokens.CertificateBody,
+        access_types.IssuedCertificate,
+        body=access_types.CertificateBody,
     ),
-    _api("POST", "/tokens/join", Role.ADMIN, access.create_join_token, tokens.IssuedToken, body=tokens.JoinTokenBody),
-    _api("DELETE", "/tokens/{id}", Role.ADMIN, access.revoke_token, tokens.RevokedToken),
-    _api("GET", "/authority", Role.VIEWER, access.authority, tokens.Authorities, query=_FRESH),
-    _api("POST", "/authority/rotate", Role.ADMIN, access.rotate_authority, tokens.RotatedAuthority),
+    _api(
+        "POST",
+        "/tokens/join",
+        Role.ADMIN,
+        access.create_join_token,
+        access_types.IssuedToken,
+        body=access_types.JoinTokenBody,
+    ),
+    _api("DELETE", "/tokens/{id}", Role.ADMIN, access.revoke_token, access_types.RevokedToken),
+    _api("GET", "/authority", Role.VIEWER, access.authority, access_types.Authorities, query=_FRESH),
+    _api("POST", "/authority/rotate", Role.ADMIN, access.rotate_authority, access_types.RotatedAuthority),
     _api("GET", "/backup", Role.ADMIN, backups.backup, query=_FRESH, media=BYTES),
     _api("GET", "/openapi.json", Role.VIEWER, _openapi),
     Route("GET", "/", Role.OPEN, console.index, media="text/html"),

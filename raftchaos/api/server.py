@@ -1,4 +1,4 @@
-"""The HTTP server of a peer."""
+"""The HTTP server that serves a peer's API over TCP and over a Unix socket."""
 
 from __future__ import annotations
 
@@ -28,65 +28,72 @@ _REASONS = {
 
 
 class ApiServer:
-    """Serves one peer. `start` once, `stop` once."""
+    """The API server of one peer. It can be started and stopped only once."""
 
     def __init__(self, services: PeerServices, clock: Clock) -> None:
         self._context = Context(services, clock)
-        self._failures, self._times = MinuteCounts(), Times()
+        self._failures = MinuteCounts()
+        self._times = Times()
         self._ports: list[HttpPort] = []
         self._local: Path | None = None
 
-    async def start(self, host: str, port: int, door: Door, tls: ssl.SSLContext | None = None) -> str:
-        """Listens at `host:port` (port 0: any free one) and returns the address as `HOST:PORT`.
+    async def start(self, host: str, port: int, policy: Door, tls: ssl.SSLContext | None = None) -> str:
+        """Listen on a TCP port and return the address as `HOST:PORT`. Port 0 selects a free port.
 
-        Raises MachineUnusable, which names the address and the reason, if it cannot listen there.
+        Raises:
+            HostEnvironmentError: The server cannot listen at that address.
         """
         try:
-            port = await self._port(door).listen(host, port, tls)
+            port = await self._port(policy).listen(host, port, tls)
         except OSError as error:
             await self.stop()
             raise cannot_listen(f"{host}:{port}", "the API", "--listen", error) from error
         return f"{host}:{port}"
 
-    async def start_local(self, path: Path, door: Door) -> None:
-        """Also listens at a Unix socket that only its user can open; call it after `start`. Raises MachineUnusable."""
-        new = path.with_suffix(".new")  # the path appears only once the socket listens
+    async def start_local(self, path: Path, policy: Door) -> None:
+        """Also listen on a Unix socket that only this user can open. Call this after `start`.
+
+        Raises:
+            HostEnvironmentError: The socket cannot be created.
+        """
+        temporary_path = path.with_suffix(".new")  # The final path appears only once the socket listens.
         try:
-            new.unlink(missing_ok=True)  # left by a peer that was killed at this point
-            await self._port(door).listen_local(new)
-            show_socket(new, path)
+            temporary_path.unlink(missing_ok=True)  # A peer that was killed here may have left the file.
+            await self._port(policy).listen_local(temporary_path)
+            show_socket(temporary_path, path)
             self._local = path
         except OSError as error:
             raise MachineUnusable(f"cannot listen on {path}: {error.strerror or error}") from error
         finally:
-            new.unlink(missing_ok=True)
+            temporary_path.unlink(missing_ok=True)
 
     async def stop(self) -> None:
-        """Ends the event streams, lets answers in progress finish within seconds, and closes the ports."""
+        """End the event streams, give requests in progress a few seconds to finish, and close all listeners."""
         self._context.closing.set()
-        if self._local is not None:  # before the port closes: the next peer on it makes a socket of the same name
+        # Remove the socket before closing the port, because the next peer on that port creates one of the same name.
+        if self._local is not None:
             hide_socket(self._local)
             self._local = None
-        await asyncio.gather(*(port.close() for port in self._ports))
+        await asyncio.gather(*(listener.close() for listener in self._ports))
 
-    def _port(self, door: Door) -> HttpPort:
-        """A port that serves all routes by the rules of this door."""
-        port = HttpPort(problems)
-        self._ports.append(port)
+    def _port(self, policy: Door) -> HttpPort:
+        """Return a new listener that serves all routes under the given policy."""
+        listener = HttpPort(problems)
+        self._ports.append(listener)
         context = self._context
-        guard = Guard(context.services, context.clock, self._failures, self._times, door, port.remember)
+        guard = Guard(context.services, context.clock, self._failures, self._times, policy, listener.remember)
         for route in ROUTES:
             handler = guard.guarded(route.role, partial(route.handler, self._context), scraped=route.scraped)
             # aiohttp's default pattern excludes braces, but a metric's labels are written in them.
-            port.router.add_route(route.method, route.path.replace("}", ":[^/]+}"), handler)
-        return port
+            listener.router.add_route(route.method, route.path.replace("}", ":[^/]+}"), handler)
+        return listener
 
 
-def cannot_listen(address: str, what: str, option: str, error: OSError) -> MachineUnusable:
-    """The error if `what` cannot be served at an address from `option`."""
+def cannot_listen(address: str, service: str, option: str, error: OSError) -> MachineUnusable:
+    """Return the error for a service that cannot listen at the address from a command-line option."""
     reason = _REASONS.get(error.errno or 0) or error.strerror or str(error)
     return MachineUnusable(
-        f"cannot listen on {address} for {what}: {reason}",
+        f"cannot listen on {address} for {service}: {reason}",
         hint=f"choose another address with {option}, or stop the program that has it",
         details={"address": address},
     )

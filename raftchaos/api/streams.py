@@ -1,4 +1,4 @@
-"""Live events, as server-sent events."""
+"""The handler `events` sends the feed to HTTP clients as server-sent events."""
 
 from __future__ import annotations
 
@@ -19,17 +19,18 @@ from raftchaos.core.service_records import LAST_NUMBER, EventId, Gap
 from raftchaos.model.event_stream import Message, encode, heartbeat
 from raftchaos.model.events import Event
 
-LOOK_AROUND = 1.0  # seconds between checks whether the reader of a silent stream is still there
+LOOK_AROUND = 1.0
+"""The interval at which an idle stream checks that its client is still connected and authorized."""
 
 
 async def events(context: Context, request: web.Request) -> web.StreamResponse:
     """Stream events as they happen.
 
-    The stream ends when the reader is gone or takes nothing for `limits.EVENT_STREAM_WRITE` seconds, its token is no
-    longer valid, or the server stops.
+    The stream ends when the client disconnects or stops reading for `limits.EVENT_STREAM_WRITE` seconds, when its token
+    becomes invalid, or when the server stops.
     """
-    text = request.headers.get("Last-Event-ID") or request.query.get("after")
-    after = EventId.parse(text) if text else EventId(context.services.applied_index, LAST_NUMBER)
+    last_event_id = request.headers.get("Last-Event-ID") or request.query.get("after")
+    after = EventId.parse(last_event_id) if last_event_id else EventId(context.services.applied_index, LAST_NUMBER)
     with context.streams.taken(limits.EVENT_STREAMS, caller_share(), partial(_cut, request)):
         return await _serve(context, request, after)
 
@@ -44,63 +45,65 @@ async def _serve(context: Context, request: web.Request, after: EventId) -> web.
     async with aclosing(context.services.events(after)) as source:
         try:
             await response.prepare(request)
-            await _write(response, heartbeat(str(after)))  # at once: shows that the stream is open, and where it begins
-            async with aclosing(_paced(context, request, source, after)) as pieces:
-                async for piece in pieces:
-                    await _write(response, piece)
+            await _write(response, heartbeat(str(after)))  # Tell the client at once where the stream starts.
+            async with aclosing(_paced(context, request, source, after)) as chunks:
+                async for chunk in chunks:
+                    await _write(response, chunk)
             await response.write_eof()
         except (ConnectionError, TimeoutError):
-            response.force_close()  # the reader is gone or too slow; it can continue at its last id, here or elsewhere
+            # The client is gone or too slow. It can resume from its last id at any peer.
+            response.force_close()
             _cut(request)
     return response
 
 
-async def _write(response: web.StreamResponse, piece: bytes) -> None:
+async def _write(response: web.StreamResponse, chunk: bytes) -> None:
     async with asyncio.timeout(limits.EVENT_STREAM_WRITE):
-        await response.write(piece)
+        await response.write(chunk)
 
 
 async def _paced(
-    context: Context, request: web.Request, source: AsyncGenerator[Event | Gap, None], place: EventId
+    context: Context, request: web.Request, source: AsyncGenerator[Event | Gap, None], position: EventId
 ) -> AsyncGenerator[bytes, None]:
-    """What to write: events of the wanted task, gaps, and a heartbeat after a long silence."""
-    task, caller = request.query.get("task"), CALLER.get()
+    """Yield the encoded events that match the request, any gaps, and heartbeats while the stream is idle."""
+    task = request.query.get("task")
+    caller = CALLER.get()
     loop = asyncio.get_running_loop()
-    written = loop.time()  # when something was last written
+    last_write_at = loop.time()
     closing = asyncio.ensure_future(context.closing.wait())
-    following: asyncio.Future[Event | Gap] | None = None
+    next_event: asyncio.Future[Event | Gap] | None = None
     try:
         while request.transport is not None and not request.transport.is_closing():
-            if following is None:
-                following = asyncio.ensure_future(anext(source))
-            waiting: set[asyncio.Future[Any]] = {following, closing}
-            await asyncio.wait(waiting, timeout=LOOK_AROUND, return_when=asyncio.FIRST_COMPLETED)
+            if next_event is None:
+                next_event = asyncio.ensure_future(anext(source))
+            futures: set[asyncio.Future[Any]] = {next_event, closing}
+            await asyncio.wait(futures, timeout=LOOK_AROUND, return_when=asyncio.FIRST_COMPLETED)
             if closing.done() or not (caller is None or is_good(caller, context.services.state, context.clock)):
                 return
-            if following.done():
+            if next_event.done():
                 try:
-                    found = following.result()
+                    event = next_event.result()
                 except StopAsyncIteration:
                     return
-                following = None
-                place = found.before if isinstance(found, Gap) else EventId(found.index, found.number)
-                if isinstance(found, Gap) or task is None or found.task == task:
-                    yield encode(_message(found))
-                    written = loop.time()
-            elif loop.time() - written >= limits.EVENT_HEARTBEAT:
-                yield heartbeat(str(place))
-                written = loop.time()
+                next_event = None
+                position = event.before if isinstance(event, Gap) else EventId(event.index, event.number)
+                if isinstance(event, Gap) or task is None or event.task == task:
+                    yield encode(_message(event))
+                    last_write_at = loop.time()
+            elif loop.time() - last_write_at >= limits.EVENT_HEARTBEAT:
+                yield heartbeat(str(position))
+                last_write_at = loop.time()
     finally:
-        pending = [future for future in (following, closing) if future is not None]
+        pending = [future for future in (next_event, closing) if future is not None]
         for future in pending:
             future.cancel()
         await asyncio.gather(*pending, return_exceptions=True)
 
 
-def _message(found: Event | Gap) -> Message:
-    if isinstance(found, Gap):
-        data = {"type": "gap", "after": str(found.after), "before": str(found.before)}
-        return Message("gap", json.dumps(data), str(found.before))
+def _message(event: Event | Gap) -> Message:
+    if isinstance(event, Gap):
+        data = {"type": "gap", "after": str(event.after), "before": str(event.before)}
+        return Message("gap", json.dumps(data), str(event.before))
     return Message(
-        str(found.type), json.dumps(found.to_dict(), ensure_ascii=False), str(EventId(found.index, found.number))
+        str(event.type), json.dumps(event.to_dict(), ensure_ascii=False), str(EventId(event.index, event.number))
     )

@@ -1,4 +1,8 @@
-"""Tasks as the API shows them, unfinished and ended ones."""
+"""Conversion of tasks from the replicated state into the views that the API returns.
+
+The state holds an unfinished task in full (`Task`), but only a summary of a finished one (`FinishedTask`). Both become
+a `TaskRow` for lists, or a `TaskView`, which adds the steps and runs.
+"""
 
 from __future__ import annotations
 
@@ -40,55 +44,61 @@ from raftchaos.model.weak_spots import Exploration, Findings
 
 PENDING = "pending"
 RUNNING = "running"
-NOT_BEGUN = (NOT_REACHED, str(RunStatus.SKIPPED))  # of the steps of a task that has ended
+NOT_BEGUN = (NOT_REACHED, str(RunStatus.SKIPPED))  # The statuses of steps that a finished task never started.
 FAILED = (RunStatus.FAILED, RunStatus.REVERT_FAILED)
 
 
 def find_task(state: ClusterState, task: str, now_ms: int) -> TaskView:
-    """A task with its steps and runs. Raises NotFound."""
+    """Return the view of a task, with its steps and runs. Raise NotFound for an unknown id."""
     if task in state.tasks:
         return _task_view(state.tasks[task], state.runs_of(task), now_ms)
     if task in state.finished:
         return _ended_view(load(state.finished[task]), now_ms)
-    meant = nearest(task, [*state.tasks, *reversed(state.finished)])
-    hint = DidYouMean(task, (meant,)) if meant else InspectWith("raftchaos task list", "the tasks")
+    similar_id = nearest(task, [*state.tasks, *reversed(state.finished)])
+    hint = DidYouMean(task, (similar_id,)) if similar_id else InspectWith("raftchaos task list", "the tasks")
     raise NotFound(f"there is no task {task[:100]!r}", hint=hint)
 
 
-def ended_task(summary: FinishedTask, asked: AskedFor | None, now_ms: int) -> TaskView:
-    """A task that has ended; with what was `asked` it has all that its summary in the state leaves out."""
-    if asked is None:
+def ended_task(summary: FinishedTask, submission: AskedFor | None, now_ms: int) -> TaskView:
+    """Return the view of a finished task. A node's record of the submission fills in what the summary omits."""
+    if submission is None:
         return _ended_view(summary, now_ms)
-    task = asked.task
-    end = Conclusion(summary.status, summary.verdict, summary.explanation)
-    progress = Progress(task, list(asked.runs))
-    ended = _ended_view(whole(progress, end, summary.judged, summary.ended_ms), now_ms)
-    steps = zip(_task_view(task, asked.runs, now_ms).steps, ended.steps, strict=True)
+    task = submission.task
+    conclusion = Conclusion(summary.status, summary.verdict, summary.explanation)
+    progress = Progress(task, list(submission.runs))
+    view = _ended_view(whole(progress, conclusion, summary.judged, summary.ended_ms), now_ms)
+    steps = zip(_task_view(task, submission.runs, now_ms).steps, view.steps, strict=True)
     return replace(
-        ended,
+        view,
         description=task.orchestration.description,
         deadline_ms=task.deadline_ms,
-        steps=tuple(replace(step, status=summed.status, effects=summed.effects) for step, summed in steps),
+        steps=tuple(
+            replace(step, status=summarized_step.status, effects=summarized_step.effects)
+            for step, summarized_step in steps
+        ),
     )
 
 
 def page_of_tasks(state: ClusterState, limit: int, after: str, now_ms: int) -> tuple[tuple[TaskRow, ...], str]:
-    """At most `limit` tasks that follow the task `after` (empty: from the first), and `after` for the next page, if
-    any.
+    """Return a page of tasks, and the cursor of the next page ("" if there is none).
 
-    Unfinished tasks come first, then those that have ended; the newest first in both.
+    Unfinished tasks come before finished ones, and each group is ordered from newest to oldest.
+
+    Args:
+        after: The id of the last task on the previous page, or "" for the first page.
     """
-    order = _order(state)
+    task_ids = _order(state)
     if after:
-        if after not in order:
+        if after not in task_ids:
             raise UsageError(f"found after={after[:100]!r}, expected the id of a task", hint="begin without `after`")
-        order = order[order.index(after) + 1 :]
-    chosen = order[:limit]
-    runs: dict[str, list[Run]] = {task: [] for task in chosen}
+        task_ids = task_ids[task_ids.index(after) + 1 :]
+    page = task_ids[:limit]
+    runs: dict[str, list[Run]] = {task: [] for task in page}
     for run in state.runs.values():
         if run.id.task in runs:
             runs[run.id.task].append(run)
-    return tuple(_rows(state, runs, now_ms)), chosen[-1] if len(order) > limit else ""
+    next_cursor = page[-1] if len(task_ids) > limit else ""
+    return tuple(_rows(state, runs, now_ms)), next_cursor
 
 
 def _order(state: ClusterState) -> list[str]:
@@ -97,13 +107,13 @@ def _order(state: ClusterState) -> list[str]:
 
 
 def _rows(state: ClusterState, runs: dict[str, list[Run]], now_ms: int) -> Iterator[TaskRow]:
-    for task, its_runs in runs.items():
-        running = state.tasks.get(task)
-        yield _row(running, its_runs, now_ms) if running else _ended_row(load(state.finished[task]))
+    for task, task_runs in runs.items():
+        unfinished = state.tasks.get(task)
+        yield _row(unfinished, task_runs, now_ms) if unfinished else _ended_row(load(state.finished[task]))
 
 
 def _task_view(task: Task, runs: Sequence[Run], now_ms: int) -> TaskView:
-    """A task that has not ended, with every step and its runs."""
+    """Return the view of an unfinished task, with all its steps and runs."""
     by_step: dict[int, list[Run]] = {}
     for run in runs:
         by_step.setdefault(run.id.step, []).append(run)
@@ -111,7 +121,7 @@ def _task_view(task: Task, runs: Sequence[Run], now_ms: int) -> TaskView:
         StepView(
             name=step.name,
             scenario=step.scenario,
-            faults=tuple(fault_view(one.type, one.parameters, one.one_shot) for one in step.faults),
+            faults=tuple(fault_view(fault.type, fault.parameters, fault.one_shot) for fault in step.faults),
             pods=tuple(map(str, step.pods)),
             duration_seconds=step.duration_seconds,
             delay_before_seconds=step.delay_before_seconds,
@@ -130,21 +140,26 @@ def _task_view(task: Task, runs: Sequence[Run], now_ms: int) -> TaskView:
 def _with_search(view: TaskView, exploration: Exploration | None, findings: Findings) -> TaskView:
     if exploration is None:
         return view
-    if exploration.one_by_one:  # a node without a proxy of a set has no part in it, and no condition has failed
-        own = (tuple(run for run in step.runs if run.reason != reasons.NOT_WANTED) for step in view.steps)
-        view = replace(view, steps=tuple(replace(step, runs=runs) for step, runs in zip(view.steps, own, strict=True)))
+    if exploration.one_by_one:
+        # Hide the runs of nodes that have none of the fault set's proxies. They did not take part, and showing them
+        # would suggest that a condition had failed.
+        steps = tuple(
+            replace(step, runs=tuple(run for run in step.runs if run.reason != reasons.NOT_WANTED))
+            for step in view.steps
+        )
+        view = replace(view, steps=steps)
     return replace(view, exploration=exploration_for_people(exploration), findings=findings_for_people(findings))
 
 
 def _step_status(runs: Sequence[Run]) -> str:
-    """`pending`, `running`, or the worst status of its runs (as in the summary of an ended task)."""
+    """Return `pending`, `running`, or the worst status among a step's runs once they have all ended."""
     if not runs:
         return PENDING
     return RUNNING if any(not run.ended for run in runs) else worst(list(runs))
 
 
 def _ended_view(task: FinishedTask, now_ms: int) -> TaskView:
-    """A task that has ended, in the shape of `_task_view`. What its summary leaves out is empty or 0."""
+    """Return the view of a finished task from its summary. Fields that the summary omits are empty or 0."""
     steps = [
         StepView(
             name=step.name,
@@ -169,9 +184,9 @@ def _ended_view(task: FinishedTask, now_ms: int) -> TaskView:
 
 
 def _ended_row(task: FinishedTask) -> TaskRow:
-    begun = [step.index + 1 for step in task.steps if step.status not in NOT_BEGUN]
-    begun += [run.id.step + 1 for run in task.runs if run.granted_ms]
-    some = "steps" in task.shed  # the summary left steps out, so the counts are unknown
+    started_step_numbers = [step.index + 1 for step in task.steps if step.status not in NOT_BEGUN]
+    started_step_numbers += [run.id.step + 1 for run in task.runs if run.granted_ms]
+    steps_omitted = "steps" in task.shed  # Without all steps, their count is unknown.
     return TaskRow(
         id=task.id,
         name=task.name,
@@ -191,8 +206,8 @@ def _ended_row(task: FinishedTask) -> TaskRow:
         recovering_ms=task.recovering_ms,
         ended_ms=task.ended_ms,
         deadline_ms=0,
-        step_count=0 if some else len(task.steps),
-        current_step=0 if some else max(begun, default=0),
+        step_count=0 if steps_omitted else len(task.steps),
+        current_step=0 if steps_omitted else max(started_step_numbers, default=0),
         progress=1.0,
         failed_steps=tuple(step.name for step in task.steps if step.status in FAILED),
         nodes={name: NodeOutcome(**asdict(node)) for name, node in task.nodes.items()},
@@ -210,29 +225,29 @@ def reason_view(reason: AnyReason) -> ReasonView:
     return ReasonView(reason.code, describe(reason, plain=True), reason.facts(), reason.probe_names())
 
 
-def _service_outcome(judged: Judged) -> ServiceOutcome:
+def _service_outcome(evaluation: Judged) -> ServiceOutcome:
     return ServiceOutcome(
-        clients=describe(judged.clients),
-        recovered_ms=judged.recovered_ms,
-        broken=describe(judged.broken),
-        unknown=describe(judged.unknown),
-        probes=convert(judged.probes, tuple[ProbeOutcome, ...], from_attributes=True),
+        clients=describe(evaluation.clients),
+        recovered_ms=evaluation.recovered_ms,
+        broken=describe(evaluation.broken),
+        unknown=describe(evaluation.unknown),
+        probes=convert(evaluation.probes, tuple[ProbeOutcome, ...], from_attributes=True),
         assertions=tuple(
             AssertionOutcome(
                 result.name, result.held, describe(result.reason), result.claim, reason_view(result.reason)
             )
-            for result in judged.assertions
+            for result in evaluation.assertions
         ),
-        survived=describe(judged.survived),
+        survived=describe(evaluation.survived),
     )
 
 
-def _broke_in(judged: Judged) -> BrokeIn | None:
-    return convert(judged.broke_in, BrokeIn | None, from_attributes=True)
+def _broke_in(evaluation: Judged) -> BrokeIn | None:
+    return convert(evaluation.broke_in, BrokeIn | None, from_attributes=True)
 
 
 def _row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
-    failed = {run.id.step for run in runs if run.status in FAILED}
+    failed_step_indexes = {run.id.step for run in runs if run.status in FAILED}
     return TaskRow(
         id=task.id,
         name=task.orchestration.name,
@@ -255,14 +270,13 @@ def _row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
         step_count=len(task.orchestration.steps),
         current_step=current_step(task, runs),
         progress=round(share_behind(task, runs, now_ms), 4),
-        failed_steps=tuple(task.orchestration.steps[step].name for step in sorted(failed)),
+        failed_steps=tuple(task.orchestration.steps[step].name for step in sorted(failed_step_indexes)),
         approved_by=task.approved_by,
         broke_in=_broke_in(task.judged),
     )
 
 
 def _run_view(run: Run) -> RunView:
-    """A run."""
     return RunView(
         id=str(run.id),
         iteration=run.id.iteration,

@@ -1,4 +1,4 @@
-"""The views of the API: pure functions from frozen values to the answers of `model.api`."""
+"""Conversion of the peer's state into the response types of `raftchaos.model.api`, without side effects."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from raftchaos.model.schemas import schema_of
 
 
 def staleness(status: ReplicaStatus) -> str:
-    """Why answers of this peer may be out of date; empty if there is no sign of it."""
+    """Return the reason why this peer's state may be out of date, or "" if there is no sign of that."""
     if not status.quorum.has_quorum or status.leader is None:
         message = no_quorum_message(status)
         return f"{message}; {no_quorum_hint(status)}" if status.quorum.recovering else message
@@ -35,7 +35,7 @@ def staleness(status: ReplicaStatus) -> str:
 
 
 class EnvelopeFields(TypedDict, total=False):
-    """The keyword arguments with which an `Answer` says which state it shows."""
+    """The fields with which a response gives the Raft index of its data and says whether that may be stale."""
 
     index: int
     stale: bool
@@ -43,18 +43,21 @@ class EnvelopeFields(TypedDict, total=False):
 
 
 def envelope(index: int, stale_reason: str) -> EnvelopeFields:
-    """The fields that every answer to a read has."""
+    """Return the envelope of a response to a read."""
     return {"index": index, "stale": bool(stale_reason), "stale_reason": stale_reason}
 
 
 def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> Status:
-    """The peer and the cluster at a glance."""
-    replica, state, health = services.status(), services.state, services.health()
-    score = services.health_score(unexplained=True)  # what an experiment did speaks against no other
-    local = [halt for halt in services.local_halts() if halt.id not in state.halts]
-    halts = sorted([*state.halts.values(), *local], key=lambda halt: (halt.wall_ms, halt.id))
+    """Return the status of this peer and its cluster."""
+    replica = services.status()
+    state = services.state
+    health = services.health()
+    # The effects of one experiment must not count against the next.
+    score = services.health_score(unexplained=True)
+    local_halts = [halt for halt in services.local_halts() if halt.id not in state.halts]
+    halts = sorted([*state.halts.values(), *local_halts], key=lambda halt: (halt.wall_ms, halt.id))
     node = state.nodes.get(services.name)
-    faulty = sorted(nodes_of(counted(state)))
+    nodes_with_faults = sorted(nodes_of(counted(state)))
     return Status(
         name=services.name,
         version=VERSION,
@@ -71,8 +74,8 @@ def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> Stat
         confirmed_ms=int(services.confirmed * 1000),
         halted=bool(halts),
         halts=tuple(HaltView(halt.id, halt.reason, halt.origin, halt.wall_ms) for halt in halts),
-        unsafe=tuple(_unsafe(state, replica, faulty, halted=bool(halts), score=score)),
-        faulty=tuple(faulty),
+        unsafe=tuple(_unsafe(state, replica, nodes_with_faults, halted=bool(halts), score=score)),
+        faulty=tuple(nodes_with_faults),
         nodes=node_counts(state),
         tasks_unfinished=len(state.tasks),
         tasks_finished=len(state.finished),
@@ -87,87 +90,115 @@ def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> Stat
 
 
 def _unsafe(
-    state: ClusterState, replica: ReplicaStatus, faulty: list[str], *, halted: bool, score: HealthScore | None
+    state: ClusterState,
+    replica: ReplicaStatus,
+    nodes_with_faults: list[str],
+    *,
+    halted: bool,
+    score: HealthScore | None,
 ) -> Iterator[str]:
-    """Why no experiment should begin now. `score` is the health of the asked node: nobody waits for the others."""
-    quorum = replica.leader is not None and replica.quorum.has_quorum
-    if not quorum:
+    """Yield the reasons not to start an experiment now.
+
+    `score` is the health of this node only, so that the status never waits for other nodes.
+    """
+    has_quorum = replica.leader is not None and replica.quorum.has_quorum
+    if not has_quorum:
         yield "there is no quorum"
     elif not replica.ready:
         yield "this peer has not caught up with the cluster yet"
     if halted:
         yield "a halt is in force"
-    if quorum:  # without one the rest is past: every fault ends by itself
-        yield from _busy(state, faulty)
+    if has_quorum:  # Without a quorum these facts are outdated, since all faults end by themselves.
+        yield from _busy(state, nodes_with_faults)
     if score is not None and score.score is not None and score.score < SICK:
         yield f"the health of {score.target} is {score.score:.0f} of 100"
 
 
-def _busy(state: ClusterState, faulty: list[str]) -> Iterator[str]:
-    """What happens in the cluster already."""
-    failed = sorted(name for name, node in state.nodes.items() if node.status is NodeStatus.FAILED)
-    if failed:
-        yield f"failed: {listing(failed)}"
+def _busy(state: ClusterState, nodes_with_faults: list[str]) -> Iterator[str]:
+    """Yield descriptions of the failed nodes, unfinished experiments and active faults in the cluster."""
+    failed_nodes = sorted(name for name, node in state.nodes.items() if node.status is NodeStatus.FAILED)
+    if failed_nodes:
+        yield f"failed: {listing(failed_nodes)}"
     if state.tasks:
         yield f"{len(state.tasks)} experiment{' is' if len(state.tasks) == 1 else 's are'} under way"
-    if faulty:
-        yield f"faults are active at {listing(faulty)}"
+    if nodes_with_faults:
+        yield f"faults are active at {listing(nodes_with_faults)}"
 
 
 def node_counts(state: ClusterState) -> NodeCounts:
-    """How many nodes there are of each status."""
-    of = [node.status for node in state.nodes.values()]
+    """Return the number of nodes with each status."""
+    statuses = [node.status for node in state.nodes.values()]
     drained = sum(node.drained for node in state.nodes.values())
-    return NodeCounts(len(of), drained, *map(of.count, (NodeStatus.ACTIVE, NodeStatus.DEGRADED, NodeStatus.FAILED)))
+    return NodeCounts(
+        len(statuses), drained, *map(statuses.count, (NodeStatus.ACTIVE, NodeStatus.DEGRADED, NodeStatus.FAILED))
+    )
 
 
 def nodes_view(services: PeerServices, state: ClusterState) -> tuple[NodeView, ...]:
-    """All nodes by name."""
-    replica, behind = services.status(), services.behind()
-    live: dict[str, list[str]] = {}
-    for key in sorted(state.runs):
-        if state.runs[key].live:
-            live.setdefault(state.runs[key].node, []).append(str(key))
+    """Return the views of all nodes, sorted by name."""
+    replica = services.status()
+    replication_lag = services.behind()
+    live_runs: dict[str, list[str]] = {}
+    for run_id in sorted(state.runs):
+        if state.runs[run_id].live:
+            live_runs.setdefault(state.runs[run_id].node, []).append(str(run_id))
     return tuple(
-        _node_view(node, live.get(name, []), replica, behind, {}) for name, node in sorted(state.nodes.items())
+        _node_view(node, live_runs.get(name, []), replica, replication_lag, {})
+        for name, node in sorted(state.nodes.items())
     )
 
 
 def node_view(services: PeerServices, state: ClusterState, node: Node, envelope_fields: EnvelopeFields) -> NodeView:
-    """A node, its part in the cluster and its live runs."""
-    live = [str(key) for key in sorted(key for key, run in state.runs.items() if run.node == node.name and run.live)]
-    return _node_view(node, live, services.status(), services.behind(), envelope_fields)
+    """Return the view of a node, with its Raft role and its live runs."""
+    live_runs = [
+        str(run_id)
+        for run_id in sorted(run_id for run_id, run in state.runs.items() if run.node == node.name and run.live)
+    ]
+    return _node_view(node, live_runs, services.status(), services.behind(), envelope_fields)
 
 
 def _node_view(
-    node: Node, live: list[str], replica: ReplicaStatus, behind: Mapping[str, int], envelope_fields: EnvelopeFields
+    node: Node,
+    live_runs: list[str],
+    replica: ReplicaStatus,
+    replication_lag: Mapping[str, int],
+    envelope_fields: EnvelopeFields,
 ) -> NodeView:
-    name, quorum, observes = node.name, replica.quorum, node.name in replica.observers
-    known = {field: value for field, value in asdict(node).items() if field != "troubles"}  # which verdicts tell
+    name = node.name
+    quorum = replica.quorum
+    is_observer = node.name in replica.observers
+    # `troubles` is left out because verdicts report it.
+    node_fields = {field: value for field, value in asdict(node).items() if field != "troubles"}
+    if name in quorum.voters:
+        role = "voter"
+    elif is_observer:
+        role = "observer"
+    else:
+        role = ""
     return NodeView(
-        **known,
-        role="voter" if name in quorum.voters else "observer" if observes else "",
+        **node_fields,
+        role=role,
         leader=name == replica.leader,
         voter=name in quorum.voters,
         # An observer is connected only to the leader, which marks it as failed when it is silent.
-        reachable=node.status is not NodeStatus.FAILED if observes else name in quorum.reachable,
-        behind=0 if name == replica.leader else behind.get(name),
-        live_runs=tuple(live),
+        reachable=node.status is not NodeStatus.FAILED if is_observer else name in quorum.reachable,
+        behind=0 if name == replica.leader else replication_lag.get(name),
+        live_runs=tuple(live_runs),
         **envelope_fields,
     )
 
 
 def proxy_view(node: str, proxy: ProxyRecord, envelope_fields: EnvelopeFields) -> ProxyView:
-    """A proxy of the node, with its counters."""
-    more = proxy.certificate, proxy.own_certificate, proxy.cluster, proxy.part_of, proxy.problems
+    """Return the view of one of the node's proxies, with its counters."""
+    details = proxy.certificate, proxy.own_certificate, proxy.cluster, proxy.part_of, proxy.problems
     return ProxyView(
-        node, proxy.name, proxy.listen, proxy.upstream, proxy.stats, *more, bool(proxy.called), **envelope_fields
+        node, proxy.name, proxy.listen, proxy.upstream, proxy.stats, *details, bool(proxy.called), **envelope_fields
     )
 
 
 @functools.cache
 def fault_types() -> tuple[FaultTypeView, ...]:
-    """The types of fault, with the JSON schemas of their parameters."""
+    """Return all fault types, with the JSON schemas of their parameters."""
     return tuple(
         FaultTypeView(
             type=fault.type,

@@ -1,4 +1,7 @@
-"""The handlers that change something. Each of them may be called twice: the second call changes nothing."""
+"""Handlers that change tasks, nodes, halts and proxies.
+
+Clients may retry these requests: repeating one, with the same id where it takes one, has no further effect.
+"""
 
 from __future__ import annotations
 
@@ -29,53 +32,58 @@ from raftchaos.model.roles import Role
 from raftchaos.model.schedules import Schedule
 
 SOURCE: Final = "request"
-"""How the messages about a document call where it came from."""
+"""The name by which validation errors refer to a submitted document."""
 
 
 async def submit(context: Context, request: web.Request) -> web.StreamResponse:
-    """Submit an experiment; repeating it with the same id changes nothing.
+    """Submit an experiment. Repeating the request with the same id has no effect.
 
-    Without an id one is made; such a request cannot be repeated safely.
+    If the request has no id, the peer generates one, and the request cannot be retried safely.
     """
     body = await body_of(request, TaskBody)
-    chosen = task_id(body.id) if body.id else ""
+    requested_id = task_id(body.id) if body.id else ""
     orchestration, schedule = await resolved(context, body)
     if schedule is not None:
         raise UsageError("the document has a schedule, so it does not run now", hint="POST /schedules takes it")
-    return await accepted(context, chosen or f"{orchestration.name}-{secrets.token_hex(4)}", orchestration)
+    return await accepted(context, requested_id or f"{orchestration.name}-{secrets.token_hex(4)}", orchestration)
 
 
 async def accepted(context: Context, task: str, orchestration: ResolvedOrchestration) -> web.StreamResponse:
-    """Submits an orchestration under this id, and answers with the task."""
+    """Submit an experiment under the given task id, and return the task (201 if it is new, otherwise 200)."""
     state = context.services.state
-    known = task in state.tasks or task in state.finished
-    if not known:
+    already_exists = task in state.tasks or task in state.finished
+    if not already_exists:
         orchestration = await context.services.with_pods(orchestration)
     await context.services.check(task, orchestration)
     await written(context, context.services.submit(task, orchestration))
-    return _task(context, task, status=200 if known else 201)
+    return _task(context, task, status=200 if already_exists else 201)
 
 
 async def preview(context: Context, request: web.Request) -> web.StreamResponse:
-    """Show what an experiment would do now; only an operator's dry run asks the nodes."""
+    """Show what an experiment would do now (a dry run). The nodes are consulted only for operators."""
     orchestration, _ = await resolved(context, await body_of(request, PreviewBody))
-    caller, no_pods = CALLER.get(), None
-    trusted = caller is not None and caller.allows(Role.OPERATOR)  # a peer may look as root
+    caller = CALLER.get()
+    pod_lookup_error = None
+    is_operator = caller is not None and caller.allows(Role.OPERATOR)  # Peers may run their checks as root.
     try:
-        if trusted:
+        if is_operator:
             orchestration = await context.services.with_pods(orchestration)
         elif orchestration.in_pods:
             raise Refused("only an operator can look up pods", hint="use a token with the role operator")
     except Refused as error:
-        no_pods = error
-    known = told(context.services.state)
-    view = await context.reader.read(caller_key(), PreviewAnswer, foretell, known, orchestration, context.now_ms())
-    if no_pods is not None:
-        view = replace(view, accepted=False, refusals=(_refusal(no_pods),))
-    if view.accepted and trusted:
+        pod_lookup_error = error
+    planning_state = told(context.services.state)
+    view = await context.reader.read(
+        caller_key(), PreviewAnswer, foretell, planning_state, orchestration, context.now_ms()
+    )
+    if pod_lookup_error is not None:
+        view = replace(view, accepted=False, refusals=(_refusal(pod_lookup_error),))
+    if view.accepted and is_operator:
         try:
-            deeds = await context.services.check("", orchestration)
-            steps = [replace(step, deeds=dict(does)) for step, does in zip(view.steps, deeds, strict=False)]
+            actions_by_step = await context.services.check("", orchestration)
+            steps = [
+                replace(step, deeds=dict(actions)) for step, actions in zip(view.steps, actions_by_step, strict=False)
+            ]
             view = replace(view, steps=tuple(steps) or view.steps, asked=True)
         except Refused as error:
             view = replace(view, accepted=False, refusals=(*view.refusals, _refusal(error)))
@@ -87,7 +95,7 @@ def _refusal(error: Refused) -> Refusal:
 
 
 async def cancel(context: Context, request: web.Request) -> web.StreamResponse:
-    """Revert the faults of a task and end it."""
+    """Cancel a task and revert its faults."""
     reason = (await body_of(request, CancelBody)).reason
     task = _known_task(context, request)
     await written(context, context.services.decide(CancelTask(task, reason)))
@@ -95,41 +103,41 @@ async def cancel(context: Context, request: web.Request) -> web.StreamResponse:
 
 
 async def pause(context: Context, request: web.Request) -> web.StreamResponse:
-    """Revert the faults of a task and keep it."""
+    """Pause a task and revert its faults until it is resumed."""
     return await _halfway(context, request, PauseTask, "paused")
 
 
 async def resume_task(context: Context, request: web.Request) -> web.StreamResponse:
-    """Continue a paused task for its remaining time."""
+    """Resume a paused task for its remaining time."""
     return await _halfway(context, request, ResumeTask, "resumed")
 
 
 async def approve(context: Context, request: web.Request) -> web.StreamResponse:
-    """Approve a task with `safety.requireApproval`; refused for its submitter."""
+    """Approve a task that has `safety.requireApproval`. Its submitter cannot approve it."""
     return await _halfway(context, request, ApproveTask, "approved")
 
 
 async def drain(context: Context, request: web.Request) -> web.StreamResponse:
-    """Give a node no new runs."""
+    """Drain a node, so that it receives no new runs."""
     await body_of(request, Nothing)
     return await _drained(context, request.match_info["name"], True)
 
 
 async def undrain(context: Context, request: web.Request) -> web.StreamResponse:
-    """Give a drained node runs again."""
+    """Let a drained node receive runs again."""
     await body_of(request, Nothing)
     return await _drained(context, request.match_info["name"], False)
 
 
 async def remove_node(context: Context, request: web.Request) -> web.StreamResponse:
-    """Remove a node; refused while it is alive and has runs."""
+    """Remove a node from the cluster. This is refused while the node is alive and has runs."""
     name = request.match_info["name"]
     await written(context, context.services.remove_node(name))
     return answer(Removed(name, **context.index))
 
 
 async def promote(context: Context, request: web.Request) -> web.StreamResponse:
-    """Make an observer a voter."""
+    """Promote an observer to a voter."""
     await body_of(request, Nothing)
     name = request.match_info["name"]
     await written(context, context.services.promote_node(name))
@@ -137,28 +145,28 @@ async def promote(context: Context, request: web.Request) -> web.StreamResponse:
 
 
 async def join(context: Context, request: web.Request) -> web.StreamResponse:
-    """Make a new peer a member, with a join token."""
+    """Add a new peer to the cluster, using a join token."""
     body = await body_of(request, JoinBody)
     _check_may_join(context, body)
     if body.token:
         CALLER.set(Caller(body.name, Role.VIEWER, request.remote or "", f"join-token {body.token}"))
-    joined = await written(context, context.services.join(body))
-    return answer(replace(joined, **context.index))
+    membership = await written(context, context.services.join(body))
+    return answer(replace(membership, **context.index))
 
 
 def _check_may_join(context: Context, body: JoinBody) -> None:
-    """Raises Unauthenticated or Forbidden unless an admin asks, or who proves to have the join token of the body."""
+    """Raise Unauthenticated or Forbidden unless the caller is an admin or proves possession of the join token."""
     caller = CALLER.get()
     if caller is not None and not body.token:
         if not caller.allows(Role.ADMIN):
             raise Forbidden(f"{caller.name} has the role {caller.role}; this request requires {Role.ADMIN}")
         return
-    known = context.services.state.access.joins.get(body.token)
+    join_token = context.services.state.access.joins.get(body.token)
     try:
         proof = base64.b64decode(body.proof, validate=True)
     except ValueError:
         proof = b""
-    if known is None or not proves(known.key, proof, context.services.access.certificate, body.asked()):
+    if join_token is None or not proves(join_token.key, proof, context.services.access.certificate, body.asked()):
         raise Unauthenticated(
             "the join token is not known, has ended or was revoked",
             hint="make a new one with `raftchaos token create --join` on a peer's machine",
@@ -166,26 +174,27 @@ def _check_may_join(context: Context, body: JoinBody) -> None:
 
 
 async def halt(context: Context, request: web.Request) -> web.StreamResponse:
-    """Stop everything, with or without a majority."""
+    """Revert all faults and start no new ones. This works even without a quorum."""
     body = await body_of(request, HaltBody)
-    halted = await context.services.halt(body.reason or "no reason given", body.id)
-    return answer(replace(halted, **context.index))
+    outcome = await context.services.halt(body.reason or "no reason given", body.id)
+    return answer(replace(outcome, **context.index))
 
 
 async def resume(context: Context, request: web.Request) -> web.StreamResponse:
-    """Lift the named halts, or all."""
+    """Lift the named halts, or all of them."""
     body = await body_of(request, ResumeBody)
-    lifted = await written(context, context.services.resume(body.halts))
-    return answer(ResumeAnswer(tuple(lifted), **context.index))
+    lifted_halts = await written(context, context.services.resume(body.halts))
+    return answer(ResumeAnswer(tuple(lifted_halts), **context.index))
 
 
 async def add_proxy(context: Context, request: web.Request) -> web.StreamResponse:
-    """Start a proxy; with `certificate` (a path on the node, or `auto`) and `key` it terminates TLS. `upstream` may be
-    `https://…`. With `cluster` each server that it announces gets a proxy, too."""
+    """Start a proxy. With `certificate` (a path on the node, or `auto`) and `key`, it terminates TLS. `upstream` may be
+    `https://…`. With `cluster`, each server that the upstream announces also gets a proxy.
+    """
     body = await body_of(request, ProxyBody)
-    files = body.certificate, body.key, body.ca, body.client_certificate, body.tls
-    added = await context.services.add_proxy(body.name, body.listen, body.upstream, *files, cluster=body.cluster)
-    return answer(proxy_view(context.services.name, added, context.index), status=201)
+    tls_options = body.certificate, body.key, body.ca, body.client_certificate, body.tls
+    proxy = await context.services.add_proxy(body.name, body.listen, body.upstream, *tls_options, cluster=body.cluster)
+    return answer(proxy_view(context.services.name, proxy, context.index), status=201)
 
 
 async def remove_proxy(context: Context, request: web.Request) -> web.StreamResponse:
@@ -196,34 +205,39 @@ async def remove_proxy(context: Context, request: web.Request) -> web.StreamResp
 
 
 async def resolved(context: Context, body: PreviewBody) -> tuple[ResolvedOrchestration, Schedule | None]:
-    """The orchestration of a body, and when it is to run if that is not now. Raises InvalidDocument, UsageError and
-    Busy."""
+    """Validate and resolve a submitted document, and return its experiment and its schedule, if any.
+
+    Raises:
+        InvalidDocument: The document is invalid.
+        UsageError: The document was sent as text instead of a JSON object.
+        Busy: Too many documents are waiting for validation.
+    """
     document = body.document
     if isinstance(document, str):
         raise UsageError(
             "found text in the field 'document', expected the parsed document as a JSON object",
             hint="a client turns YAML into JSON before it sends it",
         )
-    found = await context.reader.submission(caller_key(), SOURCE, document, body.scenarios)
-    orchestration = replace(found.orchestration, mandate=body.mandate)
-    schedule = None if found.schedule is None else replace(found.schedule, orchestration=orchestration)
+    submission = await context.reader.submission(caller_key(), SOURCE, document, body.scenarios)
+    orchestration = replace(submission.orchestration, mandate=body.mandate)
+    schedule = None if submission.schedule is None else replace(submission.schedule, orchestration=orchestration)
     return orchestration, schedule
 
 
 def _known_task(context: Context, request: web.Request) -> str:
-    """The id in the path. Only the log decides whether it exists: this peer may lag behind."""
+    """Return the task id in the path, without checking that it exists, since this peer may lag behind the log."""
     return task_id(request.match_info["id"])
 
 
 async def _halfway(
-    context: Context, request: web.Request, command: type[PauseTask | ResumeTask | ApproveTask], what: str
+    context: Context, request: web.Request, command: type[PauseTask | ResumeTask | ApproveTask], past_participle: str
 ) -> web.StreamResponse:
     await body_of(request, Nothing)
     task = _known_task(context, request)
-    if task in context.services.state.finished:  # the log would only say that no unfinished task has this id
+    if task in context.services.state.finished:  # The state machine would only report an unknown task.
         status = find_task(context.services.state, task, context.now_ms()).status
         raise Conflict(
-            f"the task {task} has ended ({status}), so it cannot be {what}",
+            f"the task {task} has ended ({status}), so it cannot be {past_participle}",
             hint=RunCommand("to run its experiment again", f"raftchaos task rerun {task}"),
         )
     await written(context, context.services.decide(command(task)))
@@ -244,5 +258,5 @@ def _node(context: Context, name: str) -> web.StreamResponse:
 
 def _task(context: Context, task: str, *, status: int = 200) -> web.Response:
     view = find_task(context.services.state, task, context.now_ms())
-    told = replace(view, **context.index)
-    return answer(told, status=status, headers={"Location": f"/api/v1/tasks/{task}"})
+    headers = {"Location": f"/api/v1/tasks/{task}"}
+    return answer(replace(view, **context.index), status=status, headers=headers)

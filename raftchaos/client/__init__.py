@@ -1,13 +1,20 @@
-"""The typed HTTP client that the command line, the quick start and users share.
+"""The asynchronous, typed client of the HTTP API. The command line uses it, and so can your own programs.
 
     async with Client(["127.0.0.1:7480", "127.0.0.1:7482"]) as client:
         task = await client.submit(document)
         view = await client.wait(task.id)
 
-Any peer answers everything, so the peers are tried in turn and the one that answered last is asked first. Every write
-may be repeated: a task and a halt carry an id that is chosen here, repeating any other changes nothing. Answers are the
-classes of `raftchaos.model.api`, with the names of the API (docs/api.md) in Python's spelling: `activeMs` is
-`active_ms`; a refusal is raised as the error of `raftchaos.errors` with the same code.
+Any peer can serve any request, so the client fails over from one peer to the next, starting with the one that responded
+last. Retrying a write is safe: tasks and halts carry an id that the client chooses, and other writes are idempotent.
+
+Responses are instances of the classes in `raftchaos.model.api`. Their fields are those of docs/api.md in snake case, so
+`activeMs` becomes `active_ms`. An error response is raised as the class in `raftchaos.errors` that has the same code.
+
+- This module defines `Client`, with the methods for the cluster, its nodes, halts, faults and proxies.
+- `tasks`, `schedules`, `access` and `analytics` add the other methods as mixins, which share the helpers in `base`.
+- `transport` implements failover and retries.
+- `endpoints` chooses how to reach a peer: by Unix socket, TLS or plain HTTP.
+- `http` provides pooled connections.
 """
 
 from __future__ import annotations
@@ -49,9 +56,12 @@ from raftchaos.model.api.faults import (
     SeenFaults,
 )
 
-OTHERS = 1.0  # seconds that a halt waits for the other peers once one has answered
-LIVELY = 1.0  # seconds: a peer that has answered since then is taken to answer again
-BACKUP = 30.0  # seconds: a few megabytes, even over a slow line
+OTHERS = 1.0
+"""The time that a halt waits for the remaining peers after the first has responded."""
+LIVELY = 1.0
+"""A peer that responded within this time is assumed to be still responsive."""
+BACKUP = 30.0
+"""Long enough to transfer a few megabytes over a slow link."""
 MEMBERSHIP = limits.MEMBERSHIP_TIMEOUT + ATTEMPT
 
 __all__ = ["Client", "Credentials", "Json", "new_task_id"]
@@ -60,12 +70,16 @@ __all__ = ["Client", "Credentials", "Json", "new_task_id"]
 class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
     """A client of one cluster.
 
-    `peers` are API addresses (`HOST:PORT`), tried in turn, or a single one; `timeout` is how long a call keeps trying,
-    in seconds.
-    `credentials` identify the caller (`Credentials.of(TOKEN)`). Without them the client uses the Unix socket of a peer
-    of this user on this machine; a peer that runs with --insecure is asked as `http://HOST:PORT`. All methods raise
-    `Unreachable` if no peer answered, `NoQuorum` if the peers answered that there is no majority (the write certainly
-    did not happen), `OutcomeUnknown` if that is unknown, and the error of any refusal.
+    Besides the errors that a peer returns, every request can raise `Unreachable` if no peer responds, `NoQuorum` if the
+    cluster has no majority (a write has then certainly not happened), and `OutcomeUnknown` if a write may have
+    happened.
+
+    Args:
+        peers: One or more API addresses (`HOST:PORT`), which are tried in turn. Write `http://HOST:PORT` for a peer
+            that runs with `--insecure`.
+        timeout: The number of seconds for which a call keeps retrying.
+        credentials: The identity of the caller, such as `Credentials.of(TOKEN)`. Without credentials, the client uses
+            the Unix socket of a peer that the same user runs on this machine.
     """
 
     def __init__(
@@ -73,7 +87,6 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
     ) -> None:
         super().__init__(Transport(peers, timeout, credentials))
         self._relayed = -math.inf
-        """When the last request was relayed."""
 
     async def __aenter__(self) -> Client:
         return self
@@ -82,7 +95,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         await self.close()
 
     async def close(self) -> None:
-        """Closes the connections. The client may be used again."""
+        """Close all connections. The client can still be used afterwards."""
         await self._transport.close()
 
     @property
@@ -92,132 +105,158 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
 
     @property
     def stale(self) -> str:
-        """Why the latest answer may be out of date; empty if it is not."""
+        """The reason why the latest response may be out of date, or "" if it is current."""
         return self._transport.stale
 
-    # ---- cluster and nodes -------------------------------------------------------------------------------------
+    # ---- Cluster and nodes
 
     async def status(self, *, peer: str | None = None, strong: bool = False) -> Status:
-        """What a peer (the first that answers, or `peer`) says about itself and the cluster.
+        """Return the status of a peer and its cluster.
 
-        `strong` waits for the leader's state and raises NoQuorum without one.
+        Args:
+            peer: The peer to query. The default is the first that responds.
+            strong: Whether to read linearizably, which raises NoQuorum if there is no leader.
         """
         return await self._get("/status", Status, peer=peer, strong=strong)
 
     async def nodes(self) -> tuple[NodeView, ...]:
-        """All nodes, by name."""
+        """Return all nodes, sorted by name."""
         return (await self._get("/nodes", Nodes, fresh=True)).nodes
 
     async def node(self, name: str) -> NodeView:
-        """One node with its live runs. Raises NotFound."""
+        """Return a node with its live runs. Raise NotFound for an unknown name."""
         return await self._get(f"/nodes/{part(name)}", NodeView, fresh=True)
 
     async def drain(self, name: str) -> NodeView:
-        """Gives a node no new runs; present ones end. Returns the node."""
+        """Drain a node, so that it receives no new runs and its current ones end. Return the node."""
         return await self._send(f"/nodes/{part(name)}/drain", NodeView)
 
     async def undrain(self, name: str) -> NodeView:
-        """Gives a drained node runs again. Returns the node."""
+        """Let a drained node receive runs again. Return the node."""
         return await self._send(f"/nodes/{part(name)}/undrain", NodeView)
 
     async def promote(self, name: str) -> NodeView:
-        """Lets an observer vote. Returns the node. Raises Refused if enough peers vote already."""
-        return await self._send(f"/nodes/{part(name)}/promote", NodeView, patience=MEMBERSHIP)
+        """Promote an observer to a voter and return it. Raise Refused if there are already enough voters."""
+        return await self._send(f"/nodes/{part(name)}/promote", NodeView, attempt_timeout=MEMBERSHIP)
 
     async def remove_node(self, name: str) -> None:
-        """Removes a node from the cluster. Raises Refused while it is alive and has runs."""
-        await self._delete(f"/nodes/{part(name)}", Removed, patience=MEMBERSHIP)
+        """Remove a node from the cluster. Raise Refused while it is alive and has runs."""
+        await self._delete(f"/nodes/{part(name)}", Removed, attempt_timeout=MEMBERSHIP)
 
     async def join(self, body: JoinBody) -> JoinAnswer:
-        """Asks the cluster to take a new peer as a member. Raises Conflict if another data directory has the name."""
-        return await self._send("/join", JoinAnswer, body, patience=MEMBERSHIP)
+        """Add a new peer to the cluster. Raise Conflict if its name belongs to another data directory."""
+        return await self._send("/join", JoinAnswer, body, attempt_timeout=MEMBERSHIP)
 
     async def metrics(self, *, peer: str | None = None) -> str:
-        """The metrics of a peer in the Prometheus text format."""
+        """Return the metrics of a peer in the Prometheus text format."""
         text: str = await self._transport.call(Request("GET", "/metrics", text=True), peer=peer)
         return text
 
     async def backup(self, *, strong: bool = False) -> bytes:
-        """The replicated state as the content of a file for `raftchaos restore`; the file has its own checksum.
+        """Return the replicated state as the contents of a checksummed file for `raftchaos restore`.
 
-        `strong` waits for the leader's state and raises NoQuorum without one.
+        Args:
+            strong: Whether to read linearizably, which raises NoQuorum if there is no leader.
         """
         query = {"consistency": "strong"} if strong else {"atLeast": str(self._transport.index)}
         request = Request("GET", f"{PREFIX}/backup", query, raw=True)
         data: bytes = await self._transport.call(request, attempt=BACKUP, timeout=BACKUP)
         return data
 
-    # ---- for the console --------------------------------------------------------------------------------------
+    # ---- Support for `raftchaos console`
 
     async def relay(self, method: str, target: str, body: bytes | None) -> Reply:
-        """The answer to a browser's request, from whichever peer answers; `target` is its path with its query.
+        """Forward a browser's request to any responsive peer, and return the response.
 
-        Raises what the peer answered, and OutcomeUnknown for a change that may have been made.
+        Args:
+            target: The path of the request, with its query.
+
+        Raises:
+            OutcomeUnknown: A write may have happened. It is not retried.
+            RaftchaosError: The peer returned an error.
         """
         loop = asyncio.get_running_loop()
         if loop.time() - self._relayed > LIVELY:
-            await self.status()  # puts a peer that answers first: some requests take long, and a frozen peer for ever
+            # Find a responsive peer with a quick request first. A frozen peer would use up the long timeout below.
+            await self.status()
         request = Request(method, target, body=body, relayed=True)
         reply: Reply = await self._transport.call(request, attempt=MEMBERSHIP, timeout=MEMBERSHIP)
         self._relayed = loop.time()
         return reply
 
     async def learn_peers(self) -> None:
-        """Also asks the other peers of the cluster from now on, if one of those that are known is lost."""
+        """Add the cluster's other peers to those that the client can fail over to."""
         self._transport.learn(node.api_address for node in await self.nodes())
 
-    # ---- halt, resume, faults ----------------------------------------------------------------------------------
+    # ---- Halts and faults
 
     async def halt(self, reason: str, halt_id: str = "") -> HaltAnswer:
-        """Stops everything at once. Asks all known peers in parallel; one suffices."""
+        """Revert all faults and start no new ones. All known peers are contacted in parallel, and one suffices."""
         body = HaltBody(reason, halt_id or f"halt-{os.urandom(8).hex()}")
-        asking = [asyncio.create_task(self._send("/halt", HaltAnswer, body, peer=peer)) for peer in self.peers]
+        requests = [asyncio.create_task(self._send("/halt", HaltAnswer, body, peer=peer)) for peer in self.peers]
         try:
-            for first in asyncio.as_completed(asking):
+            for request in asyncio.as_completed(requests):
                 with suppress(RaftchaosError):
-                    await first
-                    await asyncio.wait(asking, timeout=OTHERS)  # a frozen peer must not hold up the answer
+                    await request
+                    await asyncio.wait(requests, timeout=OTHERS)  # A frozen peer must not delay the result.
                     break
         finally:
-            for one in asking:
-                one.cancel()
-            answers = await asyncio.gather(*asking, return_exceptions=True)
-        good = [answer for answer in answers if isinstance(answer, HaltAnswer)]
-        if not good:
-            raise next(error for error in answers if isinstance(error, BaseException))
-        told = sorted({name for answer in good for name in answer.told})
-        return HaltAnswer(body.id, any(answer.logged for answer in good), tuple(told))
+            for request in requests:
+                request.cancel()
+            outcomes = await asyncio.gather(*requests, return_exceptions=True)
+        acknowledgments = [response for response in outcomes if isinstance(response, HaltAnswer)]
+        if not acknowledgments:
+            raise next(error for error in outcomes if isinstance(error, BaseException))
+        notified_nodes = sorted({name for response in acknowledgments for name in response.told})
+        return HaltAnswer(body.id, any(response.logged for response in acknowledgments), tuple(notified_nodes))
 
     async def resume(self, halts: Sequence[str] | None = None) -> ResumeAnswer:
-        """Lifts these halts, or all. Needs a quorum."""
+        """Lift the given halts, or all of them. This needs a quorum."""
         return await self._send("/resume", ResumeAnswer, ResumeBody(None if halts is None else tuple(halts)))
 
     async def faults(self) -> tuple[FaultTypeView, ...]:
-        """The types of fault that the peer knows, with their parameters."""
+        """Return the fault types that the peer knows, with their parameters."""
         return (await self._get("/faults", FaultTypes)).faults
 
     async def active_faults(self, *, peer: str | None = None, node: str = "") -> tuple[SeenFault, ...]:
-        """The faults on `peer` (default: the first), as read back from its machine, compared with its undo journal.
-        With `node` those of that node, which any peer asks for this client."""
-        asked = peer or (None if node else self.peers[0])
-        return (await self._get("/faults/active", SeenFaults, {"node": node}, peer=asked)).faults
+        """Return the faults that are actually active on a machine, compared with its undo journal.
 
-    # ---- proxies: they belong to one peer, so there is no other to turn to ------------------------------------
+        Args:
+            peer: The peer to query. The default is the first of the client's peers.
+            node: The node whose faults to return. Any peer forwards the request to it.
+        """
+        target_peer = peer or (None if node else self.peers[0])
+        return (await self._get("/faults/active", SeenFaults, {"node": node}, peer=target_peer)).faults
+
+    # ---- Proxies. Each belongs to one peer, so these methods do not fail over.
 
     async def proxies(self, *, peer: str | None = None) -> tuple[ProxyView, ...]:
-        """The proxies of `peer` (default: the first of the client's peers)."""
+        """Return the proxies of `peer`, by default the first of the client's peers."""
         return (await self._get("/proxies", Proxies, peer=peer or self.peers[0])).proxies
 
     async def add_proxy(
         self, name: str, listen: str, upstream: str, *, peer: str | None = None, cluster: str = "", **files: str
     ) -> ProxyView:
-        """Starts a proxy on `peer` (default: the first). `files` on the peer's machine are those of `ProxyBody`:
-        `certificate` and `key` to end TLS; `ca` and `client_certificate` for an `https://` service. `cluster`
-        (HOST:FIRST-LAST) has ports for the servers that the service announces. Raises Conflict, MachineUnusable,
-        UsageError."""
+        """Start a proxy on `peer`, by default the first of the client's peers.
+
+        Args:
+            cluster: The ports (`HOST:FIRST-LAST`) for proxies to the other servers that the upstream announces.
+            **files: Paths on the peer's machine, as in `ProxyBody`: `certificate` and `key` to terminate TLS, and `ca`
+                and `client_certificate` for an `https://` upstream.
+
+        Raises:
+            Conflict: The proxy conflicts with an existing one.
+            HostEnvironmentError: The proxy cannot start on that machine.
+            UsageError: An argument is invalid.
+        """
         body = ProxyBody(name, listen, upstream, cluster=cluster, **files)
         return await self._send("/proxies", ProxyView, body, peer=peer or self.peers[0])
 
     async def remove_proxy(self, name: str, *, peer: str | None = None) -> None:
-        """Stops a proxy on `peer` (default: the first). Raises NotFound, and Refused while a fault is active in it."""
+        """Stop a proxy on `peer`, by default the first of the client's peers.
+
+        Raises:
+            NotFound: The proxy does not exist.
+            Refused: The proxy has an active fault.
+        """
         await self._delete(f"/proxies/{part(name)}", Removed, peer=peer or self.peers[0])

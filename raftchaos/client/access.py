@@ -1,4 +1,4 @@
-"""The part of the client for tokens, certificates, the CA and the audit trail."""
+"""The client's methods for tokens, certificates, certificate authorities (CAs) and the audit trail."""
 
 from __future__ import annotations
 
@@ -21,50 +21,57 @@ from raftchaos.model.api.access import (
 
 
 class AccessCalls(Calls):
-    """Tokens and certificates, and who used them for what."""
+    """The methods of `Client` that manage credentials and read the audit trail."""
 
     async def audit(
         self, *, limit: int = limits.PAGE_DEFAULT, after: int | None = None, peer: str | None = None
     ) -> AuditTrail:
-        """Lines of a peer's audit trail, oldest first: the newest, or those after an index."""
+        """Return lines of a peer's audit trail, oldest first: those after the index `after`, or else the newest."""
         query = {"limit": str(limit)} | ({} if after is None else {"after": str(after)})
         return await self._get("/audit", AuditTrail, query, peer=peer)
 
     async def session(self) -> SessionView:
-        """Who this client is for the cluster."""
+        """Return the name and role under which the cluster knows this client."""
         return await self._get("/session", SessionView)
 
     async def tokens(self) -> Tokens:
-        """API tokens and join tokens, without their secrets."""
+        """Return all API tokens and join tokens, without their secrets."""
         return await self._get("/tokens", Tokens, fresh=True)
 
     async def create_token(self, name: str, role: Role, seconds: float | None = None) -> IssuedToken:
-        """Gives a caller a token. Its text is shown here only. Raises Conflict."""
+        """Create an API token. Its secret is returned only once. Raise Conflict if the name is in use."""
         return await self._send("/tokens", IssuedToken, TokenBody(name, role, seconds))
 
     async def create_certificate(
         self, name: str, role: Role, request: str, seconds: float | None = None
     ) -> IssuedCertificate:
-        """Gives a caller a certificate for the key of this request (PEM)."""
+        """Issue a client certificate for a certificate signing request in PEM format."""
         return await self._send("/tokens/certificate", IssuedCertificate, CertificateBody(name, role, request, seconds))
 
     async def create_join_token(self, *, seconds: float | None = None, single: bool = False) -> IssuedToken:
-        """Makes a token with which peers join."""
+        """Create a token with which new peers can join the cluster."""
         return await self._send("/tokens/join", IssuedToken, JoinTokenBody(seconds, single))
 
     async def revoke_token(self, token: str) -> str:
-        """Ends a token, named by its id or its name, or given whole; its secret is not sent. Returns its id. Raises
-        NotFound, and UsageError for anything else."""
+        """Revoke a token and return its id.
+
+        Args:
+            token: The token's id, its name or its complete text. The secret is never sent.
+
+        Raises:
+            NotFound: The token does not exist.
+            UsageError: `token` has none of these forms.
+        """
         from raftchaos.identity.tokens import id_of
 
-        named = id_of(token)
-        answer = await self._delete(f"/tokens/{part(named)}", RevokedToken)
-        return named if answer is None else answer.revoked
+        id_or_name = id_of(token)
+        response = await self._delete(f"/tokens/{part(id_or_name)}", RevokedToken)
+        return id_or_name if response is None else response.revoked
 
     async def authority(self) -> Authorities:
-        """The trusted CAs, and the nodes without the newest."""
+        """Return the trusted CAs, and the nodes that have not yet switched to the newest."""
         return await self._get("/authority", Authorities, fresh=True)
 
     async def rotate_authority(self) -> RotatedAuthority:
-        """Begins to replace the CA. Raises Refused at a peer that does not have its key."""
+        """Start to replace the cluster's CA. Raise Refused if the peer does not have the CA's key."""
         return await self._send("/authority/rotate", RotatedAuthority)

@@ -1,4 +1,4 @@
-"""The part of the client for analytics: findings from the recording of a peer."""
+"""The client's methods that query the metrics recorded by a peer's analyst."""
 
 from __future__ import annotations
 
@@ -27,14 +27,18 @@ _ANSWER_SECONDS = limits.ANALYST_ANSWER + 1.0
 
 
 class AnalyticsCalls(Calls):
-    """Findings of the peer that answers first, or of `peer`. Times are seconds since the epoch."""
+    """The analytics methods of `Client`.
+
+    Each peer has its own recording. A method queries `peer`, or else the first peer that responds. Times are in seconds
+    since the epoch.
+    """
 
     async def anomalies(self, since: float | None = None, *, peer: str | None = None) -> Anomalies:
-        """Incidents that were open at `since` or later; of the last hour without it."""
+        """Return the anomalies that were open at `since` or later, by default in the last hour."""
         return await self._found("/analytics/anomalies", Anomalies, {"since": since}, peer)
 
     async def recorded_metrics(self, *, peer: str | None = None) -> Metrics:
-        """The names of what is recorded."""
+        """Return the names of the recorded metrics."""
         return await self._found("/analytics/metrics", Metrics, {}, peer)
 
     async def series(
@@ -46,7 +50,7 @@ class AnalyticsCalls(Calls):
         *,
         peer: str | None = None,
     ) -> SeriesAnswer:
-        """A metric as it was recorded. Raises NotFound with the known metrics."""
+        """Return the recorded values of a metric. Raise NotFound, which lists the metrics, for an unknown name."""
         query = {"start": start, "end": end, "stepSeconds": step}
         return await self._found(f"/analytics/series/{part(metric)}", SeriesAnswer, query, peer)
 
@@ -58,7 +62,7 @@ class AnalyticsCalls(Calls):
         *,
         peer: str | None = None,
     ) -> TrendAnswer:
-        """Where a metric went. Raises NotFound with the known metrics."""
+        """Return the trend of a metric. Raise NotFound, which lists the metrics, for an unknown name."""
         query = {"start": start, "end": end}
         return await self._found(f"/analytics/trends/{part(metric)}", TrendAnswer, query, peer)
 
@@ -84,35 +88,40 @@ class AnalyticsCalls(Calls):
         return await self._found(f"/analytics/decompositions/{part(metric)}", DecompositionAnswer, query, peer)
 
     async def forecast(self, metric: str, horizon: int | None = None, *, peer: str | None = None) -> ForecastAnswer:
-        """The next `horizon` minutes of a metric."""
+        """Forecast a metric for the next `horizon` minutes."""
         query = {"horizon": horizon}
         return await self._found(f"/analytics/forecasts/{part(metric)}", ForecastAnswer, query, peer)
 
     async def insights(self, *, peer: str | None = None) -> Insights:
-        """Predictions, and how accurate earlier ones were."""
+        """Return the current predictions, and the accuracy of earlier ones."""
         return await self._found("/analytics/insights", Insights, {}, peer)
 
     async def health(self, *, peer: str | None = None) -> HealthAnswer:
-        """The health score of the last minute with its factors."""
+        """Return the health score of the last minute, with its factors."""
         return await self._found("/analytics/health", HealthAnswer, {}, peer)
 
     async def impact(self, task: str, *, peer: str | None = None) -> ImpactAnswer:
-        """What a task did to latency and errors. Raises NotFound, and Refused if no fault was active."""
+        """Return the impact of a task on latency and errors.
+
+        Raises:
+            NotFound: The task does not exist.
+            Refused: No fault of the task was active.
+        """
         return await self._found(f"/analytics/impact/{part(task)}", ImpactAnswer, {}, peer)
 
-    async def unread(self, path: str, query: Mapping[str, str], *, peer: str, most: int, timeout: float) -> bytes:
-        """What `peer` answers to a question below /analytics, as raw bytes, for callers that combine several answers.
+    async def unread(self, path: str, query: Mapping[str, str], *, peer: str, max_bytes: int, timeout: float) -> bytes:
+        """Return a peer's undecoded response for a path below `/analytics`, for callers that merge several responses.
 
-        It is asked once. Raises RaftchaosError for more than `most` bytes.
+        The request is not retried. A response of more than `max_bytes` raises TooLarge.
         """
-        request = Request("GET", f"{PREFIX}/analytics/{path}", query, raw=True, most=most)
+        request = Request("GET", f"{PREFIX}/analytics/{path}", query, raw=True, most=max_bytes)
         data: bytes = await self._transport.once(request, peer, timeout)
         return data
 
-    async def _found(self, path: str, kind: type[R], query: dict[str, Any], peer: str | None) -> R:
-        """One question; a fit may take a while, and another peer may be frozen."""
-        asked = {key: str(value) for key, value in query.items() if value is not None}
-        request = Request("GET", PREFIX + path, asked, answer=kind)
+    async def _found(self, path: str, response_type: type[R], query: dict[str, Any], peer: str | None) -> R:
+        """Send a query, with enough time for the analyst to fit a model."""
+        parameters = {key: str(value) for key, value in query.items() if value is not None}
+        request = Request("GET", PREFIX + path, parameters, answer=response_type)
         timeout = max(self._transport.timeout, _ANSWER_SECONDS)
-        found: R = await self._transport.call(request, peer=peer, attempt=_ANSWER_SECONDS, timeout=timeout)
-        return found
+        response: R = await self._transport.call(request, peer=peer, attempt=_ANSWER_SECONDS, timeout=timeout)
+        return response

@@ -1,4 +1,4 @@
-"""How the client reads and writes, for all its parts."""
+"""The base class of the client's mixins, with helpers for typed GET, POST and DELETE requests."""
 
 from __future__ import annotations
 
@@ -18,17 +18,18 @@ from raftchaos.model.names import is_name
 Json = dict[str, Any]
 A = TypeVar("A", bound=Answer)
 
-READ = 2.5  # seconds for one read at one peer; a strong one takes two at most
+READ = 2.5  # Per peer. Even a linearizable read takes at most two seconds.
 
 
 def part(name: str) -> str:
-    """A name as a part of a path."""
+    """Escape a name for use as one segment of a URL path."""
     return quote(name, safe="") or "-"
 
 
 def new_id(name: object) -> str:
-    """A task id nobody else has: this name, if it is one, and 32 random bits."""
-    return f"{name if isinstance(name, str) and is_name(name) else 'task'}-{os.urandom(4).hex()}"
+    """Return an id made of the name, or `task` if that is not a valid name, and 32 random bits."""
+    prefix = name if isinstance(name, str) and is_name(name) else "task"
+    return f"{prefix}-{os.urandom(4).hex()}"
 
 
 def _encoded(body: Body | None) -> bytes | None:
@@ -41,7 +42,7 @@ def _encoded(body: Body | None) -> bytes | None:
 
 
 class Calls:
-    """Reads and writes over a transport."""
+    """Typed requests to paths below the API's prefix."""
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
@@ -49,45 +50,56 @@ class Calls:
     async def _get(
         self,
         path: str,
-        kind: type[A],
+        response_type: type[A],
         params: Mapping[str, str] | None = None,
         *,
         peer: str | None = None,
         strong: bool = False,
         fresh: bool = False,
     ) -> A:
-        """Reads an answer of this kind; `fresh` asks for a state at least as new as this client has seen already."""
+        """Send a GET request and return the decoded response.
+
+        Args:
+            params: The query parameters. Empty ones are omitted.
+            strong: Whether to read linearizably.
+            fresh: Whether to ask for a state at least as new as any that this client has seen (monotonic reads).
+        """
         query = {key: value for key, value in (params or {}).items() if value}
         if strong:
             query["consistency"] = "strong"
         if fresh and self._transport.index:
             query["atLeast"] = str(self._transport.index)
-        request = Request("GET", PREFIX + path, query, answer=kind)
-        answer: A = await self._transport.call(request, peer=peer, attempt=READ)
-        return answer
+        request = Request("GET", PREFIX + path, query, answer=response_type)
+        response: A = await self._transport.call(request, peer=peer, attempt=READ)
+        return response
 
     async def _send(
         self,
         path: str,
-        kind: type[A],
+        response_type: type[A],
         body: Body | None = None,
         *,
         peer: str | None = None,
-        patience: float | None = None,
+        attempt_timeout: float | None = None,
     ) -> A:
-        """Writes, and reads an answer of this kind; `patience` is how many seconds one peer may take."""
-        answer: A = await self._write(Request("POST", PREFIX + path, body=_encoded(body), answer=kind), peer, patience)
-        return answer
+        """Send a POST request and return the decoded response. Each peer gets `attempt_timeout` seconds."""
+        response: A = await self._write(
+            Request("POST", PREFIX + path, body=_encoded(body), answer=response_type), peer, attempt_timeout
+        )
+        return response
 
     async def _delete(
-        self, path: str, kind: type[A], *, peer: str | None = None, patience: float | None = None
+        self, path: str, response_type: type[A], *, peer: str | None = None, attempt_timeout: float | None = None
     ) -> A | None:
-        """Deletes something. Returns None if an earlier attempt, whose answer was lost, did it."""
-        answer: A | None = await self._write(Request("DELETE", PREFIX + path, answer=kind), peer, patience)
-        return answer
+        """Send a DELETE request. Return None if an earlier attempt succeeded but its response was lost."""
+        response: A | None = await self._write(
+            Request("DELETE", PREFIX + path, answer=response_type), peer, attempt_timeout
+        )
+        return response
 
-    async def _write(self, request: Request, peer: str | None, patience: float | None) -> Any:
-        if patience and peer is None and len(self._transport.peers) > 1:
-            await self._get("/status", Status)  # puts a peer that answers first: a frozen one would use up the time
-        timeout = max(self._transport.timeout, patience or 0.0)
-        return await self._transport.call(request, peer=peer, attempt=patience or ATTEMPT, timeout=timeout)
+    async def _write(self, request: Request, peer: str | None, attempt_timeout: float | None) -> Any:
+        if attempt_timeout and peer is None and len(self._transport.peers) > 1:
+            # Find a responsive peer with a quick request first. A frozen peer would use up the long timeout.
+            await self._get("/status", Status)
+        timeout = max(self._transport.timeout, attempt_timeout or 0.0)
+        return await self._transport.call(request, peer=peer, attempt=attempt_timeout or ATTEMPT, timeout=timeout)

@@ -22,16 +22,17 @@ from raftchaos.subprocesses.apart import Apart
 T = TypeVar("T")
 
 NO_PEER: Final = "is this the API address of a raftchaos peer?"
-_NEXT_ADDRESS: Final = 0.25  # seconds until the next address of a name is tried beside a silent one (RFC 8305)
-_IDLE: Final = 15.0  # seconds: a peer may be about to close a connection that was idle for longer
+# The delay before the next address of a host name is tried in parallel (RFC 8305).
+_NEXT_ADDRESS: Final = 0.25
+_IDLE: Final = 15.0  # A peer may be about to close a connection that has been idle for longer.
 
 
 class ConnectError(Exception):
-    """There is no connection, so nothing was sent. Its cause is an OSError (a TLS error is one) or a TimeoutError."""
+    """The connection could not be established, so nothing was sent. The cause is a network, TLS or timeout error."""
 
 
 class NoAnswer(Exception):
-    """The connection ended before the whole answer came; whether the request took effect is unknown."""
+    """The connection ended before the response was complete, so the request may or may not have taken effect."""
 
 
 class Connection:
@@ -85,7 +86,7 @@ class Connection:
             await self._run_in_thread(self._http.handshake)
 
     async def ask(self, method: str, target: str, headers: Mapping[str, str], body: bytes = b"") -> int:
-        """Send a request and return the status of the response, whose body is still unread. Raise NoAnswer."""
+        """Send a request and return the response's status, leaving its body unread. Raise IncompleteResponseError."""
         try:
             response = await self._run_in_thread(self._http.send_request, method, target, headers, body or None)
         except OSError as error:
@@ -94,7 +95,7 @@ class Connection:
         return response.status
 
     async def body(self) -> AsyncGenerator[bytes, None]:
-        """Yield the response body as it arrives. Raise NoAnswer if it ends early."""
+        """Yield the response body as it arrives. Raise IncompleteResponseError if it ends early."""
         try:
             while chunk := await self._run_in_thread(self._http.read_chunk):
                 yield chunk
@@ -102,7 +103,12 @@ class Connection:
             raise NoAnswer(str(error)) from error
 
     async def read(self, max_bytes: int) -> bytes:
-        """Return the whole response body. Raise NoAnswer if it ends early, and TooLarge if it exceeds `max_bytes`."""
+        """Return the whole response body.
+
+        Raises:
+            IncompleteResponseError: The body ends early.
+            TooLarge: The body exceeds `max_bytes`.
+        """
         try:
             return await self._run_in_thread(self._http.read_body, max_bytes)
         except ResponseTooLargeError as error:

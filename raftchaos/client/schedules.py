@@ -1,4 +1,4 @@
-"""The calls about schedules and freezes."""
+"""The client's methods for schedules, which start tasks automatically, and freezes, which block new tasks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from raftchaos.model.mandate import Mandate
 
 
 class ScheduleCalls(Calls):
-    """What `Client` says about experiments that the cluster runs by itself. Unknown names raise NotFound."""
+    """The methods of `Client` for schedules and freezes. An unknown name raises NotFound."""
 
     async def save_schedule(
         self,
@@ -22,42 +22,42 @@ class ScheduleCalls(Calls):
         scenarios: Sequence[Mapping[str, Any]] = (),
         mandate: Mandate | None = None,
     ) -> ScheduleView:
-        """Adds the schedule of a `ChaosOrchestration`, or replaces the one of its name. `mandate`: see `submit`."""
+        """Create or replace the schedule of a `ChaosOrchestration` document. The arguments are those of `submit`."""
         return await self._send("/schedules", ScheduleView, PreviewBody(document, list(scenarios), mandate))
 
     async def schedules(self) -> tuple[ScheduleView, ...]:
-        """All schedules, by name."""
+        """Return all schedules, sorted by name."""
         return (await self._get("/schedules", Schedules, fresh=True)).schedules
 
     async def schedule(self, name: str, *, strong: bool = False) -> ScheduleView:
-        """One schedule with its next and its last times."""
+        """Return a schedule with its upcoming and recent start times."""
         return await self._get(f"/schedules/{part(name)}", ScheduleView, strong=strong, fresh=True)
 
     async def suspend_schedule(self, name: str) -> ScheduleView:
-        """Lets it rest."""
+        """Suspend a schedule, so that it starts no tasks."""
         return await self._send(f"/schedules/{part(name)}/suspend", ScheduleView)
 
     async def resume_schedule(self, name: str) -> ScheduleView:
-        """Lets it continue; missed times are not made up for."""
+        """Resume a schedule. Start times that it missed while suspended are skipped."""
         return await self._send(f"/schedules/{part(name)}/resume", ScheduleView)
 
     async def trigger_schedule(self, name: str) -> TaskView:
-        """Runs its experiment now, beside its times. Returns the task."""
+        """Run the experiment of a schedule now, in addition to its regular times. Return the task."""
         return await self._send(f"/schedules/{part(name)}/trigger", TaskView, TriggerBody(new_id(name)))
 
     async def delete_schedule(self, name: str) -> None:
-        """Forgets it; a task that it has started continues."""
+        """Delete a schedule. Tasks that it has started continue."""
         await self._delete(f"/schedules/{part(name)}", Removed)
 
     async def freeze(self, from_ms: int, to_ms: int, *, reason: str = "") -> tuple[FreezeView, ...]:
-        """Accepts no task in this span of time, in milliseconds since 1970. Returns all freezes."""
+        """Block new tasks during a period, given in milliseconds since the epoch. Return all freezes."""
         body = FreezeBody(from_ms=from_ms, to_ms=to_ms, reason=reason, id=new_id("freeze"))
         return (await self._send("/freezes", Freezes, body)).freezes
 
     async def freezes(self) -> tuple[FreezeView, ...]:
-        """The freezes that are not over."""
+        """Return the current and future freezes."""
         return (await self._get("/freezes", Freezes, fresh=True)).freezes
 
     async def thaw(self, freeze: str) -> None:
-        """Ends a freeze before its time."""
+        """Delete the freeze with the given id."""
         await self._delete(f"/freezes/{part(freeze)}", Removed)

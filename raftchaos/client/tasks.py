@@ -1,4 +1,4 @@
-"""The calls about tasks, and the stream of what happens."""
+"""The client's methods that submit, control and wait for tasks, and that stream the cluster's events."""
 
 from __future__ import annotations
 
@@ -20,12 +20,14 @@ from raftchaos.model.event_stream import Message
 from raftchaos.model.mandate import Mandate
 from raftchaos.model.statuses import FINAL
 
-LAST_WORDS = 1.0  # seconds to wait for the last events of an ended task
-LOOK_AGAIN = 3.0  # seconds of silence after which a task is read again: the peer of the stream may be frozen
+LAST_WORDS = 1.0
+"""The time to wait for the last events of a finished task."""
+LOOK_AGAIN = 3.0
+"""A task is polled after this time without events, because the peer that streams them may be frozen."""
 
 
 class TaskCalls(Calls):
-    """What `Client` says about tasks, and the events of the cluster."""
+    """The methods of `Client` for tasks and events."""
 
     async def submit(
         self,
@@ -35,11 +37,20 @@ class TaskCalls(Calls):
         task_id: str | None = None,
         mandate: Mandate | None = None,
     ) -> TaskView:
-        """Submits a `ChaosOrchestration` (parsed, not text) with the `ChaosScenario` documents that it names. Who only
-        passes it on names in `mandate` whose rights count beside their own.
+        """Submit an experiment and return its task.
 
-        Returns the task. Without `task_id` one is made of the document's name. Raises InvalidDocument (all problems at
-        once), Halted, Refused, Conflict for an id of another document, and OutcomeUnknown, whose details name the task.
+        Args:
+            document: A parsed `ChaosOrchestration` document.
+            scenarios: The parsed `ChaosScenario` documents that it refers to.
+            task_id: The id of the task. By default, one is generated from the document's name.
+            mandate: The user on whose behalf the caller submits. That user's permissions apply as well as the caller's.
+
+        Raises:
+            InvalidDocument: The document is invalid. The error lists all its problems.
+            Halted: A halt is in force.
+            Refused: The cluster does not accept the experiment.
+            Conflict: The id belongs to a task with a different document.
+            OutcomeUnknown: The task may have been accepted. The error's details contain its id.
         """
         task = task_id or new_task_id(document)
         try:
@@ -49,97 +60,115 @@ class TaskCalls(Calls):
             raise OutcomeUnknown(error.message, hint=hint, details={"task": task}) from error
 
     async def rerun(self, task: str, *, new_seed: bool = False, task_id: str | None = None) -> TaskView:
-        """Runs the experiment of a task again, with the same random choices or with new ones. Returns the new task.
-        Raises Refused if nobody has the whole experiment any more."""
+        """Run the experiment of a task again, and return the new task.
+
+        Args:
+            new_seed: Whether to make new random choices instead of repeating the earlier ones.
+
+        Raises:
+            Refused: No node has the complete experiment any longer.
+        """
         body = RerunBody("new" if new_seed else "same", task_id or new_id(task.rpartition("-")[0] or task))
         return await self._send(f"/tasks/{part(task)}/rerun", TaskView, body)
 
     async def preview(
         self, document: Mapping[str, Any], *, scenarios: Sequence[Mapping[str, Any]] = ()
     ) -> PreviewAnswer:
-        """What the document would do now, and whether it would be accepted; changes nothing."""
+        """Return what the experiment would do now and whether it would be accepted, without running it."""
         return await self._send("/tasks/preview", PreviewAnswer, PreviewBody(document, list(scenarios)))
 
     async def tasks(self, *, limit: int = limits.PAGE_DEFAULT, after: str = "") -> Tasks:
-        """A page of tasks, unfinished ones first, then the newest; pass `next` as `after` for the next page."""
+        """Return a page of tasks, unfinished ones first, then the newest. Pass its `next` as `after` to continue."""
         return await self._get("/tasks", Tasks, {"limit": str(limit), "after": after}, fresh=True)
 
     async def task(self, task: str, *, strong: bool = False) -> TaskView:
-        """One task with its steps and their runs. Raises NotFound."""
+        """Return a task with its steps and runs. Raise NotFound for an unknown id."""
         return await self._get(f"/tasks/{part(task)}", TaskView, strong=strong, fresh=True)
 
     async def report(self, task: str, *, so_far: bool = False) -> TaskReport:
-        """The report of a task that has ended, from all nodes that answer. Raises NotFound, and Refused before; with
-        `so_far` a running task has one, too: of its last quarter of an hour until now.
+        """Return the report of a finished task, merged from all nodes that respond.
+
+        Args:
+            so_far: Whether to also accept a running task, whose report then covers the last 15 minutes.
+
+        Raises:
+            NotFound: The task does not exist.
+            Refused: The task has not ended, and `so_far` is false.
         """
-        patience = limits.PEERS_PATIENCE + ATTEMPT
+        attempt_timeout = limits.PEERS_PATIENCE + ATTEMPT
         query = {"soFar": "true"} if so_far else {}
         request = Request("GET", f"{PREFIX}/tasks/{part(task)}/report", query, answer=TaskReport)
-        timeout = max(self._transport.timeout, patience)
-        found: TaskReport = await self._transport.call(request, attempt=patience, timeout=timeout)
-        return found
+        timeout = max(self._transport.timeout, attempt_timeout)
+        report: TaskReport = await self._transport.call(request, attempt=attempt_timeout, timeout=timeout)
+        return report
 
     async def cancel(self, task: str, *, reason: str = "") -> TaskView:
-        """Reverts what is active and ends the task as cancelled. Returns the task."""
+        """Cancel a task and revert its faults. Return the task."""
         return await self._send(f"/tasks/{part(task)}/cancel", TaskView, CancelBody(reason))
 
     async def pause(self, task: str) -> TaskView:
-        """Reverts what is active; `resume_task` plans the time that is left. Returns the task."""
+        """Pause a task and revert its faults until it is resumed. Return the task."""
         return await self._send(f"/tasks/{part(task)}/pause", TaskView)
 
     async def resume_task(self, task: str) -> TaskView:
-        """Takes up a paused task. Returns the task."""
+        """Resume a paused task for its remaining time. Return the task."""
         return await self._send(f"/tasks/{part(task)}/resume", TaskView)
 
     async def approve(self, task: str) -> TaskView:
-        """Lets a task begin that somebody else has submitted and that waits for approval. Returns the task."""
+        """Approve a task that another user has submitted, so that it can start. Return the task."""
         return await self._send(f"/tasks/{part(task)}/approve", TaskView)
 
     async def wait(
         self, task: str, *, timeout: float | None = None, on_update: Callable[[TaskView], None] | None = None
     ) -> TaskView:
-        """Waits until the task has ended and returns it. `on_update` gets the whole task whenever it has changed.
+        """Wait until a task has ended, and return it.
 
-        Raises TimeoutError after `timeout` seconds (the task continues).
+        Args:
+            on_update: Called with the whole task whenever it may have changed.
+
+        Raises:
+            TimeoutError: The task is still running after `timeout` seconds. It is not cancelled.
         """
         changed = asyncio.Event()
         async with asyncio.timeout(timeout):
             view = await self._task_in_time(task)
-            listening = asyncio.create_task(self._listen(task, str(view.index), changed))
+            listener = asyncio.create_task(self._listen(task, str(view.index), changed))
             try:
                 while True:
                     if on_update:
                         on_update(view)
                     if _ended(view):
                         break
-                    await _first_of(changed, listening)
+                    await _first_of(changed, listener)
                     changed.clear()
                     view = await self._task_in_time(task)
             finally:
-                listening.cancel()
-                await asyncio.wait([listening], timeout=LAST_WORDS)  # Ctrl-C ends the wait, whatever the stream does
+                listener.cancel()
+                await asyncio.wait([listener], timeout=LAST_WORDS)  # A stuck stream must not delay Ctrl-C.
         return await self.with_findings(view)
 
     async def with_findings(self, task: TaskView) -> TaskView:
-        """A search for weak spots with all that it has found: once it has ended, the cluster keeps little of that, and
-        its report has the rest. Any other task, and one whose report cannot be had, is returned as it is."""
+        """Return a finished exploration with all its findings, which only its report has in full.
+
+        Any other task is returned unchanged, as is one whose report is unavailable.
+        """
         if task.exploration is None or not task.shed:
             return task
         try:
             return (await self.report(task.id)).task
         except RaftchaosError:
-            return task  # its `shed` says what it lacks
+            return task  # Its field `shed` lists what is missing.
 
     async def _listen(self, task: str, after: str, changed: asyncio.Event) -> None:
-        """Sets `changed` at every event of the task, until it has ended."""
+        """Set `changed` at every event of the task, until the task has ended."""
         async with aclosing(self.watch(task, after=after)) as events:
             async for _ in events:
                 changed.set()
 
     async def watch(self, task: str, *, after: str | None = None) -> AsyncGenerator[Json, None]:
-        """The events of one task until it has ended; from now on, or after the event id or index `after`.
+        """Yield the events of a task until it has ended, starting now or after the event id or Raft index `after`.
 
-        A dict of type `gap` says that events are missing; `task()` has the present state.
+        An event of type `gap` means that some events were lost. Call `task` to get the current state.
         """
         view = await self._task_in_time(task)
         if after is None:
@@ -149,7 +178,7 @@ class TaskCalls(Calls):
             return
         async with aclosing(self.events(task=task, after=after)) as events:
             while True:
-                # The end of a task that has ended may lie before `after`: then nothing more is to come.
+                # A finished task may have ended before `after`, in which case no further event arrives.
                 try:
                     async with asyncio.timeout(LAST_WORDS if ended else None):
                         event = await anext(events)
@@ -162,9 +191,10 @@ class TaskCalls(Calls):
                     return
 
     async def events(self, *, task: str | None = None, after: str | None = None) -> AsyncGenerator[Json, None]:
-        """The events of the cluster (or of one task), for ever; after a break, continues at the next peer that answers.
+        """Yield the events of the cluster, or of one task, indefinitely.
 
-        Raises Unreachable if no peer has answered for the client's timeout.
+        If the stream breaks, it resumes at another peer. Raise Unreachable if none responds within the client's
+        timeout.
         """
         async with aclosing(self.messages(task=task, after=after)) as messages:
             async for message in messages:
@@ -172,32 +202,39 @@ class TaskCalls(Calls):
                     yield json.loads(message.data)
 
     async def messages(self, *, task: str | None = None, after: str | None = None) -> AsyncGenerator[Message, None]:
-        """The same as they come over the wire; one without an event says only which place the stream has come to."""
+        """Yield the same stream as `events`, as undecoded server-sent events.
+
+        A message without an event type is a heartbeat, which carries only the current position of the stream.
+        """
         loop = asyncio.get_running_loop()
-        last, broken_since = after, None
-        failed: dict[str, str] = {}
+        last_id = after
+        broken_since = None
+        errors_by_peer: dict[str, str] = {}
         while True:
             peer = self._transport.first
             try:
-                async with aclosing(self._transport.stream(task, last)) as messages:
+                async with aclosing(self._transport.stream(task, last_id)) as messages:
                     async for message in messages:
                         broken_since = None
-                        failed.clear()
-                        last = message.id or last
+                        errors_by_peer.clear()
+                        last_id = message.id or last_id
                         if message.event:
-                            self._transport.saw(last)
+                            self._transport.saw(last_id)
                         yield message
             except (NotSent, Broken, Busy) as error:
                 broken_since = loop.time() if broken_since is None else broken_since
-                failed[peer] = str(error)
-                if len(failed) >= len(self._transport.peers) and loop.time() - broken_since > self._transport.timeout:
-                    told = "; ".join(failed.values())
-                    raise Unreachable(f"the event stream broke and no peer answered: {told}") from error
+                errors_by_peer[peer] = str(error)
+                if (
+                    len(errors_by_peer) >= len(self._transport.peers)
+                    and loop.time() - broken_since > self._transport.timeout
+                ):
+                    reasons = "; ".join(errors_by_peer.values())
+                    raise Unreachable(f"the event stream broke and no peer answered: {reasons}") from error
             self._transport.turn(peer)
             await asyncio.sleep(PAUSE)
 
     async def _task_in_time(self, task: str) -> TaskView:
-        """The task, tried again while no peer answers, so that waiting survives a short outage."""
+        """Return a task, retrying while no peer responds, so that a wait survives a short outage."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self._transport.timeout
         while True:
@@ -210,21 +247,21 @@ class TaskCalls(Calls):
 
 
 def new_task_id(document: Mapping[str, Any]) -> str:
-    """A task id nobody else has: the document's name and 32 random bits."""
+    """Return a new task id, made of the document's name and 32 random bits."""
     metadata = document.get("metadata")
     return new_id(metadata.get("name") if isinstance(metadata, Mapping) else None)
 
 
-async def _first_of(changed: asyncio.Event, listening: asyncio.Task[None]) -> None:
-    """Returns at a change, or after a while without one. Raises what ended the listening."""
-    waiting = asyncio.create_task(changed.wait())
+async def _first_of(changed: asyncio.Event, listener: asyncio.Task[None]) -> None:
+    """Wait until `changed` is set or the poll interval has passed. Raise the listener's error if it has failed."""
+    change = asyncio.create_task(changed.wait())
     try:
-        watched: set[asyncio.Task[Any]] = {waiting} if listening.done() else {waiting, listening}
-        await asyncio.wait(watched, timeout=LOOK_AGAIN, return_when=asyncio.FIRST_COMPLETED)
+        awaited: set[asyncio.Task[Any]] = {change} if listener.done() else {change, listener}
+        await asyncio.wait(awaited, timeout=LOOK_AGAIN, return_when=asyncio.FIRST_COMPLETED)
     finally:
-        waiting.cancel()
-    if listening.done():
-        listening.result()
+        change.cancel()
+    if listener.done():
+        listener.result()
 
 
 def _ended(view: TaskView) -> bool:

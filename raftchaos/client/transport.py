@@ -1,4 +1,8 @@
-"""How the client sends requests: to the peers in turn, until one gives a definite answer."""
+"""Failover and retries: the client sends a request to one peer after another, until one gives a definite response.
+
+The transport distinguishes a request that certainly had no effect (`NotSentError`) from one whose response was lost
+(`ResponseLostError`), so that it can tell the caller whether a failed write may have happened.
+"""
 
 from __future__ import annotations
 
@@ -31,145 +35,158 @@ from raftchaos.model.api.parts import Answer
 from raftchaos.model.event_stream import Decoder, Message
 
 PREFIX = "/api/v1"
-ATTEMPT = 5.0  # seconds for one request to one peer: longer than a peer needs to report a missing quorum
+ATTEMPT = 5.0  # Longer than a peer needs to report a missing quorum.
 CONNECT = 2.0
-PAUSE = 0.2  # between two rounds over all peers
-STREAM_SILENCE = limits.EVENT_HEARTBEAT * 2.5  # a stream without a heartbeat this long is broken
-ANSWER = 16 * 1024 * 1024  # the largest answer that is read
+PAUSE = 0.2  # Between two rounds over all peers.
+STREAM_SILENCE = limits.EVENT_HEARTBEAT * 2.5  # A stream that misses two heartbeats is broken.
+ANSWER = 16 * 1024 * 1024
+_MIN_ATTEMPT_SECONDS = 0.1  # Each peer of a round gets this much time, even after the deadline.
 
 
 class Broken(RaftchaosError):
-    """The request may have reached the peer, its answer did not come back."""
+    """The request may have reached the peer, but no usable response came back."""
 
     spec = OutcomeUnknown.spec
 
 
 class Request(Struct, frozen=True):
-    """One request, as it is sent to every peer that is tried."""
+    """A request that can be sent to any peer, with instructions for decoding its response."""
 
     method: str
     path: str
-    """Below the host, prefix included."""
+    """The absolute path, including the API's prefix."""
     params: Mapping[str, str] = field(default_factory=dict)
     body: bytes | None = None
     answer: Any = dict[str, Any]
-    """Type of the answer, if it is JSON."""
+    """The type of the response body, if that is JSON."""
     text: bool = False
-    """Whether the answer is text, not JSON."""
+    """Whether to return the response body as text instead of decoding it as JSON."""
     raw: bool = False
-    """Whether the answer is bytes."""
+    """Whether to return the response body as bytes."""
     relayed: bool = False
-    """Whether it is somebody else's: its answer is a `Reply`, and it is not sent again where it may have had an
-    effect, since nobody knows whether it may be repeated."""
+    """Whether the request is forwarded for a browser, in which case its response is returned as a `RelayedResponse`.
+
+    Such a request may not be idempotent, so it is not retried once it may have had an effect.
+    """
     most: int = ANSWER
-    """Bytes of the largest answer that is read."""
+    """The size limit of the response body."""
 
 
 class Reply(Struct, frozen=True):
-    """The answer to a request that was relayed."""
+    """The undecoded response to a relayed request."""
 
     status: int
     headers: Mapping[str, str]
-    """Their names are in lower case."""
+    """The header names are in lower case."""
     body: bytes
 
 
 class Transport:
-    """Requests to the peers of one cluster, with repeats where a repeat is harmless."""
+    """A sender of requests to the peers of one cluster, which fails over and retries where that is safe."""
 
     def __init__(self, peers: Iterable[str], timeout: float, credentials: Credentials | None = None) -> None:
-        texts = [peers] if isinstance(peers, str) else peers  # a str is an Iterable[str] of its letters
-        if credentials is None and any(text.startswith(INSECURE) for text in texts):
+        address_lists = [peers] if isinstance(peers, str) else peers  # Iterating over a str would yield its letters.
+        if credentials is None and any(address_list.startswith(INSECURE) for address_list in address_lists):
             credentials = Credentials(insecure=True)
-        self.peers = [peer for text in texts for peer in parse_peers(text)] or [DEFAULT_API]
+        self.peers = [peer for address_list in address_lists for peer in parse_peers(address_list)] or [DEFAULT_API]
         self.timeout = timeout
         self.index = 0
-        """The newest Raft index that an answer showed."""
+        """The highest Raft index in any response or event so far."""
         self.stale = ""
-        """Why the latest answer may be old; empty if it is not."""
+        """The reason why the latest response may be out of date, or "" if it is current."""
         self._ways = Ways(credentials)
         self._pool = Pool()
         self._first = 0
 
     async def close(self) -> None:
-        """Closes the connections; the next call opens new ones."""
+        """Close all connections. The next call opens new ones."""
         self._pool.close()
 
     @property
     def first(self) -> str:
-        """The peer to ask first."""
+        """The peer that is tried first."""
         return self.peers[self._first % len(self.peers)]
 
-    def turn(self, tried: str) -> None:
-        """Asks the peer after `tried` first from now on, unless another than `tried` is first already."""
-        if self.first == tried:
+    def turn(self, failed_peer: str) -> None:
+        """Prefer the next peer from now on, unless another call has already moved on from `failed_peer`."""
+        if self.first == failed_peer:
             self._first = (self._first + 1) % len(self.peers)
 
     def saw(self, event_id: str | None) -> None:
-        """Remembers the index of an event that was seen."""
+        """Advance `index` to the Raft index of a received event."""
         if event_id:
             self.index = max(self.index, int(event_id.partition("-")[0]))
 
     async def call(
         self, request: Request, *, peer: str | None = None, attempt: float = ATTEMPT, timeout: float | None = None
     ) -> Any:
-        """Asks the peers in turn (or only `peer`) until one gives a definite answer.
+        """Send a request to each peer in turn until one gives a definite response, and return that response.
 
-        After a failed connection, or a peer without a quorum, it asks the next peer; a broken connection, a busy peer
-        and an unknown outcome are also tried again until `timeout` seconds have passed. A single peer is given
-        `attempt` seconds. Raises what the cluster answered, Unreachable, NoQuorum, Busy, or OutcomeUnknown if one of
-        the attempts may have been carried out.
+        After a failed connection or a missing quorum, the call moves on to the next peer. After a lost response, a busy
+        peer or an unknown outcome, it also starts further rounds until the timeout.
+
+        Args:
+            peer: The only peer to try.
+            attempt: The timeout of one attempt at one peer, in seconds.
+            timeout: The timeout of the whole call, in seconds. The default is that of the transport.
+
+        Raises:
+            OutcomeUnknown: An attempt to write may have taken effect.
+            Unreachable: No peer responded.
+            RaftchaosError: The cluster returned an error, such as NoQuorum or Busy.
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + (self.timeout if timeout is None else timeout)
-        unsure = False
+        may_have_applied = False
         while True:
             failures: dict[str, RaftchaosError] = {}
-            for place, address in self._in_turn(peer):
-                wait = min(attempt, max(deadline - loop.time(), 0.1))
+            for peer_index, address in self._in_turn(peer):
+                attempt_timeout = min(attempt, max(deadline - loop.time(), _MIN_ATTEMPT_SECONDS))
                 try:
-                    answer = await self._once(address, request, wait)
+                    response = await self._once(address, request, attempt_timeout)
                 except (NotSent, Broken, NoQuorum, Busy, OutcomeUnknown) as error:
                     failures[address] = error
-                    unsure = unsure or isinstance(error, Broken | OutcomeUnknown)
-                    if unsure and request.relayed and request.method != "GET":
-                        raise _verdict(failures, unsure=True) from error
+                    may_have_applied = may_have_applied or isinstance(error, Broken | OutcomeUnknown)
+                    if may_have_applied and request.relayed and request.method != "GET":
+                        raise _verdict(failures, may_have_applied=True) from error
                     continue
                 except NotFound:
-                    if request.method == "DELETE" and unsure:
-                        return None  # an earlier attempt did it
+                    if request.method == "DELETE" and may_have_applied:
+                        return None  # An earlier attempt has deleted it.
                     raise
-                self._first = place
-                return answer
-            again = any(isinstance(error, Broken | Busy | OutcomeUnknown) for error in failures.values())
-            if not again or loop.time() + PAUSE >= deadline:
-                raise _verdict(failures, unsure=unsure and request.method != "GET")
+                self._first = peer_index
+                return response
+            should_retry = any(isinstance(error, Broken | Busy | OutcomeUnknown) for error in failures.values())
+            if not should_retry or loop.time() + PAUSE >= deadline:
+                raise _verdict(failures, may_have_applied=may_have_applied and request.method != "GET")
             await asyncio.sleep(PAUSE)
 
     async def once(self, request: Request, peer: str, timeout: float) -> Any:
-        """Asks this peer, one time, and gives it `timeout` seconds. Raises RaftchaosError if it gives no answer."""
+        """Send a request to one peer without retries. Raise RaftchaosError if it fails within `timeout` seconds."""
         return await self._once(parse_peers(peer)[0], request, timeout)
 
     def _in_turn(self, peer: str | None) -> list[tuple[int, str]]:
+        """Return the addresses to try in order, each with the index of the peer to prefer if it responds."""
         if peer is not None:
             return [(self._first, parse_peers(peer)[0])]
-        places = [(self._first + step) % len(self.peers) for step in range(len(self.peers))]
-        return [(place, self.peers[place]) for place in places]
+        indexes = [(self._first + step) % len(self.peers) for step in range(len(self.peers))]
+        return [(index, self.peers[index]) for index in indexes]
 
-    async def _once(self, address: str, request: Request, wait: float) -> Any:
+    async def _once(self, address: str, request: Request, timeout: float) -> Any:
         target = request.path + (f"?{urlencode(request.params)}" if request.params else "")
-        deadline = asyncio.get_running_loop().time() + wait
+        deadline = asyncio.get_running_loop().time() + timeout
         with _told(address):
-            place, headers = await self._ways.to(address)
+            endpoint, headers = await self._ways.to(address)
             if request.body is not None:
                 headers["Content-Type"] = "application/json"
             async with (
-                self._pool.connection(place, min(CONNECT, wait)) as connection,
+                self._pool.connection(endpoint, min(CONNECT, timeout)) as connection,
                 asyncio.timeout_at(deadline),
             ):
                 status = await connection.ask(request.method, target, headers, request.body or b"")
-                headers, data = connection.headers, await connection.read(request.most)
-        if status >= 300:  # a peer never redirects
+                headers = connection.headers
+                data = await connection.read(request.most)
+        if status >= 300:  # A peer never redirects.
             raise _problem(address, status, data)
         if request.relayed:
             return Reply(status, headers, data)
@@ -180,14 +197,15 @@ class Transport:
         return self._remember(_json(address, data, request))
 
     def learn(self, peers: Iterable[str]) -> None:
-        """Also asks these peers from now on."""
+        """Add peers to fail over to."""
         self.peers = list(dict.fromkeys([*self.peers, *peers]))
 
     async def stream(self, task: str | None, after: str | None) -> AsyncGenerator[Message, None]:
-        """The messages of one connection to one peer, which must begin within `ATTEMPT`: a frozen one takes no more.
+        """Yield the server-sent events of one connection to the preferred peer.
 
-        Each piece that came ends in a message without an event: it shows that the peer is there, and its id is the
-        place after which to continue.
+        The response must start within `ATTEMPT_TIMEOUT_SECONDS`, which limits the time lost to a frozen peer. Each
+        received chunk is followed by a message without an event type. That message shows that the peer is alive, and
+        its id is the position from which to resume.
         """
         address = self.first
         headers = {"Accept": "text/event-stream"} | ({} if after is None else {"Last-Event-ID": after})
@@ -196,31 +214,31 @@ class Transport:
         with _told(address):
             async with AsyncExitStack() as stack:
                 async with asyncio.timeout(ATTEMPT):
-                    place, caller = await self._ways.to(address)
-                    connection = await stack.enter_async_context(self._pool.connection(place, CONNECT))
-                    status = await connection.ask("GET", target, headers | caller)
+                    endpoint, auth_headers = await self._ways.to(address)
+                    connection = await stack.enter_async_context(self._pool.connection(endpoint, CONNECT))
+                    status = await connection.ask("GET", target, headers | auth_headers)
                     if status >= 400:
                         raise _problem(address, status, await connection.read(ANSWER))
                 body = connection.body()
                 while True:
                     async with asyncio.timeout(STREAM_SILENCE):
-                        piece = await anext(body, None)
-                    if piece is None:
+                        chunk = await anext(body, None)
+                    if chunk is None:
                         return
-                    for message in decoder.feed(piece):
+                    for message in decoder.feed(chunk):
                         yield message
                     yield Message("", "", decoder.place)
 
-    def _remember(self, answer: Any) -> Any:
-        if isinstance(answer, Answer) and answer.index:
-            self.index = max(self.index, answer.index)
-            self.stale = answer.stale_reason
-        return answer
+    def _remember(self, response: Any) -> Any:
+        if isinstance(response, Answer) and response.index:
+            self.index = max(self.index, response.index)
+            self.stale = response.stale_reason
+        return response
 
 
 @contextmanager
 def _told(address: str) -> Iterator[None]:
-    """Raises NotSent for a request that certainly did not leave this machine, and Broken for one that may have."""
+    """Raise NotSentError if the request certainly was not sent, and ResponseLostError if it may have been."""
     try:
         yield
     except ConnectError as error:
@@ -239,11 +257,12 @@ def _words(error: BaseException) -> str:
             "it closed the connection without an answer: this may be its Raft port (the API is at 7480 by default), "
             "or it wants TLS: log in with `raftchaos login`"
         )
-    if told := explain(error, time.time()):
-        return told
-    number = getattr(error, "errno", None)
-    if isinstance(number, int) and number > 0:
-        return os.strerror(number)  # asyncio's own words are a program's: "Connect call failed ('127.0.0.1', 1)"
+    if tls_explanation := explain(error, time.time()):
+        return tls_explanation
+    error_number = getattr(error, "errno", None)
+    if isinstance(error_number, int) and error_number > 0:
+        # asyncio's own message is obscure: "Connect call failed ('127.0.0.1', 1)".
+        return os.strerror(error_number)
     return getattr(error, "strerror", None) or str(error) or type(error).__name__
 
 
@@ -251,32 +270,33 @@ def _json(address: str, data: bytes, request: Request) -> Any:
     try:
         return msgspec.json.decode(data, type=request.answer)
     except msgspec.DecodeError as error:
-        kind = NotSent if request.method == "GET" else Broken
-        known = isinstance(error, msgspec.ValidationError)
-        told = f"with what this release does not know ({error})" if known else "not with JSON"
-        raise kind(f"{address}: it answers, but {told}; {NO_PEER}") from None
+        error_type = NotSent if request.method == "GET" else Broken
+        is_valid_json = isinstance(error, msgspec.ValidationError)
+        problem = f"with what this release does not know ({error})" if is_valid_json else "not with JSON"
+        raise error_type(f"{address}: it answers, but {problem}; {NO_PEER}") from None
 
 
 def _problem(address: str, status: int, data: bytes) -> RaftchaosError:
-    """The error that a problem+json answer names. Any other answer does not come from a peer."""
+    """Return the error that a problem+json response describes. Any other response does not come from a peer's API."""
     try:
         return error_of_problem(data)
     except ValueError:
-        if status == 400 and b"TLS" in data:  # a peer's TLS port answers plain HTTP so
+        if status == 400 and b"TLS" in data:  # This is how a peer's TLS port responds to plain HTTP.
             return NotSent(f"{address}: it wants TLS; log in with `raftchaos login`")
         message = f"{address}: it answers with the HTTP status {status} and no explanation; {NO_PEER}"
         return Broken(message) if status >= 500 else NotSent(message)
 
 
-def _verdict(failures: Mapping[str, RaftchaosError], *, unsure: bool) -> RaftchaosError:
-    """What a call raises after every peer failed."""
-    told = "; ".join(str(error) for error in failures.values())
-    if unsure:
-        return OutcomeUnknown(f"the request may have been carried out: {told}")
-    for kind in (OutcomeUnknown, NoQuorum, Busy):
+def _verdict(failures: Mapping[str, RaftchaosError], *, may_have_applied: bool) -> RaftchaosError:
+    """Return the error to raise after every peer has failed."""
+    reasons = "; ".join(str(error) for error in failures.values())
+    if may_have_applied:
+        return OutcomeUnknown(f"the request may have been carried out: {reasons}")
+    for error_type in (OutcomeUnknown, NoQuorum, Busy):
         for error in failures.values():
-            if isinstance(error, kind):
+            if isinstance(error, error_type):
                 return error
     unsent = next((error for error in failures.values() if isinstance(error, NotSent)), None)
-    hint, details = (unsent.hint, unsent.details) if unsent else (None, {})
-    return Unreachable(f"no peer answered: {told}", hint=hint, details={**details, "peers": list(failures)})
+    hint = unsent.hint if unsent else None
+    details = unsent.details if unsent else {}
+    return Unreachable(f"no peer answered: {reasons}", hint=hint, details={**details, "peers": list(failures)})

@@ -1,4 +1,8 @@
-"""The ways to a peer: the local user's Unix socket, TLS with credentials, plain HTTP for a laboratory."""
+"""The client's credentials, and the choice of how to reach a peer.
+
+A client with credentials uses TLS. A client without them uses the Unix socket of a peer that the same user runs on this
+machine. Plain HTTP is only for peers that run with `--insecure`.
+"""
 
 from __future__ import annotations
 
@@ -16,40 +20,42 @@ from raftchaos.blocking_http import HttpEndpoint
 from raftchaos.errors import RaftchaosError, Refused, Unreachable, UsageError
 from raftchaos.identity.local import peers_here, socket_of, was_killed
 
-_LISTENS: Final = 0.5  # seconds; this machine answers at once
+_LISTENS: Final = 0.5  # A local port responds at once.
 
 
 class NotSent(RaftchaosError):
-    """The request did not reach the peer: it certainly did nothing."""
+    """The request did not reach a peer, so it certainly had no effect."""
 
     spec = Unreachable.spec
 
 
 class Credentials(Struct, frozen=True):
-    """Identify the caller, and the cluster that it expects. They are sent to that cluster only."""
+    """The identity of a caller, and of the cluster that it expects. Secrets are sent only to that cluster."""
 
     token: str = ""
     fingerprint: str = ""
-    """Of the cluster's CA; empty if `authorities` says it."""
+    """The fingerprint of the cluster's certificate authority (CA). It is not needed if `authorities` is set."""
     authorities: str = ""
-    """The CAs to trust, PEM."""
+    """The certificates of the trusted CAs, in PEM format."""
     certificate: Path | None = None
-    """File with the caller's certificate and key, instead of a token."""
+    """The file with the caller's certificate and key, as an alternative to a token."""
     context: ssl.SSLContext | None = None
-    """All of this, as a peer has it for calling another."""
+    """A complete TLS context that replaces the settings above. Peers use it to call each other."""
     socket: Path | None = None
-    """This Unix socket and no other way, for a user whose peer it is."""
+    """The only Unix socket to use, for the user who runs the peer."""
     insecure: bool = False
-    """Plain HTTP, and any listener there is trusted: for peers with `--insecure`."""
+    """Whether to use plain HTTP and trust any server, for peers that run with `--insecure`."""
 
     def __repr__(self) -> str:
         return f"Credentials({'a token' if self.token else self.certificate or self.socket or 'a context'})"
 
     @classmethod
     def of(cls, text: str, authorities: str = "") -> Credentials:
-        """The credentials in `TOKEN@FINGERPRINT`, as `raftchaos token create` prints it; an empty text holds no token.
+        """Parse `TOKEN@FINGERPRINT`, as `raftchaos token create` prints it. Empty text gives credentials without a
+        token.
 
-        Raises UsageError, which does not repeat the text, for anything else.
+        Raises:
+            UsageError: The text is not a token. The message does not quote it, since it may be a secret.
         """
         from raftchaos.identity.tokens import read_api_token
 
@@ -63,33 +69,40 @@ class Credentials(Struct, frozen=True):
 
 
 class Ways:
-    """Finds the way to each peer."""
+    """A resolver from a peer's address to the endpoint that the client's credentials allow."""
 
     def __init__(self, credentials: Credentials | None) -> None:
         self._credentials = credentials
         self._tls: ssl.SSLContext | None = None
 
     async def to(self, address: str) -> tuple[HttpEndpoint, dict[str, str]]:
-        """Where to reach the peer at `HOST:PORT`, and the headers that identify the caller. Raises NotSent, and Refused
-        if it is of another cluster."""
-        caller = self._credentials
-        if caller is not None and not caller.insecure and caller.socket is None:
-            headers = {"Authorization": f"Bearer {caller.token}"} if caller.token else {}
-            return HttpEndpoint(address, tls=await self._context(address, caller)), headers
-        socket = socket_of(address) if caller is None or caller.insecure else caller.socket
-        if socket is None and caller is None:
+        """Return the endpoint of the peer at `HOST:PORT`, and the headers that authenticate the caller.
+
+        Raises:
+            NotSentError: The peer cannot be reached with these credentials.
+            Refused: The peer belongs to another cluster.
+        """
+        credentials = self._credentials
+        if credentials is not None and not credentials.insecure and credentials.socket is None:
+            headers = {"Authorization": f"Bearer {credentials.token}"} if credentials.token else {}
+            return HttpEndpoint(address, tls=await self._context(address, credentials)), headers
+        socket = socket_of(address) if credentials is None or credentials.insecure else credentials.socket
+        if socket is None and credentials is None:
             if was_killed(address):
                 raise NotSent(f"{address}: your peer was killed; start it again: `raftchaos peer`, with its --config")
-            local = is_loopback(parse_address(address)[0])
-            here = peers_here() if local else []  # often the port of its Raft was typed
-            near = min(here, key=lambda one: abs(parse_address(one)[1] - parse_address(address)[1]), default="")
-            meant = f"your peer is at {near}" if near else None
-            details = {"meant": near} if near else {}
-            if local and not await _listens(address):
-                raise NotSent(f"{address}: none runs there", hint=meant, details=details)
+            host, port = parse_address(address)
+            is_local = is_loopback(host)
+            # Users often give the Raft port instead of the API port, so suggest the local peer with the nearest port.
+            local_peers = peers_here() if is_local else []
+            nearest = min(local_peers, key=lambda peer: abs(parse_address(peer)[1] - port), default="")
+            suggestion = f"your peer is at {nearest}" if nearest else None
+            details = {"meant": nearest} if nearest else {}
+            if is_local and not await _listens(address):
+                raise NotSent(f"{address}: none runs there", hint=suggestion, details=details)
             raise NotSent(
                 f"{address} is not a peer of this user, and there is no login for it",
-                hint=meant or f"write http://{address} if it runs with --insecure, or use `raftchaos login {address}`",
+                hint=suggestion
+                or f"write http://{address} if it runs with --insecure, or use `raftchaos login {address}`",
                 details=details,
             )
         return HttpEndpoint(address, unix_socket=socket), {}
@@ -117,7 +130,7 @@ async def _listens(address: str) -> bool:
 
 
 async def authorities_of(address: str, fingerprint: str) -> bytes:
-    """The CA with this fingerprint, as the peer presents it; a peer of another cluster learns nothing."""
+    """Fetch the certificate of the CA with this fingerprint from a peer, without revealing any credentials."""
     from raftchaos.identity.joining import authority_of
 
     if not fingerprint:

@@ -1,4 +1,8 @@
-"""The server of `raftchaos console`: it gives browsers the page, and passes what they ask to whichever peer answers."""
+"""The local server of `raftchaos console`, which serves the web console and relays its API requests to the cluster.
+
+The server uses the command line's credentials. It therefore accepts connections only from the same user, and API
+requests only from a browser that has opened one of its single-use links.
+"""
 
 from __future__ import annotations
 
@@ -27,30 +31,34 @@ from raftchaos.model.event_stream import Message, encode, heartbeat
 
 _API: Final = "/api/v1"
 _KEPT: Final = ("content-type", "content-security-policy", "x-content-type-options", "cache-control", "location")
-_LEARN: Final = 60.0  # seconds between two looks at which peers there are
+_LEARN: Final = 60.0
 _NO_LINK: Final = "run `raftchaos console` again, and open its link in this browser"
 
 
 class ConsoleServer:
-    """One for each `raftchaos console`."""
+    """The HTTP server of one `raftchaos console` process."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
         self._sessions = Sessions(asyncio.get_running_loop().time)
-        self._ours: WeakSet[asyncio.Transport] = WeakSet()  # connections of this user
-        self._streams: WeakSet[asyncio.Task[web.StreamResponse]] = WeakSet()  # which would not end by themselves
+        self._ours: WeakSet[asyncio.Transport] = WeakSet()
+        # These must be cancelled at shutdown.
+        self._streams: WeakSet[asyncio.Task[web.StreamResponse]] = WeakSet()
         self._port = HttpPort(problems)
         self.address = ""
-        """Where it listens."""
+        """The `HOST:PORT` at which the server listens."""
 
     def link(self) -> str:
-        """A new link, which opens the console in one browser."""
+        """Return a new URL that opens the console in one browser."""
         return f"http://{self.address}/#link={self._sessions.link()}"
 
     @asynccontextmanager
     async def serving(self, host: str, port: int) -> AsyncIterator[None]:
-        """Listens at an IPv4 address of this machine's loopback; port 0 is any free one. Raises
-        MachineUnusable."""
+        """Serve at an IPv4 loopback address for the duration of the context. Port 0 selects a free port.
+
+        Raises:
+            HostEnvironmentError: The server cannot listen at that address.
+        """
         for method, path, handler in (
             ("GET", "/", self._index),
             ("GET", "/console/{file}", self._file),
@@ -66,18 +74,18 @@ class ConsoleServer:
             raise cannot_listen(f"{host}:{port}", "the console", "--listen", error) from error
         self.address = f"{host}:{port}"
         await self._learn()
-        learning = asyncio.create_task(self._go_on_learning())
+        refresher = asyncio.create_task(self._go_on_learning())
         try:
             yield
         finally:
-            ending = [learning, *self._streams]
-            for task in ending:
+            tasks = [refresher, *self._streams]
+            for task in tasks:
                 task.cancel()
-            await asyncio.gather(*ending, return_exceptions=True)
+            await asyncio.gather(*tasks, return_exceptions=True)
             await self._port.close()
 
     async def _learn(self) -> None:
-        with suppress(RaftchaosError):  # each request reports it
+        with suppress(RaftchaosError):  # The browser's own requests will report the error.
             await self._client.learn_peers()
 
     async def _go_on_learning(self) -> None:
@@ -85,7 +93,7 @@ class ConsoleServer:
             await asyncio.sleep(_LEARN)
             await self._learn()
 
-    # ---- what needs no session
+    # ---- Routes that need no session
 
     async def _index(self, request: web.Request) -> web.StreamResponse:
         await self._check(request)
@@ -98,13 +106,13 @@ class ConsoleServer:
     async def _sign_in(self, request: web.Request) -> web.StreamResponse:
         await self._check(request)
         link = (await body_of(request, LinkBody)).link
-        await self._client.session()  # while no peer answers the link stays good
-        made = self._sessions.open(link)
-        if made is None:
+        await self._client.session()  # If no peer responds, fail before the link is used up.
+        secret = self._sessions.open(link)
+        if secret is None:
             raise Unauthenticated("this link has expired or was used", hint=_NO_LINK)
-        return answer(Opened(made), headers={"Cache-Control": "no-store"})
+        return answer(Opened(secret), headers={"Cache-Control": "no-store"})
 
-    # ---- what needs one
+    # ---- Routes that need a session
 
     async def _relay(self, request: web.Request) -> web.StreamResponse:
         await self._check(request)
@@ -114,14 +122,14 @@ class ConsoleServer:
         return web.Response(body=reply.body, status=reply.status, headers=headers)
 
     async def _halt(self, request: web.Request) -> web.StreamResponse:
-        """Asks all peers at once: the one that has answered so far may be frozen."""
+        """Send the halt to all peers in parallel, since the peer in use may be frozen."""
         await self._check(request)
         self._check_session(request)
         body = await body_of(request, HaltBody)
         return answer(await self._client.halt(body.reason, body.id))
 
     async def _events(self, request: web.Request) -> web.StreamResponse:
-        """Continues at another peer when one is lost; the browser notices nothing."""
+        """Relay the event stream. If a peer is lost, the stream resumes at another without the browser noticing."""
         await self._check(request)
         self._check_session(request)
         stream = asyncio.create_task(self._stream(request))
@@ -132,25 +140,27 @@ class ConsoleServer:
         after = request.headers.get("Last-Event-ID") or request.query.get("after")
         response = web.StreamResponse(headers={"Content-Type": "text/event-stream", "Cache-Control": "no-store"})
         async with aclosing(self._client.messages(task=request.query.get("task"), after=after)) as messages:
-            first = await anext(messages)  # an error is told with its status
+            first = await anext(messages)  # Until the response starts, an error can still set its status.
             await response.prepare(request)
             await response.write(_written(first))
-            with suppress(RaftchaosError, ConnectionError):  # no peer is left, or no reader: he may ask again
+            # If the peers or the browser are gone, end the stream.
+            with suppress(RaftchaosError, ConnectionError):
                 async for message in messages:
                     await response.write(_written(message))
         return response
 
     async def _check(self, request: web.Request) -> None:
-        """Raises Forbidden for pages of other sites and for other users of this machine."""
+        """Raise Forbidden for pages of other sites and for other users of this machine."""
         check_site(request, frozenset())
         connection = request.transport
         if connection not in self._ours:
-            client, server = (request.get_extra_info(name) for name in ("peername", "sockname"))
+            client = request.get_extra_info("peername")
+            server = request.get_extra_info("sockname")
             if connection is None or not await asyncio.to_thread(is_ours, client, server):
-                why = "this console is for the user who has started it"
-                raise Forbidden(why, hint="run `raftchaos console` yourself")
+                message = "this console is for the user who has started it"
+                raise Forbidden(message, hint="run `raftchaos console` yourself")
             self._ours.add(connection)
-        self._port.remember(request, "")  # others who fill the port do not end it
+        self._port.remember(request, "")  # Keep this connection open even if others exhaust the listener.
 
     def _check_session(self, request: web.Request) -> None:
         if not self._sessions.knows(request.headers.get("Authorization", "").removeprefix("Bearer ")):

@@ -1,4 +1,4 @@
-"""Who may use the console of `raftchaos console`: browsers of its user that were opened by a link of it."""
+"""Access control for `raftchaos console`: single-use links, session secrets, and the user behind a local connection."""
 
 from __future__ import annotations
 
@@ -11,58 +11,64 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-LINK: Final = 300.0  # seconds that a link is good for
+LINK: Final = 300.0
 _TABLES: Final = {Path("/proc/net/tcp"): "", Path("/proc/net/tcp6"): "0000000000000000FFFF0000"}
-"""Where the kernel lists connections, and what is before an IPv4 address there."""
-_OPEN: Final = "01"  # the state of a connection there; one that its program has closed is listed as root's
+"""The kernel's tables of TCP connections, each with the prefix that an IPv4 address has in it."""
+_OPEN: Final = "01"  # Only this state is reliable: a connection that its process has closed is listed as root's.
+_UID_COLUMN: Final = 3  # Counted from the column after the state.
 
 
 class Sessions:
-    """Links, each good for one browser, and the secrets that were given for them. A page keeps its secret for its own
-    origin: neither a page of another port nor a proxy gets it."""
+    """The unused links, and the session secrets for which links have been exchanged.
+
+    The page stores its secret per origin, so neither a page on another port nor a proxy receives it.
+    """
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
-        self._links: dict[str, float] = {}  # and when each ends
+        self._links: dict[str, float] = {}
         self._secrets: list[str] = []
 
     def link(self) -> str:
-        """The code of a new link."""
+        """Return the code of a new single-use link."""
         code = secrets.token_urlsafe()
         self._links[code] = self._now() + LINK
         return code
 
     def open(self, link: str) -> str | None:
-        """The secret for the holder of the code of a link; None if it is unknown, was used, or is too old."""
-        known = _same(link, self._links)
-        if known is None or self._links.pop(known) < self._now():
+        """Exchange the code of a link for a session secret. Return None if the code is unknown, used or expired."""
+        code = _same(link, self._links)
+        if code is None or self._links.pop(code) < self._now():
             return None
         self._secrets.append(secrets.token_urlsafe())
         return self._secrets[-1]
 
     def knows(self, secret: str) -> bool:
-        """Whether it was given for a link."""
+        """Return whether the secret belongs to a session."""
         return _same(secret, self._secrets) is not None
 
 
-def _same(text: str, known: list[str] | dict[str, float]) -> str | None:
-    """The known secret that this is; how long that takes says nothing of the others."""
-    return next((one for one in known if hmac.compare_digest(one.encode(), text.encode("utf-8", "replace"))), None)
+def _same(text: str, candidates: list[str] | dict[str, float]) -> str | None:
+    """Return the candidate that equals `text`. Constant-time comparison prevents timing attacks."""
+    return next(
+        (secret for secret in candidates if hmac.compare_digest(secret.encode(), text.encode("utf-8", "replace"))), None
+    )
 
 
 def is_ours(client: tuple[str, int], server: tuple[str, int]) -> bool:
-    """Whether the program at the other end of this IPv4 connection within the machine is of this user, or of root.
+    """Return whether the client of a local IPv4 connection is a process of this user or of root.
 
-    That keeps others out, but not what comes through a proxy of this user, which is his program as well.
+    This keeps other users out, unless they connect through a proxy that this user runs.
     """
-    for table, mark in _TABLES.items():
-        ends = f" {mark}{_written(*client)} {mark}{_written(*server)} {_OPEN} "
-        _, _, found = (table.read_text() if table.exists() else "").partition(ends)
-        if found:
-            return int(found.split(maxsplit=4)[3]) in (0, os.geteuid())
+    for table, prefix in _TABLES.items():
+        row_key = f" {prefix}{_written(*client)} {prefix}{_written(*server)} {_OPEN} "
+        _, _, rest_of_row = (table.read_text() if table.exists() else "").partition(row_key)
+        if rest_of_row:
+            uid = int(rest_of_row.split(maxsplit=_UID_COLUMN + 1)[_UID_COLUMN])
+            return uid in (0, os.geteuid())
     return False
 
 
 def _written(host: str, port: int) -> str:
-    """An address as the kernel lists it."""
+    """Format an IPv4 address and a port as `/proc/net/tcp` does."""
     return f"{int.from_bytes(socket.inet_aton(host), sys.byteorder):08X}:{port:04X}"

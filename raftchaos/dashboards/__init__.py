@@ -1,5 +1,5 @@
-"""Grafana's dashboards, their provisioning and Prometheus' rules, as they travel with the package.
+"""The Grafana dashboards, their provisioning files and the Prometheus rules that ship with the package.
 
-The folders beside this file are those of the project (`grafana/`, `deploy/prometheus/`): links in a checkout, copies in
-a wheel.
+The folders beside this file come from `grafana/` and `deploy/prometheus/`. They are symbolic links in a checkout, and
+copies in a wheel. `export` writes them to a folder of the user's choice.
 """

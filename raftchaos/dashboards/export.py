@@ -1,4 +1,4 @@
-"""Writes the dashboards, and what Grafana and Prometheus need to load them, to a folder."""
+"""Export of the bundled Grafana dashboards, provisioning files and Prometheus rules to a folder."""
 
 from __future__ import annotations
 
@@ -14,34 +14,37 @@ SHIPPED: Final = Path(__file__).parent
 FOLDERS: Final = ("dashboards", "provisioning", "prometheus")
 KINDS: Final = frozenset({".json", ".yaml", ".yml"})
 _ADDRESS: Final = re.compile(r"https?://[A-Za-z0-9._~:/?#@!$&()*+,;=%\[\]-]+")
-"""Text that is quoted in JSON and plain in YAML."""
+"""A URL that needs no escaping in a JSON string or in an unquoted YAML scalar."""
 RUNBOOKS: Final = "https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks"
-"""Where dashboards and alerts say that the runbooks are, unless they are exported with another address."""
+"""The location of the runbooks in the bundled files. An export can replace it."""
 
 
 def export(folder: Path, runbooks: str = RUNBOOKS) -> list[Path]:
-    """Write all to `folder`, which may exist, and return the files in the order of their names.
+    """Write all bundled files to `folder` and return their paths. Existing files are replaced atomically.
 
-    `runbooks` is the address under which `docs/runbooks/*.md` can be read; alerts and dashboards link to it. A file
-    that exists is replaced, each as a whole. Raises UsageError for no such address, or if the folder cannot be written.
+    Args:
+        runbooks: The URL at which `docs/runbooks/*.md` can be read. Alerts and dashboards link to it.
+
+    Raises:
+        UsageError: The URL is invalid, or the folder cannot be written.
     """
     if not _ADDRESS.fullmatch(runbooks):
         raise UsageError(f"found the address {runbooks[:100]!r}, expected one that begins with https:// or http://")
-    written = []
+    paths = []
     try:
         for file in shipped():
             target = folder / file.relative_to(SHIPPED)
             target.parent.mkdir(parents=True, exist_ok=True)
             files.write_atomically(target, file.read_text().replace(RUNBOOKS, runbooks.rstrip("/")).encode())
-            written.append(target)
+            paths.append(target)
     except OSError as error:
         raise UsageError(
             f"{folder} cannot be written: {error.strerror}", hint="name a folder that you may write to"
         ) from error
-    return written
+    return paths
 
 
 def shipped() -> Iterator[Path]:
-    """The files that travel with the package."""
+    """Yield the files that ship with the package, sorted within each folder."""
     for name in FOLDERS:
         yield from sorted(file for file in (SHIPPED / name).rglob("*") if file.suffix in KINDS)

@@ -64,7 +64,7 @@ class Peers:
                 unanswered[name] = f"it did not answer within {limits.PEERS_PATIENCE:g} s"
                 try:
                     body = await client.unread(
-                        path, query, peer=address, most=limits.PEER_ANSWER, timeout=limits.PEERS_PATIENCE
+                        path, query, peer=address, max_bytes=limits.PEER_ANSWER, timeout=limits.PEERS_PATIENCE
                     )
                 except RaftchaosError as error:
                     unanswered[name] = _words(error)

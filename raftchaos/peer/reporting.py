@@ -46,7 +46,7 @@ class Reporting:
             )
             for notifier in notifiers
         ]
-        self.audit = AuditFile(settings.data_dir / "audit", lost=counts.audit_lines_lost)
+        self.audit = AuditFile(settings.data_dir / "audit", on_lost=counts.audit_lines_lost)
         peer.machine.audit = self.audit.take
 
     async def run(self) -> None:

@@ -1,4 +1,4 @@
-"""The families about the analyst's last report, the health that main computes, and the cluster's events."""
+"""The metric families for the analyst's latest report, the node's health score and the cluster's events."""
 
 from __future__ import annotations
 
@@ -16,14 +16,13 @@ from raftchaos.telemetry.families import Family, by_label, family, milliseconds,
 
 
 def analytics_families(report: AnalystReport, health: HealthScore | None, counts: Counts) -> Iterator[Family]:
-    """All of them, even without a report (the analyst is down, or was not needed yet)."""
+    """Yield all these families, even if the report is empty because the analyst is down or has not started."""
     yield by_label("raftchaos_chaos_events_total", counts.events)
-    counted: dict[tuple[str, ...], int] = {
-        (kind, severity, "true" if expected else "false"): number
-        for kind, severity, expected, number in report.anomalies
+    anomaly_counts: dict[tuple[str, ...], int] = {
+        (kind, severity, "true" if expected else "false"): count for kind, severity, expected, count in report.anomalies
     }
-    known = product(map(str, AnomalyType), SEVERITIES, ("true", "false"))
-    yield family("raftchaos_anomalies_total", [(key, counted.get(key, 0)) for key in known])
+    label_sets = product(map(str, AnomalyType), SEVERITIES, ("true", "false"))
+    yield family("raftchaos_anomalies_total", [(labels, anomaly_counts.get(labels, 0)) for labels in label_sets])
     yield milliseconds("raftchaos_detection_seconds", LogHistogram.unpacked(report.detections))
     yield single("raftchaos_chaos_impact_severity", report.worst)
     points = {factor.component: factor.points for factor in health.factors} if health else {}
@@ -41,12 +40,18 @@ def _forecasts(report: AnalystReport) -> Iterator[Family]:
     yield single("raftchaos_forecast_error_ratio", report.error)
     yield single("raftchaos_forecast_coverage_ratio", report.coverage)
     yield by_label("raftchaos_forecast_failures_total", {reason: report.failed.get(reason, 0) for reason in FAILURES})
-    due = report.due.items()
-    yield _by_metric("raftchaos_forecast_predicted", FORETOLD, {metric: one.predicted for metric, one in due})
-    yield _by_metric("raftchaos_forecast_lower", FORETOLD, {metric: one.low for metric, one in due})
-    yield _by_metric("raftchaos_forecast_upper", FORETOLD, {metric: one.high for metric, one in due})
-    yield _by_metric("raftchaos_forecast_actual", FORETOLD, {metric: one.actual for metric, one in due})
-    crossing = {metric: one.crossing_probability for metric, one in report.open.items()}
+    due_forecasts = report.due.items()
+    yield _by_metric(
+        "raftchaos_forecast_predicted", FORETOLD, {metric: forecast.predicted for metric, forecast in due_forecasts}
+    )
+    yield _by_metric("raftchaos_forecast_lower", FORETOLD, {metric: forecast.low for metric, forecast in due_forecasts})
+    yield _by_metric(
+        "raftchaos_forecast_upper", FORETOLD, {metric: forecast.high for metric, forecast in due_forecasts}
+    )
+    yield _by_metric(
+        "raftchaos_forecast_actual", FORETOLD, {metric: forecast.actual for metric, forecast in due_forecasts}
+    )
+    crossing = {metric: forecast.crossing_probability for metric, forecast in report.open.items()}
     yield _by_metric("raftchaos_forecast_crossing_probability", LIMITED, crossing)
 
 
@@ -58,6 +63,6 @@ def _decomposition(report: AnalystReport) -> Family:
     return family("raftchaos_decomposition", samples)
 
 
-def _by_metric(name: str, metrics: Sequence[str], found: Mapping[str, float | None]) -> Family:
-    """A value for each metric, NaN where there is none."""
-    return by_label(name, {metric: math.nan if (one := found.get(metric)) is None else one for metric in metrics})
+def _by_metric(name: str, metrics: Sequence[str], values: Mapping[str, float | None]) -> Family:
+    """Return a family with a sample for each metric, which is NaN if `values` has none."""
+    return by_label(name, {metric: math.nan if (value := values.get(metric)) is None else value for metric in metrics})

@@ -1,4 +1,4 @@
-"""The counters of this peer since it started."""
+"""The counters and histograms that a peer's components update, starting from zero when the peer starts."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def _buckets(name: str) -> Buckets:
 
 
 class Counts(Meter):
-    """The meter of a peer's parts. All known label values exist from the start."""
+    """A `Meter` that keeps its measurements for Prometheus. Every known label value has a series from the start."""
 
     def __init__(self) -> None:
         self.heartbeats: dict[str, int] = {}
@@ -37,69 +37,69 @@ class Counts(Meter):
         self.steps = {result: _buckets("raftchaos_step_duration_seconds") for result in STEP_RESULTS}
 
     def heartbeat(self, node: str) -> None:
-        """This peer, as the leader, has answered a ping of that node."""
+        """Count a ping from a node that this peer has answered as the leader."""
         self.heartbeats[node] = self.heartbeats.get(node, 0) + 1
 
     def step_failed(self) -> None:
-        """A step of a task has failed."""
+        """Count a failed step of a task."""
         self.failed_steps += 1
 
     def fault_injected(self, fault: str) -> None:
-        """A fault of that type was injected here."""
+        """Count the injection of a fault of the given type on this node."""
         count(self.injections, fault, 1)
 
     def fault_effect(self, fault: str, touched: int) -> None:
-        """An ended fault of that type touched this many things here."""
+        """Count the requests, connections or other units that an ended fault has affected on this node."""
         count(self.effects, fault, max(touched, 0))
 
     def revert_failed(self, fault: str) -> None:
-        """An attempt to revert a fault of that type failed here."""
+        """Count a failed attempt to revert a fault of the given type on this node."""
         count(self.failed_reverts, fault, 1)
 
     def reverted(self, seconds: float) -> None:
-        """All faults of a run were reverted, this long after its end was decided here."""
+        """Record the time from the decision to end a run until all its faults were reverted."""
         self.reverts.observe(seconds)
 
     def notified(self, notifier: str, result: str) -> None:
-        """An attempt to notify a receiver of that type succeeded or failed."""
+        """Count an attempt to deliver a notification, by type of notifier and result."""
         if (notifier, result) in self.notice_attempts:
             self.notice_attempts[notifier, result] += 1
 
     def audit_lines_lost(self, lines: int) -> None:
-        """This many lines of the audit trail were not written."""
+        """Count lines of the audit trail that could not be written."""
         self.audit_lost += lines
 
     def committed(self, seconds: float) -> None:
-        """A proposal of this peer took this long until it was applied here."""
+        """Record the time from a proposal of this peer until it was applied here."""
         self.commits.observe(seconds)
 
     def snapshot_made(self, seconds: float) -> None:
-        """A snapshot was on disk this long after it was begun."""
+        """Record the time from the start of a snapshot until it was on disk."""
         self.snapshots.observe(seconds)
 
     def tick_late(self, seconds: float) -> None:
-        """Raft's timer was this late."""
+        """Record how late Raft's timer fired."""
         self.ticks.observe(seconds)
 
     def task_ended(self, mode: str, seconds: float) -> None:
-        """A task of this mode ended this long after its submit."""
+        """Record the time from the submission of a task until its end."""
         if mode in self.tasks:
             self.tasks[mode].observe(seconds)
 
     def step_ended(self, result: str, seconds: float) -> None:
-        """A step ended this long after it was planned."""
+        """Record the time from the planning of a step until its end."""
         if result in self.steps:
             self.steps[result].observe(seconds)
 
     def event(self, event_type: str) -> None:
-        """An event of that type was applied."""
+        """Count an applied event of the given type."""
         count(self.events, event_type, 1)
 
     def loop_late(self, seconds: float) -> None:
-        """The event loop ran a timer this late."""
+        """Record how late the event loop ran a timer."""
         self.late.observe(seconds)
 
 
-def count(table: dict[str, int], value: str, amount: int) -> None:
-    """Count under the value, or under OTHER if the catalogue does not list it."""
-    table[value if value in table else OTHER] += amount
+def count(counters: dict[str, int], label_value: str, amount: int) -> None:
+    """Add `amount` to the counter of a label value, or to that of `OTHER` if the value has none."""
+    counters[label_value if label_value in counters else OTHER] += amount

@@ -1,4 +1,4 @@
-"""The exposition: the metrics of the catalogue, read from the peer at a scrape or counted in between."""
+"""Rendering of all of a peer's metrics in the Prometheus text format."""
 
 from __future__ import annotations
 
@@ -18,28 +18,30 @@ from raftchaos.telemetry.task_series import TaskSeries
 
 
 class Metrics:
-    """The exposition of one peer: of all its processes, each family once. Called from the loop's thread."""
+    """The exporter of the metrics of all of a peer's processes. Call it from the event loop's thread."""
 
     def __init__(self, source: MetricsSource, clock: Clock, counts: Counts) -> None:
-        """`counts` are the counters of the peer's parts."""
         self._registry = CollectorRegistry(auto_describe=False)
         self._registry.register(_Exposition(source, clock, counts))
 
     def text(self) -> str:
-        """Everything, in the Prometheus text format 0.0.4."""
+        """Return all metrics in the Prometheus text format 0.0.4."""
         return generate_latest(self._registry).decode()
 
 
 class _Exposition(Collector):
-    """Makes the families of one scrape."""
+    """The prometheus_client collector that computes the metric families at each scrape."""
 
     def __init__(self, source: MetricsSource, clock: Clock, counts: Counts) -> None:
-        self._source, self._clock, self._counts = source, clock, counts
+        self._source = source
+        self._clock = clock
+        self._counts = counts
         self._tasks = TaskSeries()
 
     def collect(self) -> Iterator[Family]:
-        """All families of the catalogue, each once."""
-        source, counts = self._source, self._counts
+        """Yield every family of the catalog exactly once."""
+        source = self._source
+        counts = self._counts
         yield from coordination_families(source, counts, self._clock.boot())
         yield from raft_families(source, counts)
         yield from self._tasks.families(source.state, int(self._clock.wall() * 1000), counts)

@@ -1,4 +1,4 @@
-"""Families of the catalogue, made from samples."""
+"""Builders of prometheus_client's metric families, which take types, labels and descriptions from the catalog."""
 
 from __future__ import annotations
 
@@ -15,49 +15,56 @@ Sample = tuple[Sequence[str], float]
 
 
 def family(name: str, samples: Iterable[Sample]) -> Family:
-    """The family of this name in the catalogue, with these samples. Raises KeyError for another name."""
+    """Return a counter or gauge with the given samples. Raise KeyError if the name is not in the catalog."""
     metric = BY_NAME[name]
-    kind = CounterMetricFamily if metric.type == "counter" else GaugeMetricFamily
-    made = kind(name, metric.meaning, labels=list(metric.labels))
+    family_class = CounterMetricFamily if metric.type == "counter" else GaugeMetricFamily
+    metric_family = family_class(name, metric.meaning, labels=list(metric.labels))
     for labels, value in samples:
-        made.add_metric(list(labels), float(value))
-    return made
+        metric_family.add_metric(list(labels), float(value))
+    return metric_family
 
 
 def single(name: str, value: float) -> Family:
-    """A family without labels."""
+    """Return a counter or gauge without labels."""
     return family(name, [((), value)])
 
 
 def by_label(name: str, values: Mapping[str, float]) -> Family:
-    """A family with one label."""
+    """Return a counter or gauge with one label, given a value for each of the label's values."""
     return family(name, [((key,), value) for key, value in values.items()])
 
 
 def histogram(name: str, buckets: Buckets) -> Family:
-    """A histogram without labels."""
+    """Return a histogram without labels."""
     return histograms(name, {(): buckets})
 
 
 def histograms(name: str, values: Mapping[Sequence[str], Buckets]) -> Family:
-    """A histogram for each set of values of its labels."""
-    made = _empty(name)
+    """Return a family with one histogram for each combination of label values."""
+    metric_family = _empty(name)
     for labels, buckets in values.items():
-        _add(made, labels, buckets.bounds, buckets.cumulative(), buckets.total)
-    return made
+        _add(metric_family, labels, buckets.bounds, buckets.cumulative(), buckets.total)
+    return metric_family
 
 
-def milliseconds(name: str, counted: LogHistogram) -> Family:
-    """A histogram in seconds, from one that another process has counted in milliseconds."""
-    return labelled_milliseconds(name, {(): counted})
+def milliseconds(name: str, histogram_ms: LogHistogram) -> Family:
+    """Return an unlabeled histogram in seconds, from one that another process has recorded in milliseconds."""
+    return labelled_milliseconds(name, {(): histogram_ms})
 
 
 def labelled_milliseconds(name: str, values: Mapping[Sequence[str], LogHistogram]) -> Family:
-    """The same for each set of values of its labels."""
-    made, bounds = _empty(name), BY_NAME[name].buckets
-    for labels, counted in values.items():
-        _add(made, labels, bounds, counted.at_most([1000 * bound for bound in bounds]), counted.total / 1000)
-    return made
+    """Return a family of histograms in seconds, from one in milliseconds for each combination of label values."""
+    metric_family = _empty(name)
+    bounds = BY_NAME[name].buckets
+    for labels, histogram_ms in values.items():
+        _add(
+            metric_family,
+            labels,
+            bounds,
+            histogram_ms.at_most([1000 * bound for bound in bounds]),
+            histogram_ms.total / 1000,
+        )
+    return metric_family
 
 
 def _empty(name: str) -> HistogramMetricFamily:
@@ -65,7 +72,11 @@ def _empty(name: str) -> HistogramMetricFamily:
 
 
 def _add(
-    made: HistogramMetricFamily, labels: Sequence[str], bounds: Sequence[float], below: Sequence[int], total: float
+    metric_family: HistogramMetricFamily,
+    labels: Sequence[str],
+    bounds: Sequence[float],
+    cumulative_counts: Sequence[int],
+    total: float,
 ) -> None:
-    names = [*(str(bound) for bound in bounds), "+Inf"]
-    made.add_metric(list(labels), list(zip(names, map(float, below), strict=True)), total)
+    bucket_labels = [*(str(bound) for bound in bounds), "+Inf"]
+    metric_family.add_metric(list(labels), list(zip(bucket_labels, map(float, cumulative_counts), strict=True)), total)

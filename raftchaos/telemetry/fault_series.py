@@ -1,4 +1,4 @@
-"""The families about faults, and about the traffic that they touch."""
+"""The metric families for this peer's faults, and for the traffic through its proxies."""
 
 from __future__ import annotations
 
@@ -22,27 +22,28 @@ from raftchaos.telemetry.families import (
 )
 from raftchaos.telemetry.source import MetricsSource
 
+# The drift check marks each fault on which the undo journal and the machine disagree. No mark means that they agree.
 _WANTED = ("", SeenFault.MISSING, SeenFault.UNREADABLE)
 _ON = ("", SeenFault.LEFT_OVER)
 
 
 def fault_families(source: MetricsSource, counts: Counts) -> Iterator[Family]:
-    """Faults that were injected, are active, were read back and were reverted."""
-    look = source.fault_look
+    """Yield the families for injected, active and reverted faults, and for the latest drift check."""
+    drift_check = source.fault_look
     yield by_label("raftchaos_fault_injections_total", counts.injections)
     yield by_label("raftchaos_fault_effect_total", counts.effects)
     yield by_label("raftchaos_revert_failures_total", counts.failed_reverts)
     yield histogram("raftchaos_revert_seconds", counts.reverts)
-    yield _by_fault("raftchaos_active_faults", (one.fault for one in source.active_faults()))
-    wanted = (one.fault for one in look.seen if one.journal and one.mark in _WANTED)
-    yield _by_fault("raftchaos_wanted_faults", wanted)
-    yield _by_fault("raftchaos_observed_faults", (one.fault for one in look.seen if one.mark in _ON))
-    yield by_label("raftchaos_fault_mismatches", {kind: look.mismatches.count(kind) for kind in MISMATCHES})
-    yield single("raftchaos_orphaned_faults", look.orphans)
+    yield _by_fault("raftchaos_active_faults", (entry.fault for entry in source.active_faults()))
+    journaled = (entry.fault for entry in drift_check.seen if entry.journal and entry.mark in _WANTED)
+    yield _by_fault("raftchaos_wanted_faults", journaled)
+    yield _by_fault("raftchaos_observed_faults", (entry.fault for entry in drift_check.seen if entry.mark in _ON))
+    yield by_label("raftchaos_fault_mismatches", {kind: drift_check.mismatches.count(kind) for kind in MISMATCHES})
+    yield single("raftchaos_orphaned_faults", drift_check.orphans)
 
 
 def traffic_families(traffic: Traffic) -> Iterator[Family]:
-    """The counters of the proxy process."""
+    """Yield the families for the data plane's traffic counters."""
     yield by_label("raftchaos_requests_total", traffic.requests)
     yield single("raftchaos_oldest_request_seconds", traffic.oldest)
     yield milliseconds("raftchaos_latency_observed_seconds", traffic.observed)
@@ -54,14 +55,20 @@ def traffic_families(traffic: Traffic) -> Iterator[Family]:
         count(protocols, protocol, number)
     yield by_label("raftchaos_protocol_events_total", protocols)
     operations = {(REST, REST): Operation(REST, REST, 0, 0, LogHistogram())}
-    operations |= {(one.proxy, one.name): one for one in traffic.operations}
-    yield family("raftchaos_operations_total", ((key, one.requests) for key, one in operations.items()))
-    yield family("raftchaos_operation_failures_total", ((key, one.failed) for key, one in operations.items()))
-    yield labelled_milliseconds("raftchaos_operation_seconds", {key: one.latencies for key, one in operations.items()})
+    operations |= {(operation.proxy, operation.name): operation for operation in traffic.operations}
+    yield family(
+        "raftchaos_operations_total", ((labels, operation.requests) for labels, operation in operations.items())
+    )
+    yield family(
+        "raftchaos_operation_failures_total", ((labels, operation.failed) for labels, operation in operations.items())
+    )
+    yield labelled_milliseconds(
+        "raftchaos_operation_seconds", {labels: operation.latencies for labels, operation in operations.items()}
+    )
 
 
-def _by_fault(name: str, found: Iterable[str]) -> Family:
-    counted = dict.fromkeys(FAULT_VALUES, 0)
-    for fault in found:
-        count(counted, fault, 1)
-    return by_label(name, counted)
+def _by_fault(name: str, fault_types: Iterable[str]) -> Family:
+    counts = dict.fromkeys(FAULT_VALUES, 0)
+    for fault in fault_types:
+        count(counts, fault, 1)
+    return by_label(name, counts)

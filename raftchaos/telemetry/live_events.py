@@ -1,4 +1,7 @@
-"""Counts and logs events: by type, tasks and steps that end, and steps that fail."""
+"""Logging of the cluster's events as they are applied, and the metrics that are derived from them.
+
+The metrics are the number of events of each type, the durations of tasks and steps, and the number of failed steps.
+"""
 
 from __future__ import annotations
 
@@ -23,21 +26,25 @@ _SIMPLE = re.compile(r"[\w.:,/+-]+")
 _RUN_ENDED = frozenset(map(str, ENDED))
 _TASK_ENDED = frozenset(map(str, FINAL))
 _ENDED = frozenset({StepStatus.SUCCEEDED, StepStatus.FAILED, StepStatus.SKIPPED})
-_Step = tuple[int, int]  # iteration and step
+_Step = tuple[int, int]  # The iteration and the index of the step.
 
 
 class LiveEvents:
-    """Takes every event that is applied while the peer runs. Events replayed at a start were counted before."""
+    """A listener for the events that are applied while the peer runs.
+
+    Events that are replayed at startup must not be passed to it, since they have already been counted.
+    """
 
     def __init__(self, meter: Meter) -> None:
         self._meter = meter
-        self._failed: dict[str, set[_Step]] = {}  # steps that were counted as failed, by unfinished task
-        self._ended: dict[str, set[_Step]] = {}  # steps that were counted as ended
+        # The steps of each unfinished task that have already been counted.
+        self._failed: dict[str, set[_Step]] = {}
+        self._ended: dict[str, set[_Step]] = {}
 
     def on_event(self, event: Event, state: ClusterState) -> None:
-        """Count and log the event; `state` is the state after it."""
+        """Count and log an event, given the state after it."""
         self._meter.event(event.type)
-        if event.type is not EventType.RUN_STATUS:  # the run's own node logs it
+        if event.type is not EventType.RUN_STATUS:  # The node of a run logs its status changes.
             with about(task=event.task):
                 log.info("%s", _told(event))
         if event.type is EventType.RUN_STATUS and event.run and event.data.get("to") in _RUN_ENDED:
@@ -50,42 +57,57 @@ class LiveEvents:
     def _look_at_end(self, task: str, state: ClusterState) -> None:
         data = state.finished.get(task)
         if data is not None:
-            ended = load(data)
-            self._meter.task_ended(ended.mode, (ended.ended_ms - ended.submitted_ms) / 1000)
+            summary = load(data)
+            self._meter.task_ended(summary.mode, (summary.ended_ms - summary.submitted_ms) / 1000)
 
     def _look_at_step(self, run: RunId, state: ClusterState) -> None:
-        """A run has ended. While other runs of its step continue, maybe hundreds, only its own place is checked."""
-        task, step = state.tasks.get(run.task), (run.iteration, run.step)
-        failed, ended = self._failed.get(run.task, set()), self._ended.get(run.task, set())
-        if task is None or step in ended:
+        """Count the run's step if it has just failed or ended.
+
+        A step may have hundreds of runs. Until they have all ended, only the slot of this run is examined.
+        """
+        task = state.tasks.get(run.task)
+        step = (run.iteration, run.step)
+        failed_steps = self._failed.get(run.task, set())
+        ended_steps = self._ended.get(run.task, set())
+        if task is None or step in ended_steps:
             return
-        runs = [one for key, one in state.runs.items() if key.task == run.task and (key.iteration, key.step) == step]
-        over = all(one.ended for one in runs)
-        place = slot_of(task, run)
-        progress = Progress(task, runs if over else [one for one in runs if slot_of(task, one.id) == place])
-        states = [progress.state(*each) for each in progress.begun if not _given_up(progress.attempts(*each)[-1])]
-        if step not in failed and not FAILING.isdisjoint(states):
+        runs = [
+            step_run
+            for run_id, step_run in state.runs.items()
+            if run_id.task == run.task and (run_id.iteration, run_id.step) == step
+        ]
+        all_ended = all(step_run.ended for step_run in runs)
+        slot = slot_of(task, run)
+        progress = Progress(
+            task, runs if all_ended else [step_run for step_run in runs if slot_of(task, step_run.id) == slot]
+        )
+        states = [
+            progress.state(*slot_key) for slot_key in progress.begun if not _given_up(progress.attempts(*slot_key)[-1])
+        ]
+        if step not in failed_steps and not FAILING.isdisjoint(states):
             self._failed.setdefault(run.task, set()).add(step)
             self._meter.step_failed()
-        status = step_status(states, len(slots(task, run.step, run.iteration))) if over else StepStatus.RUNNING
+        status = step_status(states, len(slots(task, run.step, run.iteration))) if all_ended else StepStatus.RUNNING
         if status in _ENDED:
             self._ended.setdefault(run.task, set()).add(step)
-            began = min(one.planned_ms for one in runs)
-            self._meter.step_ended(status, (progress.ended_ms(run.step) - began) / 1000)
+            planned_ms = min(step_run.planned_ms for step_run in runs)
+            self._meter.step_ended(status, (progress.ended_ms(run.step) - planned_ms) / 1000)
 
 
 def _given_up(run: Run) -> bool:
-    """Whether a person ended the run, by its task or by a halt: its step has neither failed nor succeeded."""
+    """Return whether a cancellation or a halt ended the run, so that its step neither failed nor succeeded."""
     return run.status is RunStatus.INTERRUPTED and run.reason in (reasons.CANCELLED, reasons.HALTED)
 
 
 def _told(event: Event) -> str:
-    """An event in one line: its type, and its fields by name."""
-    told = {"node": event.node, **event.data, "by": event.data.get("by", {}).get("name", "")}
-    return " ".join((event.type, *(f"{name}={_word(value)}" for name, value in told.items() if value not in ("", []))))
+    """Format an event as one line, with its type followed by `name=value` for each field that is not empty."""
+    fields = {"node": event.node, **event.data, "by": event.data.get("by", {}).get("name", "")}
+    return " ".join(
+        (event.type, *(f"{name}={_word(value)}" for name, value in fields.items() if value not in ("", [])))
+    )
 
 
 def _word(value: Any) -> str:
-    """A value as one word, or in quotes, so that a caller's reason cannot forge a log line."""
+    """Format a value as a single word or in quotes, so that text from a caller cannot forge a log line."""
     text = ",".join(map(str, value)) if isinstance(value, list) else str(value)
     return text if _SIMPLE.fullmatch(text) else repr(text)

@@ -1,4 +1,4 @@
-"""The families about the peer itself: its nodes, its log, its processes."""
+"""The metric families for the cluster's nodes, Raft, notifications and this peer's processes."""
 
 from __future__ import annotations
 
@@ -16,20 +16,22 @@ from raftchaos.telemetry.families import Family, by_label, family, histogram, si
 from raftchaos.telemetry.source import MetricsSource, ProcessUse
 
 HASH_DIGITS = 12
-"""Hexadecimal digits of a hash that a float64 holds exactly."""
+"""The number of hexadecimal digits of a hash that a float64 can hold exactly."""
 
 
 def coordination_families(source: MetricsSource, counts: Counts, now: float) -> Iterator[Family]:
-    """Nodes, leader, lease. `now` is `Clock.boot()`."""
-    state, status, health = source.state, source.status(), source.health()
+    """Yield the families for the nodes, the leader and this peer's lease. `now` comes from `Clock.boot()`."""
+    state = source.state
+    status = source.status()
+    health = source.health()
     nodes = [state.nodes[name] for name in sorted(state.nodes)]
     yield family(
         "raftchaos_node_status",
         [((node.name, status), float(node.status == status)) for node in nodes for status in NODE_STATUSES],
     )
     yield family("raftchaos_node_drained", [((node.name,), float(node.drained)) for node in nodes])
-    for gone in counts.heartbeats.keys() - state.nodes.keys():
-        del counts.heartbeats[gone]  # the series of a removed node ends
+    for removed_node in counts.heartbeats.keys() - state.nodes.keys():
+        del counts.heartbeats[removed_node]  # A removed node no longer has a series.
     yield by_label("raftchaos_node_heartbeat_total", {node.name: counts.heartbeats.get(node.name, 0) for node in nodes})
     yield single("raftchaos_leader_term", status.term)
     yield single("raftchaos_is_leader", status.role == "leader")
@@ -38,52 +40,59 @@ def coordination_families(source: MetricsSource, counts: Counts, now: float) -> 
     yield single("raftchaos_halted", state.halted or bool(source.local_halts()))
     yield single("raftchaos_insecure", source.insecure)
     yield single("raftchaos_certificate_end_seconds", source.certificate_end)
-    end = source.lease.end
-    yield single("raftchaos_lease_age_seconds", now - (end - limits.LEASE) if end else math.nan)
+    lease_end = source.lease.end
+    yield single("raftchaos_lease_age_seconds", now - (lease_end - limits.LEASE) if lease_end else math.nan)
 
 
 def raft_families(source: MetricsSource, counts: Counts) -> Iterator[Family]:
-    """The log of this peer."""
-    status, figures = source.status(), source.figures()
-    voters, reachable = len(status.quorum.voters), len(status.quorum.reachable)
+    """Yield the families for this peer's view of Raft."""
+    status = source.status()
+    log_stats = source.figures()
+    voters = len(status.quorum.voters)
+    reachable = len(status.quorum.reachable)
     yield single("raftchaos_raft_quorum", status.quorum.has_quorum)
     yield single("raftchaos_raft_quorum_margin", reachable - (voters // 2 + 1))
     yield single("raftchaos_raft_voters", voters)
     yield single("raftchaos_raft_voters_reachable", reachable)
     yield single("raftchaos_raft_observers", len(status.observers))
-    yield family("raftchaos_raft_link", [((source.name, peer), up) for peer, up in sorted(figures.links.items())])
+    yield family(
+        "raftchaos_raft_link",
+        [((source.name, peer), is_connected) for peer, is_connected in sorted(log_stats.links.items())],
+    )
     yield single("raftchaos_raft_log_index", status.last_index)
-    yield single("raftchaos_raft_log_entries", figures.entries)
+    yield single("raftchaos_raft_log_entries", log_stats.entries)
     yield single("raftchaos_raft_commit_index", status.commit_index)
     yield single("raftchaos_raft_applied_index", status.applied_index)
-    yield single("raftchaos_raft_apply_lag_entries", figures.apply_lag)
+    yield single("raftchaos_raft_apply_lag_entries", log_stats.apply_lag)
     yield by_label("raftchaos_raft_member_behind_entries", dict(sorted(source.behind().items())))
     yield histogram("raftchaos_raft_commit_seconds", counts.commits)
     yield histogram("raftchaos_raft_snapshot_seconds", counts.snapshots)
     yield histogram("raftchaos_raft_tick_late_seconds", counts.ticks)
-    yield single("raftchaos_raft_election_timeout_seconds", figures.election_timeout)
+    yield single("raftchaos_raft_election_timeout_seconds", log_stats.election_timeout)
     index, digest = source.checkpoint
     yield single("raftchaos_raft_state_hash_index", index)
     yield single("raftchaos_raft_state_hash", int(digest[:HASH_DIGITS] or "0", 16))
 
 
 def reporting_families(source: MetricsSource, counts: Counts) -> Iterator[Family]:
-    """Notices to receivers, and missing lines of the audit trail."""
+    """Yield the families for notifications and for lost lines of the audit trail."""
     state = source.state
-    yield family("raftchaos_notice_attempts_total", [(key, tries) for key, tries in counts.notice_attempts.items()])
+    yield family("raftchaos_notice_attempts_total", counts.notice_attempts.items())
     yield single("raftchaos_notices_waiting", len(state.notices))
     yield single("raftchaos_notices_dropped_total", state.notices_dropped)
     yield single("raftchaos_audit_lost_total", counts.audit_lost)
 
 
 def process_families(source: MetricsSource, counts: Counts) -> Iterator[Family]:
-    """The processes of this peer."""
-    found = source.processes()
-    uses = {name: found.get(name) or ProcessUse(0.0, 0, 0, 0.0) for name in COMPONENTS}
-    yield by_label("raftchaos_process_cpu_seconds_total", {name: use.cpu_seconds for name, use in uses.items()})
-    yield by_label("raftchaos_process_resident_memory_bytes", {name: use.resident_bytes for name, use in uses.items()})
-    yield by_label("raftchaos_process_open_fds", {name: use.open_fds for name, use in uses.items()})
-    yield by_label("raftchaos_process_start_time_seconds", {name: use.started for name, use in uses.items()})
+    """Yield the families for this peer's processes. A process that is down reports zeros."""
+    running = source.processes()
+    usages = {name: running.get(name) or ProcessUse(0.0, 0, 0, 0.0) for name in COMPONENTS}
+    yield by_label("raftchaos_process_cpu_seconds_total", {name: usage.cpu_seconds for name, usage in usages.items()})
+    yield by_label(
+        "raftchaos_process_resident_memory_bytes", {name: usage.resident_bytes for name, usage in usages.items()}
+    )
+    yield by_label("raftchaos_process_open_fds", {name: usage.open_fds for name, usage in usages.items()})
+    yield by_label("raftchaos_process_start_time_seconds", {name: usage.started for name, usage in usages.items()})
     yield by_label("raftchaos_process_restarts_total", source.restarts())
     yield histogram("raftchaos_event_loop_late_seconds", counts.late)
     yield family("raftchaos_build_info", [((source.name, VERSION, platform.python_version()), 1.0)])

@@ -1,4 +1,4 @@
-"""The figures that the exposition reads from its peer at a scrape."""
+"""The interface through which the metrics exporter reads a peer's current values at a scrape."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from raftchaos.model.api.faults import ActiveFault
 
 @dataclass(frozen=True, slots=True)
 class ProcessUse:
-    """The resources that a process uses now."""
+    """The current resource usage of a process."""
 
     cpu_seconds: float
     resident_bytes: int
     open_fds: int
     started: float
-    """When it started, in seconds since 1970."""
+    """The start time of the process, in seconds since the epoch."""
 
 
 class MetricsSource(Protocol):
-    """One peer. Everything is cheap, does no I/O and is called from the loop's thread."""
+    """A peer as the exporter sees it. Every member is cheap, does no I/O, and runs in the event loop's thread."""
 
     @property
     def name(self) -> str: ...
@@ -43,7 +43,7 @@ class MetricsSource(Protocol):
 
     @property
     def checkpoint(self) -> tuple[int, str]:
-        """Index and hash of the last state that was hashed."""
+        """The Raft index and the hash of the most recently hashed state."""
         ...
 
     @property
@@ -51,12 +51,12 @@ class MetricsSource(Protocol):
 
     @property
     def analytics(self) -> AnalystReport:
-        """The analyst's last report."""
+        """The analyst's latest report."""
         ...
 
     @property
     def traffic(self) -> Traffic:
-        """The traffic that the proxy process has relayed."""
+        """The traffic that the data plane has relayed."""
         ...
 
     @property
@@ -77,9 +77,9 @@ class MetricsSource(Protocol):
     def local_halts(self) -> Sequence[HaltRecord]: ...
 
     def processes(self) -> Mapping[str, ProcessUse | None]:
-        """The resources that each process uses, by component; None while it is down."""
+        """Return the resource usage of each process by component, or None for one that is down."""
         ...
 
     def restarts(self) -> Mapping[str, int]:
-        """How often each process but main was restarted, by component."""
+        """Return the number of restarts of each child process, by component."""
         ...

@@ -1,4 +1,7 @@
-"""The series of tasks: their number is bounded, however many tasks the state holds."""
+"""The metric families for tasks.
+
+Only the newest active and finished tasks get series of their own, which bounds the number of series.
+"""
 
 from __future__ import annotations
 
@@ -25,47 +28,52 @@ MOVING = frozenset({TaskStatus.RUNNING, TaskStatus.PAUSED, TaskStatus.REVERTING,
 
 @dataclass(frozen=True, slots=True)
 class _Ended:
-    """The figures of an ended task."""
+    """The values that the metrics need from the summary of a finished task."""
 
     data: bytes
-    """The record that they were read from."""
+    """The encoded summary, which shows whether this cache entry is still valid."""
     status: str
     seconds: float
 
 
 class TaskSeries:
-    """Makes the families about tasks; caches what it has decoded."""
+    """A builder of the task families, which caches the decoded summaries of finished tasks between scrapes."""
 
     def __init__(self) -> None:
         self._ended: dict[str, _Ended] = {}
 
     def families(self, state: ClusterState, now_ms: int, counts: Counts) -> Iterator[Family]:
-        """All of them."""
-        ended = self._decoded(state)
-        newest = dict(islice(reversed(ended.items()), limits.TASK_SERIES))
-        moving = _moving(state)
-        runs = _runs_of(state, moving)
-        yield by_label("raftchaos_tasks", _by_status(state, ended))
-        yield family("raftchaos_task_status", _statuses(moving, newest))
+        """Yield all families about tasks."""
+        finished = self._decoded(state)
+        newest_finished = dict(islice(reversed(finished.items()), limits.TASK_SERIES))
+        active_tasks = _moving(state)
+        runs = _runs_of(state, active_tasks)
+        yield by_label("raftchaos_tasks", _by_status(state, finished))
+        yield family("raftchaos_task_status", _statuses(active_tasks, newest_finished))
         modes = Counter(str(task.orchestration.mode) for task in state.tasks.values() if task.status in MOVING)
         yield by_label("raftchaos_running_tasks", {mode: modes[mode] for mode in MODES})
         yield family("raftchaos_task_completed_total", _completed(state))
-        yield histograms("raftchaos_task_duration_seconds", {(mode,): each for mode, each in counts.tasks.items()})
-        yield from _orchestrations(moving, runs, newest, now_ms)
-        yield histograms("raftchaos_step_duration_seconds", {(name,): each for name, each in counts.steps.items()})
+        yield histograms(
+            "raftchaos_task_duration_seconds", {(mode,): buckets for mode, buckets in counts.tasks.items()}
+        )
+        yield from _orchestrations(active_tasks, runs, newest_finished, now_ms)
+        yield histograms(
+            "raftchaos_step_duration_seconds", {(name,): buckets for name, buckets in counts.steps.items()}
+        )
         yield single("raftchaos_failed_steps_total", counts.failed_steps)
         yield single("raftchaos_blast_radius_nodes", len(nodes_of(counted(state))))
-        allowed = [task.max_nodes for task in state.tasks.values() if task.status is TaskStatus.RUNNING]
-        yield single("raftchaos_blast_radius_limit_nodes", min([len(state.nodes), *allowed]))
+        node_limits = [task.max_nodes for task in state.tasks.values() if task.status is TaskStatus.RUNNING]
+        yield single("raftchaos_blast_radius_limit_nodes", min([len(state.nodes), *node_limits]))
 
     def _decoded(self, state: ClusterState) -> dict[str, _Ended]:
-        """Every ended task, oldest first; each is decoded once."""
-        before, self._ended = self._ended, {}
+        """Return the stats of all finished tasks, oldest first. Only new or changed summaries are decoded."""
+        cache = self._ended
+        self._ended = {}
         for task, data in state.finished.items():
-            known = before.get(task)
-            if known is None or known.data is not data:
-                known = _read(data)
-            self._ended[task] = known
+            stats = cache.get(task)
+            if stats is None or stats.data is not data:
+                stats = _read(data)
+            self._ended[task] = stats
         return self._ended
 
 
@@ -76,9 +84,9 @@ def _read(data: bytes) -> _Ended:
 
 
 def _moving(state: ClusterState) -> list[Task]:
-    """The newest tasks that run, pause, revert or recover."""
-    found = [task for task in state.tasks.values() if task.status in MOVING]
-    return sorted(found, key=lambda task: (task.submitted_ms, task.id))[-limits.TASK_SERIES :]
+    """Return the newest tasks that are running, paused, reverting or recovering."""
+    active_tasks = [task for task in state.tasks.values() if task.status in MOVING]
+    return sorted(active_tasks, key=lambda task: (task.submitted_ms, task.id))[-limits.TASK_SERIES :]
 
 
 def _runs_of(state: ClusterState, tasks: list[Task]) -> dict[str, list[Run]]:
@@ -89,33 +97,39 @@ def _runs_of(state: ClusterState, tasks: list[Task]) -> dict[str, list[Run]]:
     return runs
 
 
-def _by_status(state: ClusterState, ended: dict[str, _Ended]) -> dict[str, float]:
-    found = Counter(str(task.status) for task in state.tasks.values())
-    found.update(one.status for one in ended.values())
-    return {status: found[status] for status in TASK_STATUSES}
+def _by_status(state: ClusterState, finished: dict[str, _Ended]) -> dict[str, float]:
+    counts = Counter(str(task.status) for task in state.tasks.values())
+    counts.update(stats.status for stats in finished.values())
+    return {status: counts[status] for status in TASK_STATUSES}
 
 
-def _statuses(moving: list[Task], newest: dict[str, _Ended]) -> list[Sample]:
-    shown = {task.id: str(task.status) for task in moving} | {task: one.status for task, one in newest.items()}
-    return [((task, status), float(status == now)) for task, now in shown.items() for status in TASK_STATUSES]
+def _statuses(active_tasks: list[Task], newest_finished: dict[str, _Ended]) -> list[Sample]:
+    statuses = {task.id: str(task.status) for task in active_tasks} | {
+        task: stats.status for task, stats in newest_finished.items()
+    }
+    return [
+        ((task, status), float(status == current)) for task, current in statuses.items() for status in TASK_STATUSES
+    ]
 
 
 def _orchestrations(
-    moving: list[Task], runs: dict[str, list[Run]], newest: dict[str, _Ended], now_ms: int
+    active_tasks: list[Task], runs: dict[str, list[Run]], newest_finished: dict[str, _Ended], now_ms: int
 ) -> Iterator[Family]:
-    found: dict[str, Overview] = {task.id: overview(task, runs[task.id], now_ms) for task in moving}
-    steps = {task.id: Counter(map(str, found[task.id].steps)) for task in moving}
-    seconds = {task.id: max(0, now_ms - task.started_ms) / 1000 if task.started_ms else 0.0 for task in moving}
-    yield by_label("raftchaos_orchestration_progress", {task: one.share for task, one in found.items()})
-    at = {task.id: current_step(task, runs[task.id]) for task in moving}
-    yield by_label("raftchaos_orchestration_step", at)
-    iterations = {task: max((run.id.iteration for run in those), default=0) for task, those in runs.items()}
+    overviews: dict[str, Overview] = {task.id: overview(task, runs[task.id], now_ms) for task in active_tasks}
+    step_counts = {task.id: Counter(map(str, overviews[task.id].steps)) for task in active_tasks}
+    elapsed = {task.id: max(0, now_ms - task.started_ms) / 1000 if task.started_ms else 0.0 for task in active_tasks}
+    yield by_label(
+        "raftchaos_orchestration_progress", {task: task_overview.share for task, task_overview in overviews.items()}
+    )
+    current_steps = {task.id: current_step(task, runs[task.id]) for task in active_tasks}
+    yield by_label("raftchaos_orchestration_step", current_steps)
+    iterations = {task: max((run.id.iteration for run in task_runs), default=0) for task, task_runs in runs.items()}
     yield by_label("raftchaos_orchestration_iteration", iterations)
-    lasted = seconds | {task: one.seconds for task, one in newest.items()}
-    yield by_label("raftchaos_orchestration_duration_seconds", lasted)
+    durations = elapsed | {task: stats.seconds for task, stats in newest_finished.items()}
+    yield by_label("raftchaos_orchestration_duration_seconds", durations)
     yield family(
         "raftchaos_step_status",
-        [((task, status), each[status]) for task, each in steps.items() for status in STEP_STATUSES],
+        [((task, status), counts[status]) for task, counts in step_counts.items() for status in STEP_STATUSES],
     )
 
 
@@ -123,6 +137,6 @@ def _completed(state: ClusterState) -> list[Sample]:
     counts = {(result, mode): 0 for result in RESULTS for mode in MODES}
     for key, count in state.completed.items():
         result, _, mode = key.partition("/")
-        known = (result if result in RESULTS else OTHER, mode)
-        counts[known] = counts.get(known, 0) + count
+        labels = (result if result in RESULTS else OTHER, mode)
+        counts[labels] = counts.get(labels, 0) + count
     return [((result, mode), float(count)) for (result, mode), count in counts.items()]

@@ -234,7 +234,7 @@ MUTANTS = (
     Mutant("errors show no value of the environment", "model.loading:load_files", "named",
            "unit/model/test_variables.py"),
     Mutant("a link opens one browser", "console.sessions:Sessions.open", "_links",
-           "unit/console/test_console_server.py", "self._links[known] < self._now()"),
+           "unit/console/test_console_server.py", "self._links[code] < self._now()"),
     # ---- a search harms nobody without a ticket
     Mutant("a member from outside is removed", "proxy.exploring.entry:Entry.admit", "removed",
            "unit/proxy/test_explore_entry.py", "head = request.head"),
@@ -275,7 +275,7 @@ MUTANTS = (
            "unit/core/test_health_spans.py"),
     Mutant("the analyst answers also on a busy machine", "analytics.analyst.process:AnalystProcess._hurry", "give_way",
            "unit/analytics/test_analyst.py", "pass"),
-    Mutant("a gap in the audit trail is told", "telemetry.audit_file:AuditFile._append", "before",
+    Mutant("a gap in the audit trail is told", "telemetry.audit_file:AuditFile._append", "previous_index",
            "unit/telemetry/test_audit_file.py"),
     Mutant("probes do not reach the metadata of a cloud", "probes.opening:connecting", "is_link_local",
            "unit/probes/test_opening.py"),

@@ -1,7 +1,8 @@
-"""What clients see and change: the proxies of the node, their toxics, and whether they are enabled.
+"""The operations of toxiproxy's API on the node's proxies and their toxics.
 
-A proxy that was created disabled is not yet one of the node's: it has no port, and nobody relies on it. Once enabled it
-keeps its port even while disabled, so that it can always relay again, unless a caller gives the port to another one.
+A proxy that is created disabled is *unbound*: it exists only here, has no port, and is not yet a proxy of the node.
+Once it has been enabled, it keeps its port even while disabled, so that it can always be enabled again. It becomes
+unbound again only if a client changes its addresses while disabling it, or gives its port to another proxy.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """A proxy as a caller defined it."""
+    """A proxy as a client has defined it."""
 
     name: str
     listen: str
@@ -49,103 +50,129 @@ class Wanted:
 
 
 class Collection:
-    """All proxies of one peer. One change at a time; toxics that the peer has reverted by itself are not shown."""
+    """All proxies of a peer, as toxiproxy's clients see them.
+
+    Changes are serialized by a lock. A toxic disappears when the peer reverts its fault by itself.
+    """
 
     def __init__(self, proxies: CallerProxies, faults: CallerFaults) -> None:
-        self._proxies, self._faults = proxies, faults
-        self._planned: dict[str, Wanted] = {}  # those without a port
-        self._made: set[str] = set()  # those with a port that callers have made since the peer started
-        self._toxics: dict[str, dict[str, Toxic]] = {}  # by proxy and name, in the order in which they came
-        self._disabled: dict[str, str] = {}  # by proxy: the key of what disables it
-        self._count = 0  # of toxics, ever
+        self._proxies = proxies
+        self._faults = faults
+        self._planned: dict[str, Wanted] = {}
+        self._made: set[str] = set()  # Proxies that clients have bound since the peer started.
+        self._toxics: dict[str, dict[str, Toxic]] = {}  # By proxy and name, in order of creation.
+        self._disabled: dict[str, str] = {}  # By proxy.
+        self._count = 0
         self._turn = asyncio.Lock()
 
-    # ---- looking
+    # ---- Queries
 
     async def counted(self) -> Sequence[ProxyRecord]:
-        """The proxies with their counters."""
+        """Return the proxies with their traffic counters."""
         return await self._proxies.counted()
 
     def proxies(self) -> dict[str, Json]:
-        """All proxies by name, as clients read them."""
+        """Return the JSON form of all proxies, by name."""
         return {name: self._view(proxy) for name, proxy in self._all().items()}
 
     def proxy(self, name: str) -> Json:
-        """One proxy. Raises `NotFound`."""
+        """Return the JSON form of a proxy. Raise NotFound for an unknown name."""
         return self._view(self._known(name))
 
     def toxics(self, proxy: str) -> list[Json]:
-        """The toxics of a proxy. Raises `NotFound`."""
+        """Return the JSON form of a proxy's toxics. Raise NotFound for an unknown proxy."""
         self._known(proxy)
         return self._listed(proxy)
 
     def toxic(self, proxy: str, name: str) -> Json:
-        """One toxic. Raises `NotFound`."""
+        """Return the JSON form of a toxic. Raise NotFound for an unknown proxy or toxic."""
         self._known(proxy)
         return self._toxic(proxy, name).view()
 
-    # ---- proxies
+    # ---- Changes to proxies
 
     async def create(self, body: Any) -> Json:
-        """Add a proxy. Raises `UsageError`, `Conflict`, and the error if it cannot listen."""
-        wanted = _read_proxy(fields_of(body))
+        """Add a proxy and return it.
+
+        Raises:
+            UsageError: The body is invalid.
+            Conflict: A proxy of that name exists.
+            HostEnvironmentError: The proxy cannot listen at its address.
+        """
+        definition = _read_proxy(fields_of(body))
         async with self._turn:
-            if self._is_old(wanted.name):
-                await self._remove(wanted.name)
-            if self._find(wanted.name):
+            if self._is_old(definition.name):
+                await self._remove(definition.name)
+            if self._find(definition.name):
                 raise proxy_exists()
-            await self._add(wanted)
-            return self.proxy(wanted.name)
+            await self._add(definition)
+            return self.proxy(definition.name)
 
     async def update(self, name: str, body: Any) -> Json:
-        """Change what the body names. Raises `NotFound`, `UsageError`, `Refused`, and the error if it cannot listen:
-        then nothing changes."""
+        """Change the fields of a proxy that the body contains, and return the proxy.
+
+        Raises:
+            NotFound: The proxy does not exist.
+            UsageError: The body is invalid.
+            Refused: The peer does not allow the change.
+            HostEnvironmentError: The proxy cannot listen at the new address. It remains unchanged.
+        """
         async with self._turn:
-            present = self._known(name)
+            current = self._known(name)
             fields = fields_of(body)
-            listen = text_of(fields, "listen") or present.listen
-            upstream = text_of(fields, "upstream") or present.upstream
-            wanted = Wanted(name, listen, upstream, flag_of(fields, "enabled", present.enabled))
+            listen = text_of(fields, "listen") or current.listen
+            upstream = text_of(fields, "upstream") or current.upstream
+            definition = Wanted(name, listen, upstream, flag_of(fields, "enabled", current.enabled))
             if name in self._planned:
-                await self._plan(wanted)
-            elif not await self._moves(wanted):
-                await self._enable(name, wanted.enabled)
-            elif wanted.enabled:
-                await self._move(wanted)
+                await self._plan(definition)
+            elif not await self._moves(definition):
+                await self._enable(name, definition.enabled)
+            elif definition.enabled:
+                await self._move(definition)
             else:
-                await self._withdraw(wanted)
+                await self._withdraw(definition)
             return self.proxy(name)
 
     async def delete(self, name: str) -> None:
-        """Remove a proxy and its toxics. Raises `NotFound`, `Refused`."""
+        """Remove a proxy and its toxics. Raise NotFound if it is unknown, and Refused if the peer must keep it."""
         async with self._turn:
             self._known(name)
             await self._remove(name)
 
-    async def populate(self, body: Any, made: list[Json]) -> None:
-        """Add all these proxies, in place of those of the same names that listen or relay elsewhere; `made` gets them
-        one by one. Raises `UsageError` before any change, or the error if one cannot listen: those before it stay."""
+    async def populate(self, body: Any, populated: list[Json]) -> None:
+        """Add a list of proxies, replacing those that have the same name but other addresses.
+
+        Args:
+            populated: Receives each proxy once it is in place, so that the caller can report a partial result.
+
+        Raises:
+            UsageError: The body is invalid. Nothing has changed.
+            HostEnvironmentError: A proxy cannot listen at its address. The proxies before it remain.
+        """
         if not isinstance(body, list) or len(body) > limits.PROXIES:
             raise bad_body(f"expected a list of at most {limits.PROXIES} proxies")
-        proxies = [_read_proxy(fields_of(item, f"proxy {i}"), f" at proxy {i}") for i, item in enumerate(body, 1)]
+        proxies = [
+            _read_proxy(fields_of(item, f"proxy {number}"), f" at proxy {number}")
+            for number, item in enumerate(body, 1)
+        ]
         async with self._turn:
             added = False
             try:
-                for wanted in proxies:
-                    present = self._find(wanted.name)
-                    if present is None:
-                        await self._add(wanted, keep=False)
+                for definition in proxies:
+                    current = self._find(definition.name)
+                    if current is None:
+                        await self._add(definition, persist=False)
                         added = True
-                    elif await self._differs(present, wanted):
-                        await self._replace(wanted)
-                    made.append(self.proxy(wanted.name))
+                    elif await self._differs(current, definition):
+                        await self._replace(definition)
+                    populated.append(self.proxy(definition.name))
             finally:
-                if added:  # the disk is waited for once
+                if added:  # Persist all new proxies with a single write to disk.
                     await self._proxies.keep()
 
     async def reset(self) -> None:
-        """Enable all proxies and remove all toxics. If one cannot listen, does the others, then raises that error."""
-        problem: RaftchaosError | None = None
+        """Enable all proxies and remove all toxics. If one cannot listen, finish the rest and raise its error."""
+        first_error: RaftchaosError | None = None
         async with self._turn:
             for name, proxy in self._all().items():
                 await self._clear(name)
@@ -155,14 +182,21 @@ class Collection:
                     else:
                         await self._enable(name, True)
                 except RaftchaosError as error:
-                    problem = problem or error
-        if problem is not None:
-            raise problem
+                    first_error = first_error or error
+        if first_error is not None:
+            raise first_error
 
-    # ---- toxics
+    # ---- Changes to toxics
 
     async def add_toxic(self, proxy: str, body: Any) -> Json:
-        """Add a toxic to a proxy. Raises `NotFound`, `UsageError`, `Conflict`, and `Halted` during a halt."""
+        """Add a toxic to a proxy and return it.
+
+        Raises:
+            NotFound: The proxy does not exist.
+            UsageError: The body is invalid.
+            Conflict: The proxy has a toxic of that name.
+            Halted: A halt is in force.
+        """
         async with self._turn:
             self._known(proxy)
             toxic = read_toxic(body)
@@ -175,38 +209,46 @@ class Collection:
             return await self._put(proxy, replace(toxic, order=self._count))
 
     async def update_toxic(self, proxy: str, name: str, body: Any) -> Json:
-        """Change what the body names. Raises `NotFound`, `UsageError`."""
+        """Change the fields of a toxic that the body contains, and return the toxic.
+
+        Raises:
+            NotFound: The proxy or the toxic does not exist.
+            UsageError: The body is invalid.
+        """
         async with self._turn:
             self._known(proxy)
-            before = self._toxic(proxy, name)
-            toxic = with_attributes(before, body)
-            return before.view() if toxic == before else await self._put(proxy, toxic)
+            previous = self._toxic(proxy, name)
+            toxic = with_attributes(previous, body)
+            return previous.view() if toxic == previous else await self._put(proxy, toxic)
 
     async def delete_toxic(self, proxy: str, name: str) -> None:
-        """Remove a toxic. Raises `NotFound`."""
+        """Remove a toxic. Raise NotFound for an unknown proxy or toxic."""
         async with self._turn:
             self._known(proxy)
             await self._faults.revert(self._toxic(proxy, name).key)
             self._toxics[proxy].pop(name, None)
 
-    # ---- inside
+    # ---- Helpers
 
     def _all(self) -> dict[str, Wanted]:
-        """All proxies by the names that callers know."""
-        found = {}
+        """Return all proxies, bound or not, by the names that clients use."""
+        bound = {}
         for record in self._proxies.proxies():
             name = record.called or record.name
-            found[name] = Wanted(name, record.listen, record.upstream, self._enabled(name))
-        return {**self._planned, **found}
+            bound[name] = Wanted(name, record.listen, record.upstream, self._enabled(name))
+        return {**self._planned, **bound}
 
     def _is_old(self, name: str) -> bool:
-        """Whether a caller has made this proxy before the peer started. toxiproxy forgets its proxies when it ends, so
-        a test that makes its own at each start must be able to."""
+        """Return whether a client created this proxy before the peer last started.
+
+        toxiproxy forgets its proxies when it exits, whereas a peer persists them. A test suite that creates its proxies
+        at every start must therefore be able to create such a proxy again.
+        """
         record = self._proxies.proxy(node_name(name))
         return record is not None and record.called == name and name not in self._made
 
     def _find(self, name: str) -> Wanted | None:
-        """The proxy that callers know by this name."""
+        """Return the proxy that clients know by this name, if there is one."""
         record = self._proxies.proxy(node_name(name))
         if record is None or (record.called or record.name) != name:
             return self._planned.get(name)
@@ -219,21 +261,23 @@ class Collection:
         return proxy
 
     def _view(self, proxy: Wanted) -> Json:
-        said = {"name": proxy.name, "listen": proxy.listen, "upstream": proxy.upstream}
-        return {**said, "enabled": proxy.enabled, "toxics": self._listed(proxy.name)}
+        fields = {"name": proxy.name, "listen": proxy.listen, "upstream": proxy.upstream}
+        return {**fields, "enabled": proxy.enabled, "toxics": self._listed(proxy.name)}
 
     def _listed(self, proxy: str) -> list[Json]:
-        """As toxiproxy lists them: those of the stream to the service first."""
-        return [toxic.view() for toxic in sorted(self._of(proxy).values(), key=lambda one: one.stream != "upstream")]
+        """Return a proxy's toxics in toxiproxy's order, with those of the upstream direction first."""
+        return [
+            toxic.view() for toxic in sorted(self._of(proxy).values(), key=lambda toxic: toxic.stream != "upstream")
+        ]
 
     def _of(self, proxy: str) -> Mapping[str, Toxic]:
-        """The toxics of a proxy that are active, or will be."""
-        known = self._toxics.setdefault(proxy, {})
+        """Return the toxics of a proxy, after dropping those that the peer has reverted."""
+        toxics = self._toxics.setdefault(proxy, {})
         if proxy not in self._planned:
-            active = self._faults.active()
-            for name in [name for name, toxic in known.items() if toxic.key not in active]:
-                del known[name]
-        return known
+            active_keys = self._faults.active()
+            for name in [name for name, toxic in toxics.items() if toxic.key not in active_keys]:
+                del toxics[name]
+        return toxics
 
     def _toxic(self, proxy: str, name: str) -> Toxic:
         toxic = self._of(proxy).get(name)
@@ -245,10 +289,13 @@ class Collection:
         return self._disabled.get(proxy) not in self._faults.active()
 
     async def _put(self, proxy: str, toxic: Toxic) -> Json:
-        texts = toxic.texts()
-        if texts and any(one.confidential for one in self._proxies.proxies() if one.name == node_name(proxy)):
-            told = f"the proxy {proxy} speaks TLS, so its toxics take no texts, found one in {texts[0]}"
-            raise Refused(f"{told}; this API has no authentication, `raftchaos fault inject` has")
+        """Store a toxic, and inject or update its fault unless the proxy is unbound."""
+        text_attributes = toxic.texts()
+        if text_attributes and any(
+            record.confidential for record in self._proxies.proxies() if record.name == node_name(proxy)
+        ):
+            reason = f"the proxy {proxy} speaks TLS, so its toxics take no texts, found one in {text_attributes[0]}"
+            raise Refused(f"{reason}; this API has no authentication, `raftchaos fault inject` has")
         if toxic.key in self._faults.active():
             await self._faults.replace(toxic.key, toxic.faults())
         elif proxy not in self._planned:
@@ -257,71 +304,81 @@ class Collection:
         self._toxics.setdefault(proxy, {})[toxic.name] = toxic
         return toxic.view()
 
-    async def _add(self, wanted: Wanted, *, keep: bool = True) -> None:
+    async def _add(self, definition: Wanted, *, persist: bool = True) -> None:
         if self._proxies.count() + len(self._planned) >= limits.PROXIES:
             raise Refused(f"this node has {limits.PROXIES} proxies, the most there may be")
-        self._toxics.pop(wanted.name, None)
-        await self._plan(wanted, keep=keep)
+        self._toxics.pop(definition.name, None)
+        await self._plan(definition, persist=persist)
 
-    async def _plan(self, wanted: Wanted, *, keep: bool = True) -> None:
-        """Define a proxy that does not listen yet. If that fails, the old definition stays."""
-        if not wanted.enabled:
-            self._planned[wanted.name] = wanted
+    async def _plan(self, definition: Wanted, *, persist: bool = True) -> None:
+        """Define a proxy that is not yet bound, and bind it if it is enabled. On failure the old definition stays."""
+        if not definition.enabled:
+            self._planned[definition.name] = definition
             return
-        name, places = node_name(wanted.name), (_place(wanted.listen), _target(wanted.upstream))
-        await self._claiming(wanted, lambda: self._proxies.add(name, *places, called=wanted.name, keep=keep))
-        planned = self._planned.pop(wanted.name, None)
+        name = node_name(definition.name)
+        addresses = (_place(definition.listen), _target(definition.upstream))
+        await self._claiming(
+            definition, lambda: self._proxies.add(name, *addresses, called=definition.name, keep=persist)
+        )
+        previous = self._planned.pop(definition.name, None)
         try:
-            for toxic in list(self._toxics.get(wanted.name, {}).values()):
-                await self._put(wanted.name, toxic)
+            for toxic in list(self._toxics.get(definition.name, {}).values()):
+                await self._put(definition.name, toxic)
         except RaftchaosError:
             await self._proxies.remove(name)
-            if planned is not None:
-                self._planned[wanted.name] = planned
+            if previous is not None:
+                self._planned[definition.name] = previous
             raise
-        self._made.add(wanted.name)
+        self._made.add(definition.name)
 
-    async def _move(self, wanted: Wanted) -> None:
-        """Let a proxy listen or relay elsewhere; it keeps its toxics."""
-        places = _place(wanted.listen), _target(wanted.upstream)
-        await self._claiming(wanted, lambda: self._proxies.change(node_name(wanted.name), *places))
-        self._made.add(wanted.name)
-        await self._enable(wanted.name, True)
+    async def _move(self, definition: Wanted) -> None:
+        """Change the addresses of a bound proxy and enable it. It keeps its toxics."""
+        addresses = _place(definition.listen), _target(definition.upstream)
+        await self._claiming(definition, lambda: self._proxies.change(node_name(definition.name), *addresses))
+        self._made.add(definition.name)
+        await self._enable(definition.name, True)
 
-    async def _replace(self, wanted: Wanted) -> None:
-        """Replace the proxy of the same name; its toxics are gone."""
-        if wanted.enabled and wanted.name not in self._planned:
-            await self._move(wanted)
-            await self._clear(wanted.name)
+    async def _replace(self, definition: Wanted) -> None:
+        """Replace the proxy of the same name, and drop its toxics."""
+        if definition.enabled and definition.name not in self._planned:
+            await self._move(definition)
+            await self._clear(definition.name)
             return
-        if not wanted.enabled:
-            await self._remove(wanted.name)
-        self._toxics.pop(wanted.name, None)
-        await self._plan(wanted)
+        if not definition.enabled:
+            await self._remove(definition.name)
+        self._toxics.pop(definition.name, None)
+        await self._plan(definition)
 
     async def _clear(self, name: str) -> None:
         for toxic in list(self._of(name).values()):
             await self._faults.revert(toxic.key)
         self._toxics.pop(name, None)
 
-    async def _claiming(self, wanted: Wanted, act: Callable[[], Awaitable[T]]) -> T:
-        """Let a proxy have its address: a disabled one that callers have made gives it up."""
+    async def _claiming(self, definition: Wanted, bind: Callable[[], Awaitable[T]]) -> T:
+        """Call `bind`. If that fails, unbind any disabled proxy of a client that holds the port, and try again."""
         try:
-            return await act()
+            return await bind()
         except MachineUnusable:
-            idle = [one for one in self._all().values() if not one.enabled and one.name in self._made - {wanted.name}]
-            holders = [one for one in idle if one.listen.rpartition(":")[2] == wanted.listen.rpartition(":")[2]]
+            disabled = [
+                proxy
+                for proxy in self._all().values()
+                if not proxy.enabled and proxy.name in self._made - {definition.name}
+            ]
+            holders = [
+                proxy for proxy in disabled if proxy.listen.rpartition(":")[2] == definition.listen.rpartition(":")[2]
+            ]
             if not holders:
                 raise
             for holder in holders:
                 await self._withdraw(holder)
-            return await act()
+            return await bind()
 
     async def _withdraw(self, proxy: Wanted) -> None:
-        """Take a proxy back to one that does not listen yet; it keeps its toxics."""
+        """Release the port of a proxy, but keep its definition and its toxics."""
         toxics = dict(self._of(proxy.name))
         await self._remove(proxy.name)
-        self._planned[proxy.name], self._toxics[proxy.name] = proxy, toxics
+        self._planned[proxy.name] = proxy
+        self._toxics[proxy.name] = toxics
 
     async def _remove(self, name: str) -> None:
         if name not in self._planned:
@@ -331,15 +388,18 @@ class Collection:
         self._toxics.pop(name, None)
         self._disabled.pop(name, None)
 
-    async def _moves(self, wanted: Wanted) -> bool:
-        return await self._proxies.moves(node_name(wanted.name), _place(wanted.listen), _target(wanted.upstream))
+    async def _moves(self, definition: Wanted) -> bool:
+        return await self._proxies.moves(
+            node_name(definition.name), _place(definition.listen), _target(definition.upstream)
+        )
 
-    async def _differs(self, present: Wanted, wanted: Wanted) -> bool:
-        """Whether a list of proxies replaces this one."""
-        if present.name not in self._planned:
-            return await self._moves(wanted)
-        same = (present.listen, present.upstream) == (wanted.listen, wanted.upstream)
-        return not (same and _in_numbers(wanted.listen))  # as in toxiproxy, which compares with the address in numbers
+    async def _differs(self, current: Wanted, definition: Wanted) -> bool:
+        """Return whether `populate` must replace the current proxy."""
+        if current.name not in self._planned:
+            return await self._moves(definition)
+        same_addresses = (current.listen, current.upstream) == (definition.listen, definition.upstream)
+        # toxiproxy compares with the resolved address, so a host name always counts as a change.
+        return not (same_addresses and _in_numbers(definition.listen))
 
     async def _enable(self, proxy: str, enabled: bool) -> None:
         if enabled == self._enabled(proxy):
@@ -350,29 +410,29 @@ class Collection:
             self._disabled[proxy] = await self._faults.inject(_DISABLED_LABEL, node_name(proxy), DISABLED)
 
 
-def _read_proxy(fields: Json, where: str = "") -> Wanted:
+def _read_proxy(fields: Json, location: str = "") -> Wanted:
     for name in ("name", "upstream"):
         if not text_of(fields, name):
-            raise missing(f"{name}{where}")
+            raise missing(f"{name}{location}")
     if not fields["name"].isprintable():
-        raise bad_body(f"name{where} is {shown(fields['name'])}, expected printable characters")
+        raise bad_body(f"name{location} is {shown(fields['name'])}, expected printable characters")
     return Wanted(fields["name"], text_of(fields, "listen"), fields["upstream"], flag_of(fields, "enabled", True))
 
 
 def _place(listen: str) -> str:
-    """Where to listen. Without a host, or with the wildcard address, that is every address of both families."""
+    """Return the address to bind. A missing host or `0.0.0.0` means all IPv4 and IPv6 addresses, as in toxiproxy."""
     listen = _numbered(listen)
     host, colon, port = listen.rpartition(":")
     return f"[::]:{port or 0}" if host in ("", "0.0.0.0") and (colon or not listen) else listen
 
 
 def _target(upstream: str) -> str:
-    """Where to relay to: without a host, this machine."""
+    """Return the address to connect to. A missing host means this machine."""
     return _numbered(f"127.0.0.1{upstream}" if upstream.startswith(":") else upstream)
 
 
 def _numbered(address: str) -> str:
-    """With the number of a port that has a name, such as `redis`. An unknown name stays, and is refused later."""
+    """Replace a service name such as `redis` by its port number. An unknown name stays and is rejected later."""
     host, colon, port = address.rpartition(":")
     if colon and port[:1].isalpha():
         with contextlib.suppress(OSError, ValueError):

@@ -1,4 +1,4 @@
-"""The errors of toxiproxy's API with the texts that its clients know, and the JSON that they send, checked."""
+"""toxiproxy's error messages, which its clients compare, and the parsing of JSON bodies by its rules."""
 
 from __future__ import annotations
 
@@ -13,66 +13,68 @@ from raftchaos.errors import Conflict, MachineUnusable, NotFound, UsageError
 from raftchaos.model.names import is_proxy_name
 
 Json = dict[str, Any]
-DEPTH = 16  # nesting accepted in a body; a list of proxies has three levels
+DEPTH = 16  # A list of proxies needs only three levels.
+_NAME_HASH_DIGITS = 12
 
 
-def node_name(said: str) -> str:
-    """The node's own name for a proxy with this name for callers: the same, or one derived from it."""
-    if is_proxy_name(said):
-        return said
-    digest = hashlib.sha256(said.encode()).hexdigest()[:12]
-    readable = re.sub(r"[^A-Za-z0-9_]+", "-", said).strip("-")[: limits.PROXY_NAME - 1 - len(digest)]
+def node_name(client_name: str) -> str:
+    """Return the node's name for a client's proxy: the same name if it is valid, otherwise one derived from it."""
+    if is_proxy_name(client_name):
+        return client_name
+    digest = hashlib.sha256(client_name.encode()).hexdigest()[:_NAME_HASH_DIGITS]
+    readable = re.sub(r"[^A-Za-z0-9_]+", "-", client_name).strip("-")[: limits.PROXY_NAME - 1 - len(digest)]
     return f"{readable}-{digest}" if readable else digest
 
 
 def listen_failed(error: MachineUnusable) -> str:
-    """Why a proxy cannot listen, in toxiproxy's words: clients compare them."""
-    address, reason = error.details.get("address"), str(error.details.get("reason"))
+    """Return toxiproxy's message for a proxy that cannot listen."""
+    address = error.details.get("address")
+    reason = str(error.details.get("reason"))
     return f"listen tcp {address}: bind: {reason[:1].lower()}{reason[1:]}" if address else error.message
 
 
 def bad_body(problem: str) -> UsageError:
-    """400: the body is invalid."""
+    """Return the 400 error for an invalid body."""
     return UsageError(f"bad request body: {problem}")
 
 
 def missing(field: str) -> UsageError:
-    """400: a required field is missing."""
+    """Return the 400 error for a missing field."""
     return UsageError(f"missing required field: {field}")
 
 
 def invalid_stream() -> UsageError:
-    """400: an unknown stream."""
+    """Return the 400 error for an unknown stream."""
     return UsageError("stream was invalid, can be either upstream or downstream")
 
 
 def invalid_type() -> UsageError:
-    """400: an unknown type of toxic."""
+    """Return the 400 error for an unknown type of toxic."""
     return UsageError("invalid toxic type")
 
 
 def no_proxy() -> NotFound:
-    """404."""
+    """Return the 404 error for an unknown proxy."""
     return NotFound("proxy not found")
 
 
 def no_toxic() -> NotFound:
-    """404."""
+    """Return the 404 error for an unknown toxic."""
     return NotFound("toxic not found")
 
 
 def proxy_exists() -> Conflict:
-    """409."""
+    """Return the 409 error for a duplicate proxy."""
     return Conflict("proxy already exists")
 
 
 def toxic_exists() -> Conflict:
-    """409."""
+    """Return the 409 error for a duplicate toxic."""
     return Conflict("toxic already exists")
 
 
 def parse(data: bytes) -> Any:
-    """The JSON in a body. Raises `UsageError`."""
+    """Decode a JSON body. Raise UsageError if it is empty, invalid or too deeply nested."""
     if not data.strip():
         raise bad_body("found nothing, expected JSON")
     try:
@@ -86,16 +88,18 @@ def parse(data: bytes) -> Any:
     return value
 
 
-def fields_of(value: Any, what: str = "the body") -> Json:
-    """The fields of an object, read as toxiproxy does: names ignore case, null counts as absent, unknown fields are
-    ignored. Raises `UsageError`."""
+def fields_of(value: Any, subject: str = "the body") -> Json:
+    """Return the fields of a JSON object as toxiproxy reads them: with lowercase names, and without null values.
+
+    Unknown fields are not an error. Raise UsageError if the value is not an object.
+    """
     if not isinstance(value, dict):
-        raise bad_body(f"{what} is no object, expected one as {{...}}")
+        raise bad_body(f"{subject} is no object, expected one as {{...}}")
     return {key.lower(): item for key, item in value.items() if item is not None}
 
 
 def text_of(fields: Mapping[str, Any], name: str, default: str = "") -> str:
-    """The text `name`. Raises `UsageError` for another type."""
+    """Return a string field. Raise UsageError if it has another type or is too long."""
     value = fields.get(name, default)
     if not isinstance(value, str) or len(value) > limits.REASON:
         raise bad_body(f"{name} is {shown(value)}, expected a text of at most {limits.REASON} characters")
@@ -103,7 +107,7 @@ def text_of(fields: Mapping[str, Any], name: str, default: str = "") -> str:
 
 
 def flag_of(fields: Mapping[str, Any], name: str, default: bool) -> bool:
-    """The truth value `name`. Raises `UsageError` for another type."""
+    """Return a boolean field. Raise UsageError if it has another type."""
     value = fields.get(name, default)
     if not isinstance(value, bool):
         raise bad_body(f"{name} is {shown(value)}, expected true or false")
@@ -111,16 +115,17 @@ def flag_of(fields: Mapping[str, Any], name: str, default: bool) -> bool:
 
 
 def shown(value: Any) -> str:
-    """A value in an error, cut short."""
+    """Return the beginning of a value's JSON form, for an error message."""
     return json.dumps(value)[:80]
 
 
-def _no_number(word: str) -> NoReturn:
-    raise ValueError(f"{word} is no JSON number")
+def _no_number(constant: str) -> NoReturn:
+    raise ValueError(f"{constant} is no JSON number")
 
 
 def _deeper_than(value: Any, depth: int) -> bool:
     if depth < 0:
         return True
-    inner = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
-    return any(_deeper_than(item, depth - 1) for item in inner)
+    if isinstance(value, dict):
+        return any(_deeper_than(child, depth - 1) for child in value.values())
+    return isinstance(value, list) and any(_deeper_than(child, depth - 1) for child in value)

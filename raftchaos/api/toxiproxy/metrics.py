@@ -1,4 +1,4 @@
-"""The metrics of toxiproxy's API that its users read: bytes by direction and proxy, in Prometheus' text format."""
+"""toxiproxy's metrics: the bytes received and sent per proxy and direction, in the Prometheus text format."""
 
 from __future__ import annotations
 
@@ -34,9 +34,9 @@ _COUNTERS = (
 
 
 def exposition(proxies: Iterable[ProxyRecord]) -> str:
-    """The metrics of these proxies; one whose process is down has none."""
-    listed = list(proxies)
-    return "".join(line for counter in _COUNTERS for line in _family(counter, listed))
+    """Return the metrics of the proxies. A proxy has no samples while the data plane is down."""
+    proxy_list = list(proxies)
+    return "".join(line for counter in _COUNTERS for line in _family(counter, proxy_list))
 
 
 def _family(counter: _ByteCounter, proxies: list[ProxyRecord]) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""The port that serves toxiproxy's API."""
+"""The HTTP server for toxiproxy's API."""
 
 from __future__ import annotations
 
@@ -26,16 +26,19 @@ from raftchaos.http_server.port import HttpPort
 log = logging.getLogger(__name__)
 
 VERSION: Final = "2.12.0"
-"""The release of toxiproxy whose API this is: by it clients choose what they send."""
+"""The release of toxiproxy that this API implements. Clients adapt their requests to it."""
 BROWSER: Final = "Mozilla/"
-"""How the User-Agent of every browser begins: a page must not command a service on the machine of who reads it. The
-header `Origin` tells of a page that says it is something else."""
+"""The start of every browser's `User-Agent`.
+
+Browsers are rejected, because a web page must not control a service on its visitor's machine. A page that changes its
+`User-Agent` is still recognized by the `Origin` header.
+"""
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class ToxiproxyServer:
-    """Answers toxiproxy's API for one peer. `start` once, `stop` once."""
+    """The server of toxiproxy's API for one peer. It can be started and stopped only once."""
 
     def __init__(self, proxies: CallerProxies, faults: CallerFaults) -> None:
         self._collection = Collection(proxies, faults)
@@ -44,7 +47,11 @@ class ToxiproxyServer:
         self._port.router.add_routes(self._routes())
 
     async def start(self, host: str, port: int) -> int:
-        """Listen at `host:port` (0: any free port); returns the port. Raises MachineUnusable."""
+        """Listen at `host:port` and return the port. Port 0 selects a free one.
+
+        Raises:
+            HostEnvironmentError: The server cannot listen at that address.
+        """
         try:
             return await self._port.listen(host, port)
         except OSError as error:
@@ -52,12 +59,12 @@ class ToxiproxyServer:
             raise cannot_listen(f"{host}:{port}", "toxiproxy's API", "--toxiproxy-listen", error) from error
 
     async def stop(self) -> None:
-        """Close the port; answers in progress may finish within seconds."""
+        """Close the port, and give requests in progress a few seconds to finish."""
         await self._port.close()
 
     def _routes(self) -> list[web.RouteDef]:
-        one = "/proxies/{proxy:[^/]+}"
-        toxics = one + "/toxics"
+        proxy = "/proxies/{proxy:[^/]+}"
+        toxics = proxy + "/toxics"
         toxic = toxics + "/{toxic:[^/]+}"
         return [
             web.get("/version", self._version),
@@ -66,10 +73,10 @@ class ToxiproxyServer:
             web.post("/populate", self._populate),
             web.get("/proxies", self._list),
             web.post("/proxies", self._create),
-            web.get(one, self._show),
-            web.post(one, self._update),
-            web.patch(one, self._update),
-            web.delete(one, self._delete),
+            web.get(proxy, self._show),
+            web.post(proxy, self._update),
+            web.patch(proxy, self._update),
+            web.delete(proxy, self._delete),
             web.get(toxics, self._list_toxics),
             web.post(toxics, self._add_toxic),
             web.get(toxic, self._show_toxic),
@@ -80,21 +87,21 @@ class ToxiproxyServer:
 
     @web.middleware
     async def _answered(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Adds the id of the request, as toxiproxy does."""
-        answer = await self._answer(request, handler)
-        answer.headers["X-Toxiproxy-Request-Id"] = secrets.token_hex(10)
-        return answer
+        """Handle a request and add a request id to its response, as toxiproxy does."""
+        response = await self._answer(request, handler)
+        response.headers["X-Toxiproxy-Request-Id"] = secrets.token_hex(10)
+        return response
 
     async def _answer(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Refuses browsers, and answers errors of handlers in toxiproxy's form."""
+        """Reject browsers, call the handler, and convert its errors to toxiproxy's format."""
         if request.headers.get("User-Agent", "").startswith(BROWSER) or "Origin" in request.headers:
             return web.Response(text="User agent not allowed\n", status=403)
         try:
-            if is_loopback(
-                request.get_extra_info("sockname", ("",))[0]
-            ):  # elsewhere it has names that it does not know
+            # Only on loopback does the server know all the host names by which it can be reached.
+            local_address = request.get_extra_info("sockname", ("",))[0]
+            if is_loopback(local_address):
                 check_site(request, self._hosts)
-            self._port.remember(request, "")  # there are no credentials: any sender counts as a caller
+            self._port.remember(request, "")  # There are no credentials, so every client counts as authenticated.
             return await handler(request)
         except RaftchaosError as error:
             return _refusal(error)
@@ -102,11 +109,11 @@ class ToxiproxyServer:
             return _error(error.reason.lower(), error.status)
         except (ConnectionResetError, TimeoutError):
             raise
-        except Exception:  # a defect: it is logged with its traceback, and the caller gets no internal details
+        except Exception:  # This is a bug. The traceback goes to the log, not to the client.
             log.exception("the answer to %s %s failed", request.method, request.path)
             return _error("the peer failed to answer; its log has the details", 500)
 
-    # ---- handlers
+    # ---- Handlers
 
     async def _version(self, request: web.Request) -> web.Response:
         text = json.dumps({"version": VERSION}) + "\n"
@@ -121,12 +128,12 @@ class ToxiproxyServer:
         return web.Response(status=204)
 
     async def _populate(self, request: web.Request) -> web.Response:
-        made: list[Json] = []
+        populated: list[Json] = []
         try:
-            await self._collection.populate(await _body(request), made)
+            await self._collection.populate(await _body(request), populated)
         except RaftchaosError as error:
-            return _refusal(error, proxies=made or None)
-        return _json({"proxies": made}, 201)
+            return _refusal(error, proxies=populated or None)
+        return _json({"proxies": populated}, 201)
 
     async def _list(self, request: web.Request) -> web.Response:
         return _json(self._collection.proxies())
@@ -162,12 +169,10 @@ class ToxiproxyServer:
 
 
 def _proxy(request: web.Request) -> str:
-    """The proxy in the path."""
     return request.match_info["proxy"]
 
 
 def _toxic(request: web.Request) -> tuple[str, str]:
-    """The proxy and the toxic in the path."""
     return _proxy(request), request.match_info["toxic"]
 
 
@@ -176,14 +181,14 @@ async def _body(request: web.Request) -> Any:
 
 
 def _json(data: Any, status: int = 200) -> web.Response:
-    text = json.dumps(data, separators=(",", ":"))  # without spaces, as people search for "enabled":true
+    text = json.dumps(data, separators=(",", ":"))  # No spaces, because scripts search for "enabled":true.
     return web.Response(body=text.encode(), status=status, content_type="application/json")
 
 
-def _refusal(error: RaftchaosError, **more: Any) -> web.Response:
+def _refusal(error: RaftchaosError, **extra_fields: Any) -> web.Response:
     message = listen_failed(error) if isinstance(error, MachineUnusable) else error.message
-    return _error(message, error.spec.http_status, **more)
+    return _error(message, error.spec.http_status, **extra_fields)
 
 
-def _error(message: str, status: int, **more: Any) -> web.Response:
-    return _json({"error": message, "status": status, **more}, status)
+def _error(message: str, status: int, **extra_fields: Any) -> web.Response:
+    return _json({"error": message, "status": status, **extra_fields}, status)

@@ -1,7 +1,8 @@
-"""Every metric of raftchaos, in one place: name, type, unit, labels with their values, meaning.
+"""The catalog of all metrics, with their names, types, units, labels and descriptions.
 
-A new one is declared in a module of this package, and gets its value in one of `telemetry/*_series.py`.
-`make pages` writes docs/metrics.md from it. Tests compare that page and the exposition with this.
+Each module of this package declares the metrics of one subject, using the classes in `metric`. To add a metric, declare
+it there, and compute its value in one of `telemetry/*_series.py`. `make pages` generates docs/metrics.md from the
+catalog, and tests check that both that page and the exposition agree with it.
 """
 
 from __future__ import annotations
@@ -31,12 +32,12 @@ METRICS: Final[tuple[Metric, ...]] = (
     *reporting.METRICS,
     *process.METRICS,
 )
-"""Those of a peer, in the order in which they are exported."""
+"""The metrics of a peer, in the order in which they are exported."""
 
 BY_NAME: Final = {metric.name: metric for metric in (*METRICS, *operator.METRICS)}
-"""Also those of the operator."""
+"""All metrics by name, including those of the Kubernetes operator."""
 
 
 def series_most(nodes: int, running: int, ended: int, voters: int) -> int:
-    """The most series that a peer exports with this many nodes, running and ended tasks, and voters."""
+    """Return the maximum number of series that a peer exports, given the numbers of nodes, tasks and voters."""
     return sum(metric.series_most(nodes, running, ended, voters) for metric in METRICS)

@@ -1,4 +1,4 @@
-"""The cluster's events, and the findings of this peer's analyst."""
+"""Metrics about the cluster's events, and about the anomalies and forecasts of this peer's analyst."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from raftchaos.telemetry.catalogue.metric import OTHER, Metric
 
 EVENT_VALUES: Final = (*(str(event) for event in EventType), OTHER)
 HEALTH: Final = (TOTAL, *SCALES)
-"""The health as a whole, and its components."""
+"""The total health score and its components."""
 SEVERITIES: Final = ("low", "medium", "high")
-"""Of an anomaly: below a third, below two thirds, and above."""
+"""The labels for the lower, middle and upper third of an anomaly's severity."""
 DETECTION_BUCKETS: Final = (5.0, 15.0, 30.0, 60.0, 90.0, 120.0, 180.0, 300.0, 600.0)
 
 _DUE: Final = "of the last insight that came due; NaN before the first"

@@ -1,4 +1,4 @@
-"""Nodes, leader, leases: who takes part, and who may act."""
+"""Metrics about the cluster's nodes and leader, and about this peer's readiness, certificate and lease."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Faults on this peer: injected, read back, reverted."""
+"""Metrics about the faults that this peer injects and reverts, and about drift from its undo journal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a metric is, and what its labels may be."""
+"""The declaration of a metric, including the values that its labels can take."""
 
 from __future__ import annotations
 
@@ -11,11 +11,14 @@ from typing import Final, Literal
 from raftchaos import limits
 
 OTHER: Final = "other"
-"""Stands for every value that is not in the catalogue."""
+"""The label value that stands for all values that the catalog does not list."""
 
 
 class Names(Enum):
-    """Values of a label that the catalogue cannot list. Their series end with the thing that they name."""
+    """A label whose values are known only at run time. Each member's text describes them for the documentation.
+
+    A series disappears together with the node, task or other object that it names.
+    """
 
     NODES = "names of the registered nodes"
     MEMBERS = "names of the registered nodes; only at the leader"
@@ -32,7 +35,7 @@ class Names(Enum):
     PYTHON = "the version of Python"
 
     def count(self, nodes: int, running: int, ended: int, voters: int) -> int:
-        """How many there are at most, with this many nodes, running and ended tasks, and voters."""
+        """Return the maximum number of values, given the numbers of nodes, running and ended tasks, and voters."""
         return {
             Names.NODES: nodes,
             Names.MEMBERS: nodes,
@@ -45,12 +48,12 @@ class Names(Enum):
 
 
 Values = tuple[str, ...] | Names
-"""The values of a label: all of them, or the kind of names that they are."""
+"""The values of a label: either a complete list, or a description of those that occur at run time."""
 
 
 @dataclass(frozen=True, slots=True)
 class Metric:
-    """One family."""
+    """The declaration of a metric family."""
 
     name: str
     type: Literal["gauge", "counter", "histogram"]
@@ -58,12 +61,14 @@ class Metric:
     meaning: str
     labels: Mapping[str, Values] = field(default_factory=dict)
     cluster_wide: bool = False
-    """It describes the cluster, and every peer exports it: read it with `max by (job, …)` and its labels. Counters
-    count since their peer started."""
+    """Whether the metric describes the whole cluster, so that every peer exports it.
+
+    Query such a metric with `max by (job, …)` and its labels. A counter still counts from the start of its own peer.
+    """
     buckets: tuple[float, ...] = ()
 
     def series_most(self, nodes: int, running: int, ended: int, voters: int) -> int:
-        """How many series it has at most; those of a histogram are its buckets, +Inf, the count and the sum."""
+        """Return the maximum number of series. A histogram has one per bucket, plus `+Inf`, `_count` and `_sum`."""
         sizes = (
             values.count(nodes, running, ended, voters) if isinstance(values, Names) else len(values)
             for values in self.labels.values()

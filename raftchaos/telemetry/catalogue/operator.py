@@ -1,4 +1,4 @@
-"""The operator of Kubernetes. It serves these itself; peers do not."""
+"""Metrics of the Kubernetes operator. The operator exports them itself, and peers do not."""
 
 from __future__ import annotations
 
@@ -79,4 +79,4 @@ METRICS: Final = (
         _ONE,
     ),
 )
-"""All of them, in the order in which they are exported."""
+"""The operator's metrics, in the order in which they are exported."""

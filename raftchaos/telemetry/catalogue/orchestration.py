@@ -1,4 +1,4 @@
-"""Tasks, their steps, and how many nodes they touch."""
+"""Metrics about tasks, their steps and their blast radius."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The processes of this peer."""
+"""Metrics about the resource usage of this peer's processes."""
 
 from __future__ import annotations
 

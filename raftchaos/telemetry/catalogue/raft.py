@@ -1,4 +1,4 @@
-"""The replicated log of this peer."""
+"""Metrics about Raft at this peer: quorum, log, latencies and the hash of the state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reports to people: notices and the audit trail."""
+"""Metrics about the delivery of notifications, and about losses in the audit trail."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Traffic through this peer's proxies, and what faults did to it; counted by the proxy process since it started."""
+"""Metrics about the traffic through this peer's proxies and the effects of faults on it.
+
+The data plane counts them from the time that it started.
+"""
 
 from __future__ import annotations
 

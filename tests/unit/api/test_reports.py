@@ -53,12 +53,12 @@ async def test_a_report_has_all_of_the_task_and_names_who_is_missing(
 async def test_a_peer_tells_others_what_it_has_seen(served: Served, document: dict[str, object]) -> None:
     kept = await _ended(served, document)
     ask = served.client.unread
-    whole = await ask("report/t", {"asked": "true"}, peer=served.addresses[0], most=10_000, timeout=5.0)
+    whole = await ask("report/t", {"asked": "true"}, peer=served.addresses[0], max_bytes=10_000, timeout=5.0)
     assert unpack(whole, TaskRecord) == kept
-    part = await ask("report/t", {}, peer=served.addresses[0], most=10_000, timeout=5.0)
+    part = await ask("report/t", {}, peer=served.addresses[0], max_bytes=10_000, timeout=5.0)
     assert unpack(part, TaskRecord).asked is None
     for task in ("t", "..%2Fidentity"):
-        assert await ask(f"report/{task}", {}, peer=served.addresses[1], most=10_000, timeout=5.0) == b""
+        assert await ask(f"report/{task}", {}, peer=served.addresses[1], max_bytes=10_000, timeout=5.0) == b""
 
 
 async def test_a_browser_gets_it_as_a_page_of_its_own(
@@ -91,7 +91,7 @@ async def test_people_see_a_running_task(served: Served, document: dict[str, obj
     assert [run.status for run in report.task.steps[0].runs] == ["active"]
     assert {"before", "faults", "now"} <= set(report.traffic.phases)
     query = {"until": str(now_ms), "asked": "true"}
-    told = await served.client.unread("report/t", query, peer=served.addresses[0], most=10_000, timeout=5.0)
+    told = await served.client.unread("report/t", query, peer=served.addresses[0], max_bytes=10_000, timeout=5.0)
     assert unpack(told, TaskRecord) == kept
 
 

@@ -35,7 +35,7 @@ class Trail:
 
     def start(self) -> AuditFile:
         """The file as a start of the peer opens it."""
-        file = AuditFile(self.folder, lost=self._count)
+        file = AuditFile(self.folder, on_lost=self._count)
         self._open.append(file)
         return file
 
