@@ -69,7 +69,7 @@ weak-spots: $(READY)
 	$(BIN)/python -m tests.system.weak_spots sound careless
 	$(BIN)/python -m tests.system.weak_spots weak --times 20
 
-# Experiments and faults in pods; tests/system/kubernetes/pods/cluster.py says which Kubernetes it takes.
+# Experiments and faults in pods; tests/support/real_kubernetes/pod_cluster.py says which Kubernetes it takes.
 test-pods: $(READY)
 	$(PYTEST) -v --timeout 600 -p no:cacheprovider tests/system/kubernetes/pods
 

@@ -34,7 +34,7 @@ from benchmarks.load import Target, cpu, load
 from benchmarks.report import cell, machine, show, spread, table
 from benchmarks.secure import compare
 from benchmarks.secure import rows as tls_rows
-from tests.system.harness import Cluster, PeerProcess
+from tests.support.processes.cluster_driver import Cluster, PeerProcess
 
 IDLE_SECONDS = 20.0
 FLIGHTS = (1, 64)

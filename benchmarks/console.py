@@ -27,7 +27,7 @@ from raftchaos.api.callers import Door
 from raftchaos.clock import SystemClock
 from raftchaos.core import commands
 from raftchaos.model.loading import parse_submission
-from tests.system.browser import Browser, chromium
+from tests.support.processes.browser_driver import Browser, chromium
 from tests.unit.api.fake_peer import FakePeer, SharedLog, TaskDriver
 
 EXPERIMENT = {

@@ -45,7 +45,7 @@ from raftchaos.core.machine import ReplicatedState
 from raftchaos.model.api.cluster import JoinBody
 from raftchaos.peer.membership import PeerReplica
 from raftchaos.subprocesses.launch import free_port
-from tests.system.harness import Cluster, PeerProcess
+from tests.support.processes.cluster_driver import Cluster, PeerProcess
 
 HERE = Path(__file__).resolve().parent.parent
 FIRST = -10  # the niceness of all that is measured

@@ -24,8 +24,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.report import cell, machine, show, spread, table
 from raftchaos.subprocesses.launch import free_port
-from tests.system.harness import wait_until
-from tests.system.traffic import Upstream
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.processes.http_traffic import Upstream
 
 PEER = """
 name: laptop

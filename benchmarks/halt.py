@@ -34,7 +34,7 @@ from raftchaos.faults.network import nftables
 from raftchaos.faults.network.rules import TABLE
 from raftchaos.proxy.control import call_all
 from raftchaos.subprocesses.launch import free_port
-from tests.system.harness import Cluster, PeerProcess, orchestration, wait_until
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
 
 NEW_NETWORK = 0x4000_0000
 TOGETHER = 16

@@ -14,7 +14,7 @@ from benchmarks.report import quantiles
 from benchmarks.traffic import REQUEST, RESPONSE, close, opened
 from raftchaos.http_client import http_session
 from raftchaos.subprocesses.launch import free_port
-from tests.system.harness import Cluster
+from tests.support.processes.cluster_driver import Cluster
 
 PEERS = 3
 LOOK = 0.05  # seconds between two looks at each peer

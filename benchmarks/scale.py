@@ -36,7 +36,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from benchmarks.load import Target, load, weigh
 from benchmarks.report import machine, quantiles, show, table
 from raftchaos.http_client import http_session
-from tests.system.harness import Cluster, PeerProcess, wait_until
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
 
 VOTERS = 3
 TOGETHER = 4  # peers that start at the same time

@@ -27,7 +27,7 @@ from benchmarks.load import cpu
 from benchmarks.report import machine, show, table
 from raftchaos.blocking_http import BlockingConnection, HttpEndpoint
 from raftchaos.identity.local import socket_of
-from tests.system.harness import ApiError, Cluster, PeerProcess
+from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess
 
 COMMITS = 50
 WRITE = "/api/v1/nodes/node-1/undrain"

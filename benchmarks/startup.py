@@ -21,7 +21,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.report import cell, machine, show, spread, table
-from tests.system.harness import Cluster
+from tests.support.processes.cluster_driver import Cluster
 
 HERE = Path(__file__).resolve().parent.parent
 EXPERIMENT = """

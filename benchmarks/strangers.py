@@ -32,7 +32,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.report import machine, show, table
 from raftchaos.client import Client, Credentials
-from tests.system.harness import Cluster, PeerProcess
+from tests.support.processes.cluster_driver import Cluster, PeerProcess
 
 BOMB = gzip.compress(b"[" * 10_000_000)
 PROBES = 100

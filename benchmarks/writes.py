@@ -26,7 +26,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from benchmarks.etcd import etcd, found
 from benchmarks.load import WARM_UP, Target, cpu, load, weigh
 from benchmarks.report import cell, machine, show, spread, table
-from tests.system.harness import Cluster
+from tests.support.processes.cluster_driver import Cluster
 
 HERE = Path(__file__).resolve().parent.parent
 FIRST = -10  # the niceness of all that is measured

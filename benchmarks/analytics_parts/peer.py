@@ -26,7 +26,7 @@ from benchmarks.report import machine, show, table
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.analytics import ChaosAnalytics
 from raftchaos.http_client import http_session
-from tests.system.harness import Cluster, PeerProcess, wait_until, words_of
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until, words_of
 
 MINUTES = 2 * 1_440
 MODULE = "raftchaos.analytics.analyst"

@@ -25,8 +25,8 @@ from raftchaos.agent.data_directory import DataDirectory
 from raftchaos.clock import SystemClock
 from raftchaos.consensus.replica import Replica, ReplicaConfig
 from raftchaos.core.machine import ReplicatedState
-from tests.system.harness import Cluster, Shop, orchestration, outage, wait_until
-from tests.system.traffic import Upstream
+from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage, wait_until
+from tests.support.processes.http_traffic import Upstream
 
 SHOWN = ("id", "name", "status", "verdict", "reason")
 LEFT_OUT = (

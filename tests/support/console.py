@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tests.system.harness import Cluster
+from tests.support.processes.cluster_driver import Cluster
 
 ConsoleLinkFactory = Callable[[Cluster], str]
 """The type of the `link` fixture, which starts a console for a cluster and returns its URL."""

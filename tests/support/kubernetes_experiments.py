@@ -6,7 +6,7 @@ import json
 import zlib
 from typing import Any
 
-from tests.system.kubernetes.pods.cluster import PodCluster
+from tests.support.real_kubernetes.pod_cluster import PodCluster
 
 
 def apply_partition(pods: PodCluster, name: str, *, seconds: float, **spec: Any) -> None:

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from tests.system.harness import PeerProcess, wait_until
+from tests.support.processes.cluster_driver import PeerProcess, wait_until
 
 
 def run_cli(folder: Path, *arguments: str, code: int = 0, **environment: str) -> str:

@@ -16,7 +16,7 @@ import pytest
 
 from raftchaos.identity.local import forget_socket
 from raftchaos.subprocesses.launch import answers, free_port
-from tests.system.harness import wait_until
+from tests.support.processes.cluster_driver import wait_until
 
 DOCUMENTED_PORTS = ("7480", "7481", "7482", "7483", "7484", "7485", "8080", "9000", "9001", "9101")
 LONG_RUNNING_COMMANDS = (

@@ -10,10 +10,10 @@ import pytest
 from xdist.scheduler import LoadFileScheduling
 from xdist.workermanage import WorkerController
 
+from tests.support.processes.cluster_driver import Cluster, Shop
+from tests.support.processes.http_traffic import Upstream
 from tests.system.debian.checks import checking
 from tests.system.debian.machine import DebianMachine
-from tests.system.harness import Cluster, Shop
-from tests.system.traffic import Upstream
 
 FIRST = (
     *("test_torture", "test_panels"),

@@ -11,8 +11,8 @@ import pytest
 import redis
 
 from raftchaos.subprocesses.launch import free_port
-from tests.system.harness import wait_until
-from tests.system.servers import running
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.services.real_servers import running
 
 LOOPBACK = "127.0.0.1"
 

@@ -14,7 +14,15 @@ import pytest
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.analytics import ChaosAnalytics
 from raftchaos.clock import SystemClock
-from tests.system.harness import ApiError, Cluster, PeerProcess, Shop, orchestration, wait_until, words_of
+from tests.support.processes.cluster_driver import (
+    ApiError,
+    Cluster,
+    PeerProcess,
+    Shop,
+    orchestration,
+    wait_until,
+    words_of,
+)
 
 
 def analysts(peer: PeerProcess) -> list[psutil.Process]:

@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.system.harness import ApiError, Cluster, PeerProcess, Shop, wait_until
+from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, Shop, wait_until
 
 PATIENT = 60
 TRIES = 4

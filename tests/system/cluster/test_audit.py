@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.data.make import take_snapshot
-from tests.system.harness import ApiError, Cluster, PeerProcess
+from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess
 
 
 def trail(peer: PeerProcess) -> list[dict[str, Any]]:

@@ -15,10 +15,10 @@ import pytest
 from raftchaos.address import parse_address
 from raftchaos.identity.local import pid_of
 from raftchaos.subprocesses.launch import free_port
+from tests.support.processes.cluster_driver import call, orchestration, wait_until
+from tests.support.services.real_servers import redis, running
 from tests.support.services.redis_backed_service import REDIS_BACKED_SERVICE
 from tests.support.terminal import UserTerminal
-from tests.system.harness import call, orchestration, wait_until
-from tests.system.servers import redis, running
 
 RUN = "raftchaos run chaos/experiments/slow.yaml"
 

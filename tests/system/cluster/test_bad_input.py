@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.subprocesses.launch import free_port
-from tests.system.harness import ApiError, Cluster, PeerProcess, call, orchestration
+from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, call, orchestration
 
 GOOD = """
 apiVersion: raftchaos.io/v1

@@ -17,8 +17,8 @@ import yaml
 
 from tests.support.doc_pages import read_page, shell_commands
 from tests.support.paths import REPOSITORY_ROOT
+from tests.support.processes.cluster_driver import wait_until
 from tests.support.terminal import UserTerminal, accepts_connections
-from tests.system.harness import wait_until
 
 EXAMPLE: Final = REPOSITORY_ROOT / "examples" / "compose"
 PROGRAMS: Final = {"redis:7": "redis-server --port 6379 --save ''", "raftchaos": "raftchaos"}

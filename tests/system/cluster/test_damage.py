@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.system.harness import Cluster, PeerProcess, Shop, orchestration, outage
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage
 
 
 def stopped_peer(cluster: Cluster, shop: Shop) -> PeerProcess:

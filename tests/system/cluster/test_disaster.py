@@ -13,8 +13,17 @@ from typing import Any
 
 import pytest
 
-from tests.system.harness import ApiError, Cluster, PeerProcess, Shop, orchestration, outage, raftchaos, wait_until
-from tests.system.traffic import Sampler
+from tests.support.processes.cluster_driver import (
+    ApiError,
+    Cluster,
+    PeerProcess,
+    Shop,
+    orchestration,
+    outage,
+    raftchaos,
+    wait_until,
+)
+from tests.support.processes.http_traffic import Sampler
 
 FULL_DISK_MIB = 96  # enough not to count as nearly full at the start
 

@@ -17,13 +17,13 @@ import yaml
 from raftchaos.subprocesses.launch import free_port
 from raftchaos.testing.chaos import Chaos
 from tests.support.doc_pages import page_section, shell_commands
+from tests.support.host.network_namespaces import PORT, TwoHosts, lacking
 from tests.support.paths import REPOSITORY_ROOT
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.processes.http_traffic import probe
+from tests.support.services.real_servers import redis, running
 from tests.support.services.redis_backed_service import REDIS_BACKED_SERVICE
 from tests.support.terminal import UserTerminal
-from tests.system.faults.networks import PORT, TwoHosts, lacking
-from tests.system.harness import wait_until
-from tests.system.servers import redis, running
-from tests.system.traffic import probe
 
 README = (REPOSITORY_ROOT / "README.md").read_text(encoding="utf-8")
 

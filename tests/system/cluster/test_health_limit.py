@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-from tests.system.harness import Cluster, Shop, orchestration, wait_until
-from tests.system.traffic import Upstream
+from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, wait_until
+from tests.support.processes.http_traffic import Upstream
 
 
 def slow_for(seconds: float, limit: float) -> dict[str, object]:

@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 
 from raftchaos import limits
-from tests.system.harness import Cluster, PeerProcess, wait_until
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
 
 
 class Bomb:

@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
-from tests.system.harness import Cluster, PeerProcess, orchestration, wait_until
-from tests.system.hook import Hook
-from tests.system.traffic import Upstream
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
+from tests.support.processes.http_traffic import Upstream
+from tests.support.services.webhook_receiver import Hook
 
 PLUGIN = {
     "inject": '#!/bin/sh\necho "$RAFTCHAOS_KEY" >> started\ntest ! -e broken\n',

@@ -6,7 +6,15 @@ import signal
 import time
 
 from raftchaos import limits
-from tests.system.harness import Cluster, PeerProcess, Shop, orchestration, outage, wait_until, words_of
+from tests.support.processes.cluster_driver import (
+    Cluster,
+    PeerProcess,
+    Shop,
+    orchestration,
+    outage,
+    wait_until,
+    words_of,
+)
 
 BOUND = limits.LEASE + limits.REVERT
 """A fault is off by then (G1); a proxy fault ends with the lease itself."""

@@ -8,8 +8,8 @@ import time
 from typing import Any
 
 from raftchaos import limits
-from tests.system.harness import Cluster, Shop, orchestration, outage, wait_until
-from tests.system.traffic import Upstream
+from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage, wait_until
+from tests.support.processes.http_traffic import Upstream
 
 
 def load(port: int) -> list[dict[str, Any]]:

@@ -6,7 +6,15 @@ import shutil
 
 import pytest
 
-from tests.system.harness import ApiError, Cluster, PeerProcess, Shop, orchestration, outage, wait_until
+from tests.support.processes.cluster_driver import (
+    ApiError,
+    Cluster,
+    PeerProcess,
+    Shop,
+    orchestration,
+    outage,
+    wait_until,
+)
 
 
 def names(peer: PeerProcess) -> dict[str, str]:

@@ -11,7 +11,7 @@ from typing import Final
 from prometheus_client.parser import text_string_to_metric_families
 
 from raftchaos.telemetry.catalogue import METRICS
-from tests.system.harness import Cluster, PeerProcess, Shop, orchestration, wait_until, words_of
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, wait_until, words_of
 
 Samples = dict[str, dict[tuple[tuple[str, str], ...], float]]
 

@@ -7,7 +7,7 @@ import os
 
 import pytest
 
-from tests.system.harness import Cluster, Shop, injections, orchestration, outage, wait_until
+from tests.support.processes.cluster_driver import Cluster, Shop, injections, orchestration, outage, wait_until
 
 MODES = ["parallel", "sequential", "leaderAssigned", "peerToPeer"]
 REPEAT = 20 if os.environ.get("RAFTCHAOS_SOAK") else 1

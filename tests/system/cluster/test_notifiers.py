@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.harness import Cluster, Shop, Upstream, orchestration, outage, wait_until
-from tests.system.hook import KEY, Hook, private
+from tests.support.processes.cluster_driver import Cluster, Shop, Upstream, orchestration, outage, wait_until
+from tests.support.services.webhook_receiver import KEY, Hook, private
 
 
 @pytest.fixture

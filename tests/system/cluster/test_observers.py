@@ -8,8 +8,17 @@ from typing import Any
 
 import pytest
 
-from tests.system.harness import ApiError, Cluster, PeerProcess, Shop, free_port, orchestration, outage, wait_until
-from tests.system.traffic import Sampler
+from tests.support.processes.cluster_driver import (
+    ApiError,
+    Cluster,
+    PeerProcess,
+    Shop,
+    free_port,
+    orchestration,
+    outage,
+    wait_until,
+)
+from tests.support.processes.http_traffic import Sampler
 
 OBSERVER = ("--observer",)
 

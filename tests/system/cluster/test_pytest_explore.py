@@ -16,8 +16,8 @@ import pytest
 
 from raftchaos.testing.chaos import Chaos, Proxy, UntouchedFault
 from raftchaos.testing.exploring import ExplorationFailed, Kind
-from tests.system.servers import redis
-from tests.system.traffic import Upstream
+from tests.support.processes.http_traffic import Upstream
+from tests.support.services.real_servers import redis
 
 DOWN: dict[str, Kind] = {"down": lambda proxy: proxy.http_error(status_code=503)}
 Opener = Callable[[str], Proxy]

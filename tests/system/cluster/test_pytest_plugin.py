@@ -23,9 +23,9 @@ from raftchaos.model.proxy_faults import PROXY_FAULTS, declared
 from raftchaos.subprocesses.launch import answers
 from raftchaos.testing.chaos import Chaos, Proxy, UntouchedFault
 from raftchaos.testing.shared_peer import joined
-from tests.system.harness import wait_until
-from tests.system.servers import postgres, redis
-from tests.system.traffic import Upstream, probe
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.processes.http_traffic import Upstream, probe
+from tests.support.services.real_servers import postgres, redis
 
 pytest_plugins = ["pytester"]
 

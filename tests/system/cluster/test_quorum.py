@@ -7,7 +7,7 @@ import time
 import pytest
 
 from raftchaos import limits
-from tests.system.harness import ApiError, Cluster, Shop, orchestration, outage, wait_until
+from tests.support.processes.cluster_driver import ApiError, Cluster, Shop, orchestration, outage, wait_until
 
 
 def test_a_write_without_a_quorum_is_refused_before_its_caller_gives_up(cluster: Cluster, shop: Shop) -> None:

@@ -14,6 +14,8 @@ import yaml
 from raftchaos.subprocesses.launch import answers
 from tests.support.doc_pages import fenced_block, page_section, read_page, shell_commands
 from tests.support.paths import REPOSITORY_ROOT
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.processes.http_traffic import Sampler
 from tests.support.terminal import (
     DOCUMENTED_PORTS,
     LONG_RUNNING_COMMANDS,
@@ -21,8 +23,6 @@ from tests.support.terminal import (
     start_and_wait,
     terminal,
 )
-from tests.system.harness import wait_until
-from tests.system.traffic import Sampler
 
 __all__ = ["terminal"]  # a fixture
 

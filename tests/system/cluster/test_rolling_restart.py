@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.harness import Cluster, PeerProcess, Shop, orchestration, outage
-from tests.system.traffic import Upstream
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage
+from tests.support.processes.http_traffic import Upstream
 
 PAGE = Path(__file__).parents[3] / "docs" / "operations.md"
 RESTART = "systemctl restart raftchaos"

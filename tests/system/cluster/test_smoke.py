@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.system.harness import Cluster, Shop, injections, orchestration, outage, wait_until
+from tests.support.processes.cluster_driver import Cluster, Shop, injections, orchestration, outage, wait_until
 
 
 def test_an_experiment_survives_its_leader(cluster: Cluster, shop: Shop) -> None:

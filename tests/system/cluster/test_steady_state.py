@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.system.harness import Cluster, Shop, orchestration
+from tests.support.processes.cluster_driver import Cluster, Shop, orchestration
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from tests.system.harness import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
 
 
 @pytest.mark.parametrize("who", ["leader", "follower"])

@@ -16,8 +16,16 @@ import pytest
 from raftchaos.consensus.entries import APPLY_COMMAND, Call
 from raftchaos.consensus.storage import bootstrap
 from raftchaos.core import commands
-from tests.system.harness import ApiError, Cluster, PeerProcess, Shop, orchestration, outage, wait_until
-from tests.system.traffic import Sampler
+from tests.support.processes.cluster_driver import (
+    ApiError,
+    Cluster,
+    PeerProcess,
+    Shop,
+    orchestration,
+    outage,
+    wait_until,
+)
+from tests.support.processes.http_traffic import Sampler
 
 DATA = Path(__file__).parents[2] / "data"
 NEXT_RELEASE = Path(__file__).with_name("next_release.py")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from tests.system.harness import Cluster, Shop, orchestration, outage
+from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage
 
 WORKS = [{"name": "requests work", "type": "traffic", "expect": {"errorShareBelow": 0.1}}]
 

@@ -12,7 +12,7 @@ from typing import Any
 import psutil
 
 from raftchaos.subprocesses.launch import free_port
-from tests.system.harness import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
 
 # Whatever runs in the background of a shell ignores Ctrl-C, and so would its children.
 RAFTCHAOS = ["env", "--default-signal=INT,HUP", sys.executable, "-P", "-m", "raftchaos.cli.main"]

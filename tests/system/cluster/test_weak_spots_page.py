@@ -9,8 +9,8 @@ import re
 import pytest
 
 from tests.support.doc_pages import fenced_block, read_page, shell_commands
+from tests.support.processes.cluster_driver import wait_until
 from tests.support.terminal import UserTerminal, start_and_wait, terminal
-from tests.system.harness import wait_until
 
 __all__ = ["terminal"]  # a fixture
 

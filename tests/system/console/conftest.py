@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.paths import CONSOLE_SOURCE
-from tests.system.browser import Browser, chromium
-from tests.system.harness import Cluster, Shop
-from tests.system.traffic import Upstream
+from tests.support.processes.browser_driver import Browser, chromium
+from tests.support.processes.cluster_driver import Cluster, Shop
+from tests.support.processes.http_traffic import Upstream
 
 
 @pytest.fixture(scope="module")

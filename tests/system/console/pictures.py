@@ -17,7 +17,7 @@ from PIL import Image
 
 from raftchaos.client import Client
 from raftchaos.demo.stage import Stage
-from tests.system.browser import Browser, chromium
+from tests.support.processes.browser_driver import Browser, chromium
 
 IMAGES = Path(__file__).parents[3] / "docs" / "img"
 COLORS = 128

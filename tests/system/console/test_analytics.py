@@ -12,8 +12,8 @@ import numpy as np
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.analytics import ChaosAnalytics
 from raftchaos.clock import SystemClock
-from tests.system.browser import Browser
-from tests.system.harness import Cluster
+from tests.support.processes.browser_driver import Browser
+from tests.support.processes.cluster_driver import Cluster
 
 MINUTES = 6 * 60
 

@@ -10,9 +10,9 @@ from typing import Any
 
 from raftchaos.subprocesses.launch import free_port
 from tests.support.console import ConsoleLinkFactory
-from tests.system.browser import Browser
-from tests.system.harness import Cluster, Shop, orchestration, outage, wait_until
-from tests.system.servers import Redis, redis
+from tests.support.processes.browser_driver import Browser
+from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage, wait_until
+from tests.support.services.real_servers import Redis, redis
 
 FOCUSED = """(() => {
   let one = document.activeElement;

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from tests.system.dashboards.answers import Answer
-from tests.system.dashboards.story import LATENCY_MS, NODES, Story
+from tests.system.dashboards.scenario import LATENCY_MS, NODES, Story
 
 Fact = Callable[[Answer, Story], bool]
 

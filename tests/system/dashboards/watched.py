@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
+from tests.support.processes.cluster_driver import Cluster, Shop, Upstream, wait_until
+from tests.support.services.webhook_receiver import KEY, Hook, private
 from tests.system.dashboards.answers import Answer, answer_of
+from tests.system.dashboards.scenario import NODES, Story, play, plugins
 from tests.system.dashboards.scraping import Prometheus
-from tests.system.dashboards.story import NODES, Story, play, plugins
-from tests.system.harness import Cluster, Shop, Upstream, wait_until
-from tests.system.hook import KEY, Hook, private
 
 FASTER = str(Path(__file__).parent / "faster")
 """The analysts of this story live sixty times as fast: its minute is their hour."""

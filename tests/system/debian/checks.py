@@ -6,10 +6,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
+from tests.support.host.netem_checks import Checks
+from tests.support.processes.peer_failures import HARMS
 from tests.system.debian import kernel
 from tests.system.debian.machine import DebianMachine
-from tests.system.faults.harms import HARMS
-from tests.system.faults.netem import Checks
 
 FAULTS: Final = "tests/system/faults"
 CHECKS: Final = (

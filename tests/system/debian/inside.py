@@ -8,7 +8,7 @@ from typing import Final
 
 import pytest
 
-from tests.system.guests import say
+from tests.support.processes.virtual_machine import say
 
 
 class Teller:

@@ -10,7 +10,7 @@ import tempfile
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from tests.system.guests import PROJECT
+from tests.support.processes.virtual_machine import PROJECT
 
 SHARER: Final = "/usr/lib/qemu/virtiofsd"
 SYSTEMD: Final = "/lib/systemd/systemd"

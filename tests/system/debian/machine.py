@@ -14,8 +14,8 @@ import time
 from pathlib import Path
 from typing import Final, Self
 
+from tests.support.processes.virtual_machine import PROJECT, WITH_US, Guest
 from tests.system.debian.kernel import SHARER, SYSTEMD, Kernel
-from tests.system.guests import PROJECT, WITH_US, Guest
 
 _MEGABYTES: Final = 1536
 _SHARED_WITHIN: Final = 20.0

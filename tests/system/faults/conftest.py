@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.faults import needs
-from tests.system.faults.disks import Writer
+from tests.support.host.disk_writer import Writer
 
 MEBI = 1024 * 1024
 

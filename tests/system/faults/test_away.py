@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from raftchaos.subprocesses.launch import free_port
-from tests.system.harness import Cluster, orchestration, wait_until
+from tests.support.processes.cluster_driver import Cluster, orchestration, wait_until
 
 KEEPER = """
 import signal, subprocess, sys, time

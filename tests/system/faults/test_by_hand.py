@@ -22,7 +22,7 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.subprocesses.launch import free_port
-from tests.system.harness import ApiError, Cluster, PeerProcess, wait_until
+from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, wait_until
 
 BOUND = limits.LEASE + limits.REVERT
 EXAMPLE = Path(__file__).parents[3] / "examples" / "plugins" / "executables"

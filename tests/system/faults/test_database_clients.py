@@ -23,8 +23,8 @@ from redis.retry import Retry
 
 from raftchaos.subprocesses.launch import free_port
 from raftchaos.testing.chaos import Chaos, UntouchedFault
-from tests.system import servers
-from tests.system.harness import wait_until
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.services import real_servers
 from tests.unit.proxy.certificates import write_certificate
 
 
@@ -89,7 +89,7 @@ def test_redis(raftchaos: Chaos, tmp_path: Path, node: Callable[..., str], error
             return [*found, one.info()["role"], one.role()[0], node(IOREDIS, port)]
 
     with (
-        servers.redis(tmp_path) as port,
+        real_servers.redis(tmp_path) as port,
         redis.Redis(port=port) as server,
         raftchaos.proxy("cache", f"127.0.0.1:{port}") as proxy,
     ):
@@ -102,7 +102,7 @@ def test_redis(raftchaos: Chaos, tmp_path: Path, node: Callable[..., str], error
 
 def test_a_busy_redis(raftchaos: Chaos, tmp_path: Path) -> None:
     with (
-        servers.redis(tmp_path) as port,
+        real_servers.redis(tmp_path) as port,
         raftchaos.proxy("cache", f"127.0.0.1:{port}") as proxy,
         redis.Redis(port=proxy.port, retry=Retry(NoBackoff(), 0), single_connection_client=True) as client,
         socket.create_connection(("127.0.0.1", port)) as other,
@@ -123,7 +123,7 @@ def test_a_busy_redis(raftchaos: Chaos, tmp_path: Path) -> None:
 @pytest.fixture(scope="module")
 def postgres(certificate: dict[str, str]) -> Iterator[int]:
     """One that offers TLS, and has a user with a password."""
-    with servers.postgres(logins="host all app all scram-sha-256", tls=[*map(Path, certificate.values())]) as port:
+    with real_servers.postgres(logins="host all app all scram-sha-256", tls=[*map(Path, certificate.values())]) as port:
         wait_until(lambda: not isinstance(outcome(ask, port, "select 1"), tuple), 60, "it takes connections")
         ask(port, "create table orders (id int); create user app password 'secret'; select 1")
         yield port
@@ -279,7 +279,7 @@ def test_mariadb(raftchaos: Chaos, tmp_path: Path, certificate: dict[str, str]) 
             return [outcome(lambda text=text: (cursor.execute(text), cursor.fetchall())) for text in texts]
 
     with (
-        servers.mariadb(tmp_path) as port,
+        real_servers.mariadb(tmp_path) as port,
         pymysql.connect(host="127.0.0.1", port=port, user="root", autocommit=True) as root,
         raftchaos.proxy("shop", f"127.0.0.1:{port}", tls="starttls", **certificate) as proxy,
     ):

@@ -13,8 +13,8 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from raftchaos.testing.chaos import Chaos, Proxy
-from tests.system.servers import mariadb, postgres
-from tests.system.servers import redis as redis_server
+from tests.support.services.real_servers import mariadb, postgres
+from tests.support.services.real_servers import redis as redis_server
 
 
 @pytest.fixture

@@ -21,7 +21,7 @@ import pytest
 
 from raftchaos.identity.certificates import self_signed
 from raftchaos.subprocesses.launch import free_port
-from tests.system.harness import Cluster, PeerProcess, orchestration, wait_until
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
 
 NAME = socket.gethostname()
 """The one name that this machine finds and that is not `localhost`."""

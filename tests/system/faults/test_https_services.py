@@ -19,7 +19,7 @@ from raftchaos.files import write_atomically
 from raftchaos.identity.certificates import self_signed
 from raftchaos.identity.local import socket_of
 from raftchaos.subprocesses.launch import free_port
-from tests.system.harness import Cluster, orchestration, wait_until
+from tests.support.processes.cluster_driver import Cluster, orchestration, wait_until
 from tests.unit.proxy.certificates import write_certificate
 
 SERVICE = """

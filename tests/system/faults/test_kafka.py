@@ -15,6 +15,7 @@ import pytest
 from aiokafka.errors import KafkaError
 
 from raftchaos.testing.chaos import Chaos, Proxy
+from tests.support.processes.cluster_driver import wait_until
 from tests.support.services.kafka_cluster import (
     KAFKA_CLIENT_OPTIONS,
     MockKafkaCluster,
@@ -22,7 +23,6 @@ from tests.support.services.kafka_cluster import (
     consume_values,
     kafka_consumer,
 )
-from tests.system.harness import wait_until
 from tests.unit.proxy.engine_driver import fault
 from tests.unit.proxy.proxy_world import spare_ports
 

@@ -13,10 +13,10 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.faults import needs
-from tests.system.faults.disks import Writer
-from tests.system.faults.harms import HARMS, HELPERS, to_undo
-from tests.system.faults.networks import PORT, TwoHosts, lacking
-from tests.system.harness import Cluster, PeerProcess, orchestration, wait_until, words_of
+from tests.support.host.disk_writer import Writer
+from tests.support.host.network_namespaces import PORT, TwoHosts, lacking
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until, words_of
+from tests.support.processes.peer_failures import HARMS, HELPERS, to_undo
 
 BOUND = limits.LEASE + limits.REVERT
 FOUR = TwoHosts.THERE[0]

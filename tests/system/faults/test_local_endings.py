@@ -18,8 +18,8 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.faults import needs
-from tests.system.faults.harms import HARMS, HELPERS, kill_helper, put_on, to_undo
-from tests.system.harness import Cluster, PeerProcess, orchestration, wait_until, words_of
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until, words_of
+from tests.support.processes.peer_failures import HARMS, HELPERS, kill_helper, put_on, to_undo
 
 BOUND = limits.LEASE + limits.REVERT
 MEBI = 1024 * 1024

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.faults.networks import lacking
+from tests.support.host.network_namespaces import lacking
 
 BENCHMARK = Path(__file__).parents[3] / "benchmarks" / "halt.py"
 MANY = "64"

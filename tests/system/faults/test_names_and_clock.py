@@ -13,7 +13,7 @@ import pytest
 from raftchaos.errors import InjectionFailed, Refused
 from raftchaos.faults import needs
 from raftchaos.faults.resources import marks
-from tests.system.faults.one_fault import OneFault, boot
+from tests.support.host.fault_driver import OneFault, boot
 
 CLOCK = '#!/bin/sh\nwhile :; do date +%s > "$1.new"; mv "$1.new" "$1"; sleep 0.1; done\n'
 

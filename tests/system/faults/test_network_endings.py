@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from tests.system.faults.harms import HARMS, HELPERS, end_all, kill_helper, put_on, to_undo
-from tests.system.faults.networks import PORT, TwoHosts, lacking
-from tests.system.harness import Cluster, PeerProcess, wait_until
+from tests.support.host.network_namespaces import PORT, TwoHosts, lacking
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
+from tests.support.processes.peer_failures import HARMS, HELPERS, end_all, kill_helper, put_on, to_undo
 
 BOUND = limits.LEASE + limits.REVERT
 FOUR, SIX = TwoHosts.THERE

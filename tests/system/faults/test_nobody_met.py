@@ -13,10 +13,10 @@ from raftchaos.faults import needs
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.proxy_faults import PROXY_FAULTS
 from raftchaos.proxy.process import ProxyProcess
-from tests.system.faults.networks import TwoHosts, lacking
-from tests.system.faults.one_fault import KEY, OneFault
-from tests.system.faults.processes.sleepers import Stage
-from tests.system.faults.proxy.streams import inject
+from tests.support.host.fault_driver import KEY, OneFault
+from tests.support.host.network_namespaces import TwoHosts, lacking
+from tests.support.host.target_processes import Stage
+from tests.support.processes.proxy_streams import inject
 from tests.unit.proxy.proxy_world import World
 
 FOUR = TwoHosts.THERE[0]

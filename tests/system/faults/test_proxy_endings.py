@@ -17,8 +17,8 @@ import pytest
 from raftchaos import limits
 from raftchaos.model.proxy_faults import PROXY_FAULTS
 from raftchaos.proxy import http2
-from tests.system.faults.harms import HARMS, HELPERS, kill_helper
-from tests.system.harness import Cluster, PeerProcess, free_port, orchestration, wait_until
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, free_port, orchestration, wait_until
+from tests.support.processes.peer_failures import HARMS, HELPERS, kill_helper
 from tests.unit.proxy import kafka_world
 from tests.unit.proxy.engine_driver import complete
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.faults.processes.sleepers import Stage, state
-from tests.system.harness import Cluster, injections, orchestration, wait_until
+from tests.support.host.target_processes import Stage, state
+from tests.support.processes.cluster_driver import Cluster, injections, orchestration, wait_until
 
 
 @pytest.mark.parametrize("retarget", ["replacements", "never"])

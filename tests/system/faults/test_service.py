@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from raftchaos.subprocesses.launch import free_port
-from tests.system.faults.networks import TwoHosts, lacking
-from tests.system.harness import call, orchestration, wait_until
+from tests.support.host.network_namespaces import TwoHosts, lacking
+from tests.support.processes.cluster_driver import call, orchestration, wait_until
 
 PROJECT = Path(__file__).parents[3]
 UNITS = Path("/run/systemd/system")

@@ -9,7 +9,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.system.faults.toxiproxy_world import (
+from tests.support.processes.cluster_driver import Cluster, call, free_port
+from tests.support.processes.toxiproxy_driver import (
     Toxiproxy,
     ask,
     connect,
@@ -20,7 +21,6 @@ from tests.system.faults.toxiproxy_world import (
     timed,
     wait_until,
 )
-from tests.system.harness import Cluster, call, free_port
 
 
 @pytest.fixture

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from tests.system.faults.toxiproxy_world import Toxiproxy, ask, connect, hangs_up, refuses, relays, timed
-from tests.system.harness import Cluster, free_port
+from tests.support.processes.cluster_driver import Cluster, free_port
+from tests.support.processes.toxiproxy_driver import Toxiproxy, ask, connect, hangs_up, refuses, relays, timed
 
 NODE_CLIENT = "toxiproxy-node-client@4.1.0"
 NODE_SCRIPT = """

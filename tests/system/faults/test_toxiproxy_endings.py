@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from raftchaos import limits
-from tests.system.faults.harms import HARMS, HELPERS, kill_all, kill_helper, stop_main
-from tests.system.faults.toxiproxy_world import Toxiproxy, refuses, relays
-from tests.system.harness import Cluster, PeerProcess, wait_until
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
+from tests.support.processes.peer_failures import HARMS, HELPERS, kill_all, kill_helper, stop_main
+from tests.support.processes.toxiproxy_driver import Toxiproxy, refuses, relays
 
 BOUND = limits.MAIN_LEASE + limits.REVERT
 TYPES = {

@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.system.harness import Cluster, Shop
-from tests.system.kubernetes.api_server import KubernetesApi, lacking
-from tests.system.kubernetes.world import World
-from tests.system.traffic import Upstream
+from tests.support.processes.cluster_driver import Cluster, Shop
+from tests.support.processes.http_traffic import Upstream
+from tests.support.real_kubernetes.api_server import KubernetesApi, lacking
+from tests.support.real_kubernetes.operator_driver import World
 
 
 @pytest.fixture(scope="session")

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from tests.system.harness import ApiError, raftchaos, wait_until
-from tests.system.kubernetes.api_server import CUSTOM, RESOURCES
-from tests.system.kubernetes.world import NOBODY, World, document
+from tests.support.processes.cluster_driver import ApiError, raftchaos, wait_until
+from tests.support.real_kubernetes.api_server import CUSTOM, RESOURCES
+from tests.support.real_kubernetes.operator_driver import NOBODY, World, document
 
 Json = dict[str, Any]
 

@@ -11,7 +11,7 @@ import pytest
 import yaml
 from mcp import Client, StdioServerParameters
 
-from tests.system.kubernetes.api_server import DEPLOY, shipped
+from tests.support.real_kubernetes.api_server import DEPLOY, shipped
 
 CHART = str(DEPLOY.parent / "helm" / "raftchaos")
 

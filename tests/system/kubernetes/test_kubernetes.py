@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from raftchaos.operator.deciding import FINALIZER, PAUSED, TRACE
-from tests.system.harness import ApiError, wait_until
-from tests.system.kubernetes.api_server import CUSTOM, RESOURCES, granted, shipped
-from tests.system.kubernetes.world import NOBODY, World, document
+from tests.support.processes.cluster_driver import ApiError, wait_until
+from tests.support.real_kubernetes.api_server import CUSTOM, RESOURCES, granted, shipped
+from tests.support.real_kubernetes.operator_driver import NOBODY, World, document
 
 Json = dict[str, Any]
 

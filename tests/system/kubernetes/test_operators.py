@@ -8,9 +8,9 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from raftchaos.subprocesses.launch import free_port
 from raftchaos.telemetry.catalogue.operator import METRICS
-from tests.system.harness import wait_until
-from tests.system.kubernetes.api_server import RESOURCES
-from tests.system.kubernetes.world import NOBODY, World, document
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.real_kubernetes.api_server import RESOURCES
+from tests.support.real_kubernetes.operator_driver import NOBODY, World, document
 
 Json = dict[str, Any]
 

@@ -12,9 +12,9 @@ from raftchaos.model.documents import ChaosOrchestration
 from raftchaos.model.fitting import read
 from raftchaos.operator.crds import crds
 from raftchaos.operator.registration import WEBHOOK
-from tests.system.harness import ApiError
-from tests.system.kubernetes.bounds import Case, cases
-from tests.system.kubernetes.world import World, document
+from tests.support.processes.cluster_driver import ApiError
+from tests.support.real_kubernetes.operator_driver import World, document
+from tests.support.real_kubernetes.schema_bounds import Case, cases
 
 Json = dict[str, Any]
 

@@ -21,10 +21,10 @@ from raftchaos.errors import RaftchaosError
 from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.records.files import read_record
 from raftchaos.records.formats import DATA_DIRECTORY
-from tests.system.guests import say
-from tests.system.harness import ApiError, Cluster, PeerProcess, orchestration, outage, wait_until
+from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, orchestration, outage, wait_until
+from tests.support.processes.http_traffic import Upstream, probe
+from tests.support.processes.virtual_machine import say
 from tests.system.power.virtual_machine import DISK
-from tests.system.traffic import Upstream, probe
 
 PATIENCE = 180
 WRITES = 300  # of a client; together fewer than the ended tasks that a cluster remembers

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos import limits
-from tests.system.guests import Said
+from tests.support.processes.virtual_machine import Said
 from tests.system.power.virtual_machine import VirtualMachine, make_disk, missing
 
 PATIENCE = 400.0

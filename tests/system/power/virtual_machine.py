@@ -13,7 +13,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from tests.system.guests import PROJECT, Guest
+from tests.support.processes.virtual_machine import PROJECT, Guest
 
 DISK: Final = Path("/mnt")
 """Where the guest has its disk."""

@@ -8,8 +8,8 @@ from pathlib import Path
 import yaml
 
 from raftchaos.subprocesses.launch import free_port
-from tests.system.harness import Cluster, orchestration
-from tests.system.servers import running
+from tests.support.processes.cluster_driver import Cluster, orchestration
+from tests.support.services.real_servers import running
 
 NGINX = """
 daemon off; master_process off; pid {folder}/pid; error_log stderr;

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from raftchaos.subprocesses.launch import free_port
+from tests.support.processes.cluster_driver import Cluster, wait_until
 from tests.support.services.baggage_service import baggage_service, get_with_baggage
-from tests.system.harness import Cluster, wait_until
 
 
 def test_it_finds_what_the_shop_needs_and_knows_it_after_a_restart(cluster: Cluster) -> None:

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from raftchaos.subprocesses.launch import free_port
-from tests.system.harness import Cluster, orchestration
-from tests.system.servers import nginx
+from tests.support.processes.cluster_driver import Cluster, orchestration
+from tests.support.services.real_servers import nginx
 
 
 @pytest.mark.parametrize(("depth", "taken"), [(7, "long queue"), (3, "short queue")])

@@ -18,10 +18,10 @@ from raftchaos.model.probe_failures import NothingToVerify, StoreRequestFailed, 
 from raftchaos.subprocesses.launch import free_port
 from raftchaos.testing.chaos import Chaos
 from tests.support.ledgers import anomaly_ranges, write_and_verify
+from tests.support.processes.cluster_driver import Cluster, orchestration, wait_until
+from tests.support.services import real_servers
 from tests.support.services.kafka_cluster import MockKafkaCluster, consume_values, kafka_consumer
 from tests.support.services.redis_cluster import redis_port, start_redis
-from tests.system import servers
-from tests.system.harness import Cluster, orchestration, wait_until
 from tests.unit.proxy.certificates import write_certificate
 from tests.unit.proxy.proxy_world import spare_ports
 
@@ -32,7 +32,7 @@ LOGINS = ("scram-sha-256", "md5", "password")
 def database(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     """A PostgreSQL with a user for each kind of login, who needs TLS."""
     rules = "".join(f"hostssl all {login} 127.0.0.1/32 {login}\nhost all {login} all reject\n" for login in LOGINS)
-    with servers.postgres(logins=rules, tls=write_certificate(tmp_path_factory.mktemp("tls"))) as port:
+    with real_servers.postgres(logins=rules, tls=write_certificate(tmp_path_factory.mktemp("tls"))) as port:
         wait_until(lambda: _sql(port, "select 1"), 60, "it takes connections")
         for login in LOGINS:
             stored = f"set password_encryption = '{login if login == 'md5' else LOGINS[0]}'"
@@ -69,10 +69,10 @@ async def test_rows_of_postgresql(database: int, login: str) -> None:
 @pytest.mark.parametrize("login", ["", "requirepass secret"])
 async def test_a_redis_behind_a_sentinel(tmp_path: Path, login: str) -> None:
     port = free_port()
-    with servers.redis(tmp_path) as primary, redis.Redis(port=primary) as client:
+    with real_servers.redis(tmp_path) as primary, redis.Redis(port=primary) as client:
         client.config_set("requirepass", "secret")
         (tmp_path / "sentinel.conf").write_text(f"port {port}\nsentinel monitor shop 127.0.0.1 {primary} 1\n{login}\n")
-        with servers.running(tmp_path, port, "redis-server", "sentinel.conf", "--sentinel"):
+        with real_servers.running(tmp_path, port, "redis-server", "sentinel.conf", "--sentinel"):
             load = load_of(f"redis+sentinel://:secret@127.0.0.1:{port}/shop")
             found = await write_and_verify(load, between=lambda: client.rpop(client.keys()[0], 2))
         assert anomaly_ranges(found) == [((9, 10),), (), (), ()]
@@ -82,7 +82,7 @@ async def test_a_redis_behind_a_sentinel(tmp_path: Path, login: str) -> None:
 async def test_a_redis_with_tls(tmp_path: Path) -> None:
     port, (certificate, key) = free_port(), write_certificate(tmp_path)
     tls = ["--tls-port", str(port), "--tls-cert-file", certificate, "--tls-key-file", key, "--tls-auth-clients", "no"]
-    with servers.running(tmp_path, port, "redis-server", "--port", "0", "--save", "", *tls):
+    with real_servers.running(tmp_path, port, "redis-server", "--port", "0", "--save", "", *tls):
         load = load_of(f"rediss://127.0.0.1:{port}/2")
         assert anomaly_ranges(await write_and_verify(load)) == [(), (), (), ()]
         failure = (await write_and_verify(replace(load, verify=True), 1)).failure
@@ -139,8 +139,8 @@ async def test_a_producer_of_kafka_writes_twice_after_a_lost_answer(raftchaos: C
 def test_a_failover_loses_what_was_confirmed(cluster: Cluster, tmp_path: Path, database: int) -> None:
     """A replica is promoted while its primary still takes writes, as sentinels do it. PostgreSQL keeps all."""
     with (
-        servers.redis(tmp_path) as old,
-        servers.redis(tmp_path) as new,
+        real_servers.redis(tmp_path) as old,
+        real_servers.redis(tmp_path) as new,
         redis.Redis(port=old) as primary,
         redis.Redis(port=new) as replica,
     ):

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from raftchaos.subprocesses.launch import free_port
+from tests.support.processes.cluster_driver import Cluster
 from tests.support.services.baggage_service import baggage_service, get_with_baggage
-from tests.system.harness import Cluster
 
 
 def test_it_finds_two_proxies_on_two_nodes_that_are_each_others_fallback(cluster: Cluster) -> None:

@@ -33,9 +33,9 @@ from raftchaos.probes.asking import Allowed
 from raftchaos.probes.messages import ProbeResult
 from raftchaos.probes.serving import question_of, reading
 from raftchaos.subprocesses.launch import free_port
-from tests.system.harness import wait_until
-from tests.system.servers import nginx as nginx_server
-from tests.system.servers import running
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.services.real_servers import nginx as nginx_server
+from tests.support.services.real_servers import running
 
 
 def asked(type_: str, parameters: dict[str, Any], **expect: Any) -> ProbeFailure | None:

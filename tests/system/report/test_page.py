@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from raftchaos.report import rendered
-from tests.system.browser import chromium
+from tests.support.processes.browser_driver import chromium
 from tests.unit.report import reports
 
 CHARTS = "[...document.querySelectorAll('svg.chart')].map((one) => Math.round(one.getBoundingClientRect().width))"

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
 from tests.support.secure_cluster import run_cli
-from tests.system.harness import Cluster, PeerProcess, wait_until
 
 
 @pytest.fixture

@@ -15,8 +15,8 @@ import pytest
 from cryptography import x509
 
 from raftchaos.identity.certificates import split, validity
+from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, wait_until
 from tests.support.secure_cluster import curl, write_trusted_cas
-from tests.system.harness import ApiError, Cluster, PeerProcess, wait_until
 
 
 def short_lived(cluster: Cluster, count: int, seconds: float) -> Cluster:

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from tests.system.harness import Cluster, wait_until
+from tests.support.processes.cluster_driver import Cluster, wait_until
 
 Console = Callable[..., "Opened"]
 

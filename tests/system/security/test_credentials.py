@@ -6,8 +6,8 @@ import http.client
 import os
 from collections.abc import Iterator
 
-from tests.system.harness import Cluster, PeerProcess, orchestration, wait_until
-from tests.system.traffic import Upstream
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
+from tests.support.processes.http_traffic import Upstream
 
 SECRETS = {where: f"{where}-3e1f" for where in ("bearer", "cookie", "query", "body", "header")}
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.harness import Cluster, PeerProcess, orchestration, wait_until
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
 
 MODULE = """import os, sys
 open({log!r}, "a").write(f"{{__file__}} in {{sys.orig_argv}}\\n")

@@ -26,8 +26,8 @@ from raftchaos.model.api.cluster import JoinBody
 from raftchaos.peer.joining import ask_with_token
 from raftchaos.peer.start import JOIN_TOKEN
 from raftchaos.subprocesses.launch import free_port
+from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, wait_until
 from tests.support.secure_cluster import assert_join_refused, create_join_token
-from tests.system.harness import ApiError, Cluster, PeerProcess, wait_until
 
 
 @pytest.fixture

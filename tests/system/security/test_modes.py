@@ -12,7 +12,7 @@ import pytest
 from raftchaos.config import peer_settings
 from raftchaos.errors import MachineUnusable
 from raftchaos.peer.start import run_peer
-from tests.system.harness import Cluster, wait_until
+from tests.support.processes.cluster_driver import Cluster, wait_until
 
 
 @pytest.fixture

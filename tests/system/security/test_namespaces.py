@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.harness import PeerProcess, wait_until
+from tests.support.processes.cluster_driver import PeerProcess, wait_until
 
 ADDRESS = "127.0.0.1:7480"
 

@@ -7,8 +7,8 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
 from tests.support.secure_cluster import assert_join_refused, create_join_token
-from tests.system.harness import Cluster, PeerProcess, wait_until
 
 
 def openssl(*words: str) -> None:

@@ -23,8 +23,8 @@ from raftchaos.identity.local import socket_of
 from raftchaos.records.files import read_record
 from raftchaos.records.formats import DATA_DIRECTORY
 from raftchaos.records.wire import SIZE
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
 from tests.support.secure_cluster import create_join_token, curl, run_cli, write_trusted_cas
-from tests.system.harness import Cluster, PeerProcess, orchestration, wait_until
 from tests.system.torture.machines import build_wall_clock
 
 YEAR = 365 * 86_400

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from raftchaos import limits
-from tests.system.harness import orchestration
+from tests.support.processes.cluster_driver import orchestration
 from tests.system.torture.history import DEADLINE
 from tests.system.torture.machines import Machine
 

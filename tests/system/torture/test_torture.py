@@ -17,10 +17,10 @@ import pytest
 
 from raftchaos import limits
 from tests.system.torture.checkers import check
+from tests.system.torture.environment import PEERS, Theatre
 from tests.system.torture.history import ABSENT, FINAL, PROCESSES, RULES, History
 from tests.system.torture.nemesis import Nemesis
 from tests.system.torture.schedule import SHORT_SEED, Schedule, draw
-from tests.system.torture.theatre import PEERS, Theatre
 from tests.system.torture.traffic import close_all, watchers
 from tests.system.torture.workload import clients
 

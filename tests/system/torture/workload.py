@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Any
 
-from tests.system.harness import orchestration
+from tests.support.processes.cluster_driver import orchestration
 from tests.system.torture.asking import Answer
 from tests.system.torture.history import ABSENT, DEADLINE, FAIL, FINAL, OK, History, Operation, now
 from tests.system.torture.machines import Machine

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor, as_completed
 
 from tests.system.verdicts.entries import Entry, entries
-from tests.system.verdicts.world import Played, play
+from tests.system.verdicts.runner import Played, play
 
 
 def main() -> int:

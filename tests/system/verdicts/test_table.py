@@ -10,7 +10,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 import pytest
 
 from tests.system.verdicts.entries import entries
-from tests.system.verdicts.world import Played, play
+from tests.system.verdicts.runner import Played, play
 
 CHOSEN = (
     "redis is down, the page does without",

@@ -15,8 +15,8 @@ from typing import Any, Final
 from raftchaos.model.weak_spots import Strain
 from raftchaos.records.record import from_plain
 from raftchaos.subprocesses.launch import free_port
-from tests.system import servers
-from tests.system.harness import Cluster, wait_until
+from tests.support.processes.cluster_driver import Cluster, wait_until
+from tests.support.services import real_servers
 
 PAGES: Final[Mapping[str, tuple[str, ...]]] = {
     "product/7": ("prices", "catalogue"),
@@ -108,7 +108,7 @@ def shop(folder: Path, build: str, pages: Collection[str]) -> Iterator[dict[str,
     proxied = {name: f"127.0.0.1:{free_port()}" for name in {*names, "payments"}}
     with contextlib.ExitStack() as stack:
         if "redis" in ports:
-            ports["redis"] = stack.enter_context(servers.redis(folder))
+            ports["redis"] = stack.enter_context(real_servers.redis(folder))
         for name in set(names) - {"redis"}:
             words = sys.executable, "-m", "tests.system.weak_spots.services", name, str(ports[name]), build
             # The kernel shares a busy processor among sessions, and each process of a peer has its own.
@@ -116,7 +116,7 @@ def shop(folder: Path, build: str, pages: Collection[str]) -> Iterator[dict[str,
             stack.enter_context(process)
             stack.callback(process.kill)
         for name, port in ports.items():
-            wait_until(lambda port=port: servers.reachable(port), 120, f"{name} listens")
+            wait_until(lambda port=port: real_servers.reachable(port), 120, f"{name} listens")
         yield {name: {"name": name, "listen": proxied[name], "upstream": f"127.0.0.1:{ports[name]}"} for name in names}
 
 

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from tests.system.faults.network.seen import Make
-from tests.system.faults.networks import TwoHosts, lacking
-from tests.system.faults.one_fault import OneFault
+from tests.support.host.fault_driver import OneFault
+from tests.support.host.network_namespaces import TwoHosts, lacking
+from tests.support.host.network_observations import Make
 
 HOST_TABLE = """
 table inet of_the_host {

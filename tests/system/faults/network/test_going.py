@@ -13,9 +13,9 @@ from raftchaos.faults.base import NodeContext
 from raftchaos.faults.network import places
 from raftchaos.faults.processes import pods
 from raftchaos.model.resolved import Pod
-from tests.system.faults.network.seen import FOUR, SIX, Make, connects, seen
-from tests.system.faults.networks import PORT, TwoHosts, lacking
-from tests.system.faults.one_fault import OneFault
+from tests.support.host.fault_driver import OneFault
+from tests.support.host.network_namespaces import PORT, TwoHosts, lacking
+from tests.support.host.network_observations import FOUR, SIX, Make, connects, seen
 
 # ---- ends
 

@@ -18,8 +18,8 @@ from raftchaos.faults.network.rules import Traffic, Use, dropping
 from raftchaos.faults.threads import Together
 from raftchaos.faults.undo_plan import UndoPass
 from raftchaos.faults.undo_records import UndoRecord
-from tests.system.faults.network.seen import FOUR, Make, seen
-from tests.system.faults.networks import PORT, TwoHosts
+from tests.support.host.network_namespaces import PORT, TwoHosts
+from tests.support.host.network_observations import FOUR, Make, seen
 
 TABLE = "raftchaos_many"
 NAMES = [f"partition_{number:03}" for number in range(300)]

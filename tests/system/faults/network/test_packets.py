@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.faults.network.seen import FOUR, SIX, Make, connects, seen
-from tests.system.faults.networks import PORT, TwoHosts
-from tests.system.faults.one_fault import boot
+from tests.support.host.fault_driver import boot
+from tests.support.host.network_namespaces import PORT, TwoHosts
+from tests.support.host.network_observations import FOUR, SIX, Make, connects, seen
 
 # ---- partitions
 
@@ -131,7 +131,7 @@ async def test_the_names_of_hosts_are_looked_up_again(hosts: TwoHosts, tmp_path:
 DRIVER = """
 import asyncio, json, sys
 from pathlib import Path
-from tests.system.faults.one_fault import OneFault
+from tests.support.host.fault_driver import OneFault
 order = json.loads(sys.argv[1])
 async def main():
     fault = OneFault(order["name"], {"hosts": "moving.test", "namespace": order["namespace"]}, Path(order["data"]))

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.system.harness import ApiError, Cluster, PeerProcess, orchestration
+from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, orchestration
 
 
 class WithoutPermission(PeerProcess):

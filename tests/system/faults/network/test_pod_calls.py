@@ -31,9 +31,9 @@ from raftchaos.identity.certificates import self_signed
 from raftchaos.model.described import nothing_touched
 from raftchaos.model.resolved import Pod
 from raftchaos.proxy.process import ProxyProcess
-from tests.system.faults.networks import TwoHosts
-from tests.system.faults.one_fault import OneFault
-from tests.system.harness import wait_until
+from tests.support.host.fault_driver import OneFault
+from tests.support.host.network_namespaces import TwoHosts
+from tests.support.processes.cluster_driver import wait_until
 
 PAY, MAIL, OTHER = "api.pay.example", "api.mail.example", "other.example"
 """The init container knows the first two."""

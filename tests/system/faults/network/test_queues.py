@@ -10,10 +10,10 @@ import pytest
 
 from raftchaos.errors import Refused, UsageError
 from raftchaos.faults import needs
-from tests.system.faults.netem import Checks
-from tests.system.faults.network.seen import FOUR, SIX, Make, connects, seen
-from tests.system.faults.networks import PORT, TwoHosts, lacking
-from tests.system.faults.one_fault import OneFault
+from tests.support.host.fault_driver import OneFault
+from tests.support.host.netem_checks import Checks
+from tests.support.host.network_namespaces import PORT, TwoHosts, lacking
+from tests.support.host.network_observations import FOUR, SIX, Make, connects, seen
 
 
 async def test_what_goes_out_is_as_slow_as_was_said(hosts: TwoHosts, make: Make) -> None:

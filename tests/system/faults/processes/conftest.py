@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.faults.processes.sleepers import Stage
+from tests.support.host.target_processes import Stage
 
 
 @pytest.fixture

@@ -14,8 +14,8 @@ import psutil
 import pytest
 
 from raftchaos.errors import InjectionFailed, NotFound, Refused
-from tests.system.faults.one_fault import KEY, OneFault
-from tests.system.faults.processes.sleepers import SLEEPER, Stage
+from tests.support.host.fault_driver import KEY, OneFault
+from tests.support.host.target_processes import SLEEPER, Stage
 from tests.waiting import until
 
 

@@ -13,9 +13,9 @@ import psutil
 import pytest
 
 from raftchaos.errors import NotFound, Refused
+from tests.support.host.fault_driver import OneFault
+from tests.support.host.target_processes import Stage, state, target
 from tests.support.services.containerd import Containerd, container
-from tests.system.faults.one_fault import OneFault
-from tests.system.faults.processes.sleepers import Stage, state, target
 from tests.waiting import until
 
 __all__ = ["container"]  # a fixture
@@ -100,7 +100,7 @@ UNPRIVILEGED = """
 import os, sys
 from pathlib import Path
 from raftchaos.errors import Refused
-from tests.system.faults.one_fault import OneFault
+from tests.support.host.fault_driver import OneFault
 fault = OneFault(sys.argv[1], {"commandLine": sys.stdin.read()}, Path("/tmp"))
 os.setgid(65534); os.setuid(65534)
 try:

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from raftchaos.errors import Refused
-from tests.system.faults.one_fault import OneFault
-from tests.system.faults.processes.sleepers import Stage, state, target
+from tests.support.host.fault_driver import OneFault
+from tests.support.host.target_processes import Stage, state, target
 from tests.waiting import until
 
 # ---- kill

@@ -11,7 +11,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.system.faults.one_fault import OneFault
+from tests.support.host.fault_driver import OneFault
 
 SLEEPER = """
 import os, signal, sys

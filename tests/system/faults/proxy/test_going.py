@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from raftchaos.model.proxy_faults import PROXY_FAULTS
-from tests.system.faults.proxy.streams import DATA, echoed, eventually, get, inject, listening
+from tests.support.processes.proxy_streams import DATA, echoed, eventually, get, inject, listening
 from tests.unit.proxy.proxy_world import World
 
 

@@ -10,7 +10,7 @@ import time
 
 import pytest
 
-from tests.system.faults.proxy.streams import DATA, SLACK, echoed, ended, eventually, inject, listening
+from tests.support.processes.proxy_streams import DATA, SLACK, echoed, ended, eventually, inject, listening
 from tests.unit.proxy.proxy_world import World
 
 

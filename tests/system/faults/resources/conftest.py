@@ -9,8 +9,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.system.faults.one_fault import OneFault
-from tests.system.faults.resources.bearers import Make, bearers
+from tests.support.host.fault_driver import OneFault
+from tests.support.host.stressor_processes import Make, bearers
 
 
 @pytest.fixture

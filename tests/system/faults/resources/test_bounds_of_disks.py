@@ -17,8 +17,8 @@ from raftchaos.faults.base import NodeContext
 from raftchaos.faults.resources import counts, disks
 from raftchaos.model.safety import SELF_HARM
 from tests.support.disk_space import free_bytes
-from tests.system.faults.one_fault import OneFault
-from tests.system.faults.resources.bearers import MEBI, Make
+from tests.support.host.fault_driver import OneFault
+from tests.support.host.stressor_processes import MEBI, Make
 from tests.waiting import until
 
 
@@ -155,7 +155,7 @@ SEES = """
 import subprocess, sys
 from pathlib import Path
 from raftchaos.errors import Refused
-from tests.system.faults.one_fault import OneFault
+from tests.support.host.fault_driver import OneFault
 path = sys.argv[1]
 sys.stdin.readline()
 try:

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from raftchaos.core.judging.effects import shortfall
-from tests.system.faults.resources.bearers import MEBI
+from tests.support.host.stressor_processes import MEBI
 
 ROOT = Path("/sys/fs/cgroup")
 V1 = not (ROOT / "cgroup.controllers").exists()
@@ -89,7 +89,7 @@ HOLDS = """
 import asyncio, json, sys
 from pathlib import Path
 from raftchaos.faults.resources import host_memory
-from tests.system.faults.one_fault import OneFault
+from tests.support.host.fault_driver import OneFault
 
 async def hold():
     fault = OneFault("memory_pressure", {"percent": 100}, Path(sys.argv[1]))
@@ -137,7 +137,7 @@ TRIES = """
 import json, sys
 from pathlib import Path
 from raftchaos.errors import Refused
-from tests.system.faults.one_fault import OneFault
+from tests.support.host.fault_driver import OneFault
 said = []
 for workers in (2, 90):
     try:
@@ -157,7 +157,7 @@ def test_a_load_leaves_processes_to_the_peer(limited: Limited, tmp_path: Path) -
 BURNS = """
 import asyncio, json, sys
 from pathlib import Path
-from tests.system.faults.one_fault import OneFault
+from tests.support.host.fault_driver import OneFault
 
 def periods():
     found = dict(line.split() for line in Path(sys.argv[2], "cpu.stat").read_text().splitlines())

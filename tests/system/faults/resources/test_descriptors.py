@@ -16,8 +16,8 @@ import pytest
 
 from raftchaos.faults.processes import proc
 from raftchaos.faults.processes.looking import SharedLook
-from tests.system.faults.one_fault import KEY
-from tests.system.faults.resources.bearers import Make, of, tree
+from tests.support.host.fault_driver import KEY
+from tests.support.host.stressor_processes import Make, of, tree
 from tests.waiting import until
 
 OPENER = """

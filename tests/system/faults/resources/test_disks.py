@@ -10,9 +10,9 @@ import pytest
 
 from raftchaos.errors import NotFound, Refused
 from tests.support.disk_space import free_bytes
-from tests.system.faults.disks import Writer
-from tests.system.faults.one_fault import OneFault
-from tests.system.faults.resources.bearers import MEBI, Make, bearers, tree
+from tests.support.host.disk_writer import Writer
+from tests.support.host.fault_driver import OneFault
+from tests.support.host.stressor_processes import MEBI, Make, bearers, tree
 from tests.waiting import until
 
 # ---- disks

@@ -19,8 +19,8 @@ import pytest
 from raftchaos.errors import InjectionFailed, Refused
 from raftchaos.faults.resources import groups, undo
 from raftchaos.faults.resources.loads.cpu import CpuLoad
-from tests.system.faults.one_fault import KEY, OneFault
-from tests.system.faults.resources.bearers import MEBI, Make, of, tree
+from tests.support.host.fault_driver import KEY, OneFault
+from tests.support.host.stressor_processes import MEBI, Make, of, tree
 from tests.waiting import until
 
 
@@ -130,7 +130,7 @@ async def test_the_reaper_ends_a_load_by_its_plan_and_counts_the_same(make: Make
 MAIN = """
 import asyncio, json, sys
 from pathlib import Path
-from tests.system.faults.one_fault import OneFault
+from tests.support.host.fault_driver import OneFault
 async def main():
     fault = OneFault("cpu_load", {"workers": 2}, Path(sys.argv[1]))
     await fault.inject()

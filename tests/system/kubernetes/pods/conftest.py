@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.system.kubernetes.pods.cluster import PodCluster, lacking_for_pods
-from tests.system.kubernetes.pods.shop import PodShop
+from tests.support.real_kubernetes.pod_cluster import PodCluster, lacking_for_pods
+from tests.support.real_kubernetes.pod_shop import PodShop
 
 
 @pytest.fixture(scope="session")

@@ -10,10 +10,10 @@ import pytest
 import yaml
 
 from raftchaos.identity.certificates import self_signed
-from tests.system.harness import wait_until
-from tests.system.kubernetes.api_server import ROOT
-from tests.system.kubernetes.pods.cluster import MOUNTED, PROVIDER, Json, PodCluster
-from tests.system.kubernetes.pods.shop import NAMESPACE, PodShop, document
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.real_kubernetes.api_server import ROOT
+from tests.support.real_kubernetes.pod_cluster import MOUNTED, PROVIDER, Json, PodCluster
+from tests.support.real_kubernetes.pod_shop import NAMESPACE, PodShop, document
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
 

@@ -7,10 +7,10 @@ import json
 import pytest
 
 from tests.support.kubernetes_experiments import apply_partition
-from tests.system.harness import wait_until
-from tests.system.kubernetes.api_server import ROOT
-from tests.system.kubernetes.pods.cluster import SHOP, PodCluster
-from tests.system.kubernetes.pods.shop import PodShop
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.real_kubernetes.api_server import ROOT
+from tests.support.real_kubernetes.pod_cluster import SHOP, PodCluster
+from tests.support.real_kubernetes.pod_shop import PodShop
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
 

@@ -6,9 +6,9 @@ import json
 
 import pytest
 
-from tests.system.harness import ApiError, wait_until
-from tests.system.kubernetes.pods.cluster import Json, PodCluster
-from tests.system.kubernetes.pods.shop import NAMESPACE, PodShop, document
+from tests.support.processes.cluster_driver import ApiError, wait_until
+from tests.support.real_kubernetes.pod_cluster import Json, PodCluster
+from tests.support.real_kubernetes.pod_shop import NAMESPACE, PodShop, document
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
 

@@ -6,8 +6,8 @@ from typing import Final
 
 import pytest
 
-from tests.system.kubernetes.pods.cluster import Json
-from tests.system.kubernetes.pods.shop import PodShop
+from tests.support.real_kubernetes.pod_cluster import Json
+from tests.support.real_kubernetes.pod_shop import PodShop
 
 pytestmark = pytest.mark.timeout(400, func_only=True)
 

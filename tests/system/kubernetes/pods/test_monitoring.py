@@ -14,9 +14,9 @@ import yaml
 from grafana.source import kubernetes
 from grafana.source.__main__ import FOLDER
 from tests.support.kubernetes_experiments import apply_partition
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.real_kubernetes.pod_cluster import Json, PodCluster
 from tests.system.dashboards.scraping import SHIPPED
-from tests.system.harness import wait_until
-from tests.system.kubernetes.pods.cluster import Json, PodCluster
 from tests.unit.dashboards import lint
 
 pytestmark = pytest.mark.timeout(300, func_only=True)

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.support.kubernetes_experiments import apply_partition
-from tests.system.harness import wait_until
-from tests.system.kubernetes.api_server import Right, granted, used
-from tests.system.kubernetes.pods.cluster import PodCluster
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.real_kubernetes.api_server import Right, granted, used
+from tests.support.real_kubernetes.pod_cluster import PodCluster
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
 

@@ -11,7 +11,7 @@ import psutil
 
 from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.model.safety import SELF_HARM
-from tests.system.harness import Cluster, PeerProcess, orchestration, wait_until, words_of
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until, words_of
 
 
 def kill_main(peer: PeerProcess) -> None:

@@ -19,7 +19,7 @@ import psutil
 from raftchaos.blocking_http import BlockingConnection, HttpEndpoint
 from raftchaos.identity.local import forget_socket, socket_of
 from raftchaos.subprocesses.launch import free_port
-from tests.system.traffic import Sampler, Upstream, probe
+from tests.support.processes.http_traffic import Sampler, Upstream, probe
 
 
 def words_of(process: psutil.Process) -> list[str]:

@@ -7,8 +7,8 @@ import statistics
 from pathlib import Path
 from typing import Any, Final
 
-from tests.system.faults.networks import PORT, TwoHosts
-from tests.system.faults.one_fault import OneFault
+from tests.support.host.fault_driver import OneFault
+from tests.support.host.network_namespaces import PORT, TwoHosts
 
 FOUR, SIX = TwoHosts.THERE
 RATE_KB = 400

@@ -15,8 +15,8 @@ from typing import Any, Final
 from raftchaos.blocking_http import BlockingConnection, HttpEndpoint
 from raftchaos.faults.network import places
 from raftchaos.faults.processes.proc import first_of
-from tests.system.harness import ApiError, wait_until
-from tests.system.kubernetes.pods.cluster import MOUNTED, SHOP, Json, PodCluster
+from tests.support.processes.cluster_driver import ApiError, wait_until
+from tests.support.real_kubernetes.pod_cluster import MOUNTED, SHOP, Json, PodCluster
 
 NAMESPACE: Final = "shop"
 _PEER: Final = "127.0.0.1:7480"

@@ -12,8 +12,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from tests.system.harness import Shop, wait_until
-from tests.system.kubernetes.api_server import RESOURCES, KubernetesApi
+from tests.support.processes.cluster_driver import Shop, wait_until
+from tests.support.real_kubernetes.api_server import RESOURCES, KubernetesApi
 
 Json = dict[str, Any]
 

@@ -22,9 +22,9 @@ from typing import Any
 import msgspec
 import yaml
 
-from tests.system.harness import Cluster, wait_until
-from tests.system.servers import nginx, postgres, reachable
-from tests.system.traffic import Sampler, probe
+from tests.support.processes.cluster_driver import Cluster, wait_until
+from tests.support.processes.http_traffic import Sampler, probe
+from tests.support.services.real_servers import nginx, postgres, reachable
 from tests.system.verdicts.entries import Entry, entries
 
 AT_MOST = 400.0

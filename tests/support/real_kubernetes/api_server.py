@@ -19,7 +19,7 @@ from typing import Any, Final
 import yaml
 
 from raftchaos.subprocesses.launch import free_port
-from tests.system.harness import ApiError, wait_until
+from tests.support.processes.cluster_driver import ApiError, wait_until
 
 ROOT: Final = Path(__file__).parents[3]
 PROGRAMS: Final = Path(os.environ.get("RAFTCHAOS_TEST_KUBE") or ROOT.parent / "shared" / "kube")

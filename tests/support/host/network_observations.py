@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from tests.system.faults.networks import PORT, TwoHosts
-from tests.system.faults.one_fault import OneFault
+from tests.support.host.fault_driver import OneFault
+from tests.support.host.network_namespaces import PORT, TwoHosts
 
 Make = Callable[..., OneFault]
 FOUR, SIX = TwoHosts.THERE

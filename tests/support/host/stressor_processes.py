@@ -8,7 +8,7 @@ from pathlib import Path
 import psutil
 
 from raftchaos.faults.resources import marks
-from tests.system.faults.one_fault import OneFault
+from tests.support.host.fault_driver import OneFault
 
 MEBI = 1024 * 1024
 Make = Callable[..., OneFault]

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from raftchaos.subprocesses.launch import free_port
-from tests.system.harness import Cluster, PeerProcess, Shop, orchestration, wait_until
-from tests.system.servers import redis
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, wait_until
+from tests.support.services.real_servers import redis
 
 LATENCY_MS = 300
 NODES = 3

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from tests.system.harness import ApiError, Cluster, PeerProcess, call, free_port, wait_until
+from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, call, free_port, wait_until
 
 
 class Echo(socketserver.BaseRequestHandler):

@@ -17,7 +17,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
-PROJECT: Final = Path(__file__).parents[2]
+PROJECT: Final = Path(__file__).parents[3]
 WITH_US: Final = ("setpriv", "--pdeathsig", "KILL")
 """Before a command: it ends with the tests, also if those are killed."""
 _MARK: Final = b"--> "

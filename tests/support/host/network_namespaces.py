@@ -13,7 +13,7 @@ from typing import Any
 
 from raftchaos.faults.network import places
 
-MEASURE = Path(__file__).with_name("measure.py")
+MEASURE = Path(__file__).with_name("network_meter.py")
 PORT = 5000
 
 

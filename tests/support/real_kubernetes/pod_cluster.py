@@ -18,7 +18,7 @@ from typing import Any, Final
 import yaml
 
 from deploy.image.pack import pack
-from tests.system.kubernetes.api_server import DEPLOY, PROGRAMS, ROOT, lacking, shipped
+from tests.support.real_kubernetes.api_server import DEPLOY, PROGRAMS, ROOT, lacking, shipped
 
 Json = dict[str, Any]
 

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.subprocesses.launch import free_port
-from tests.system.harness import wait_until
+from tests.support.processes.cluster_driver import wait_until
 
 
 @contextlib.contextmanager
