@@ -1,8 +1,8 @@
-"""Delivers the notices of the replicated state to one receiver, while this peer leads.
+"""Delivers the pending notices in the replicated state to one receiver, while this peer is the leader.
 
-A notice is delivered, then a command records it. If the leader dies in between, the next one delivers it again under
-the same id: at least once. A notice that fails does not hold up those behind it, nor a receiver that hangs or refuses
-the other receivers.
+A notice reports an event such as the end of a task. Delivery is at least once: a notice is sent first, and a log
+command then records the delivery. If the leader dies in between, its successor sends the notice again with the same ID.
+A failing notice does not block later ones, and a failing receiver does not block other receivers.
 """
 
 from __future__ import annotations
@@ -28,44 +28,51 @@ log = logging.getLogger(__name__)
 
 
 class Courier:
-    """Serves one receiver. `run` is its life; everything happens in the loop's thread."""
+    """Delivers the notices of one receiver. All methods run in the event loop's thread."""
 
     def __init__(
         self,
         notifier: Notifier,
         *,
         replicated: ReplicatedLog,
-        acting: Callable[[], bool],
+        is_active_leader: Callable[[], bool],
         state: Callable[[], ClusterState],
         request_ids: RequestIds,
         clock: Clock,
         meter: Meter,
     ) -> None:
-        """`acting` says whether this peer leads and has applied everything before its term."""
-        self._notifier, self._log, self._acting, self._state = notifier, replicated, acting, state
-        self._request_ids, self._clock, self._meter = request_ids, clock, meter
+        """Create a dispatcher. `is_active_leader` says whether this peer leads and has applied all earlier terms."""
+        self._notifier = notifier
+        self._log = replicated
+        self._acting = is_active_leader
+        self._state = state
+        self._request_ids = request_ids
+        self._clock = clock
+        self._meter = meter
         self._wake = asyncio.Event()
-        self._delivered: dict[str, None] = {}  # the receiver has them, and the state does not know it yet
-        self._told: list[str] = []  # the notices of the last command
-        self._told_at = float("-inf")  # and when
-        self._tried = (0, 0)  # the place of the notice that was tried last
+        self._delivered: dict[str, None] = {}
+        """The IDs of the notices that were delivered, but that the replicated state still lists as pending."""
+        self._told: list[str] = []
+        """The IDs in the last proposed command."""
+        self._told_at = float("-inf")
+        self._tried = (0, 0)
         self._backoff = Backoff(limits.NOTICE_RETRY, _NOTICE_RETRY_MOST)
         replicated.on_applied(self._wake.set)
         replicated.on_change(self._wake.set)
 
     async def run(self) -> None:
-        """Delivers, until it is cancelled."""
+        """Deliver notices until this task is canceled."""
         while True:
             self._wake.clear()
             notice = self._next() if self._acting() else None
-            self._tell(more=notice is not None)
+            self._tell(has_more=notice is not None)
             if notice is not None:
                 await self._deliver(notice)
             else:
                 await self._rest()
 
     async def _rest(self) -> None:
-        """Wait for something to do; repeat a command that was not seen applied."""
+        """Wait for a change of state, or until an unconfirmed command should be proposed again."""
         try:
             async with asyncio.timeout(limits.PROPOSAL_PATIENCE if self._delivered else None):
                 await self._wake.wait()
@@ -73,14 +80,16 @@ class Courier:
             return
 
     def _waiting(self) -> list[Notice]:
-        """The notices that the state keeps for this receiver, oldest first."""
+        """Return the notices that the state lists as pending for this receiver, oldest first."""
         name = self._notifier.name
         return [notice for notice in self._state().notices.values() if name in notice.waiting]
 
     def _next(self) -> Notice | None:
-        """The notice to deliver now: the one after the last attempt, so that one that fails does not hold up others."""
-        due = [notice for notice in self._waiting() if notice.id not in self._delivered]
-        return next((notice for notice in due if notice.place > self._tried), due[0] if due else None)
+        """Return the next notice in round-robin order, so that a failing one does not block the others."""
+        undelivered = [notice for notice in self._waiting() if notice.id not in self._delivered]
+        return next(
+            (notice for notice in undelivered if notice.place > self._tried), undelivered[0] if undelivered else None
+        )
 
     async def _deliver(self, notice: Notice) -> None:
         self._tried = notice.place
@@ -88,27 +97,36 @@ class Courier:
             await self._notifier.send(notice)
         except NotSent as error:
             self._meter.notified(self._notifier.type, "failed")
-            wait = self._backoff.next()
+            delay = self._backoff.next()
             log.warning(
                 "the notifier %s did not receive %s (%s): %s; trying again in %g s",
-                self._notifier.name, notice.id, notice.kind, error, wait,
-            )  # fmt: skip
-            await asyncio.sleep(wait)
+                self._notifier.name,
+                notice.id,
+                notice.kind,
+                error,
+                delay,
+            )
+            await asyncio.sleep(delay)
         else:
             self._backoff.reset()
             self._delivered[notice.id] = None
             self._meter.notified(self._notifier.type, "sent")
 
-    def _tell(self, *, more: bool) -> None:
-        """Propose that the state forgets the delivered notices: at once if no more are due, else now and then."""
+    def _tell(self, *, has_more: bool) -> None:
+        """Propose a command that records the delivered notices.
+
+        The command is proposed immediately if it is new and no more notices are pending. Otherwise, commands are
+        rate-limited.
+        """
         if not self._delivered:
             return
-        waiting = {notice.id for notice in self._waiting()}
-        self._delivered = {key: None for key in self._delivered if key in waiting}
+        pending_ids = {notice.id for notice in self._waiting()}
+        self._delivered = {notice_id: None for notice_id in self._delivered if notice_id in pending_ids}
         now = self._clock.boot()
-        patience = limits.PROPOSAL_PATIENCE if more or self._told == list(self._delivered) else 0.0
-        if not self._delivered or now - self._told_at < patience or not self._acting():
+        min_interval = limits.PROPOSAL_PATIENCE if has_more or self._told == list(self._delivered) else 0.0
+        if not self._delivered or now - self._told_at < min_interval or not self._acting():
             return
         command = encode(NoticesDelivered(self._notifier.name, list(self._delivered)))
         if self._log.propose_as_leader(self._request_ids.next(), command, self._log.status().term):
-            self._told, self._told_at = list(self._delivered), now
+            self._told = list(self._delivered)
+            self._told_at = now

@@ -1,4 +1,7 @@
-"""One receiver over HTTP: one attempt at a time, with a timeout."""
+"""Makes a single attempt to deliver a notice to a webhook or to Slack.
+
+The request runs as an `http` probe, so that the receiver's response is parsed in the probe sandbox.
+"""
 
 from __future__ import annotations
 
@@ -32,23 +35,38 @@ Ask = Callable[[ResolvedProbe], Awaitable[ProbeFailure | None]]
 
 
 class NotSent(Exception):
-    """An attempt to notify a receiver failed, as far as this peer knows; the text contains no secret."""
+    """A delivery was not confirmed, although the receiver may have the notice. The message contains no secret."""
 
 
 class Notifier:
-    """A receiver."""
+    """The client for one configured receiver."""
 
-    def __init__(self, settings: NotifierSettings, clock: Clock, cluster: str, ask: Ask) -> None:
-        """Reads its secret. Raises MachineUnusable if that fails, or others may read it."""
-        self.name, self.type = settings.name, settings.type
+    def __init__(self, settings: NotifierSettings, clock: Clock, cluster: str, run_probe: Ask) -> None:
+        """Create a notifier and read its secret.
+
+        Raises:
+            HostEnvironmentError: The secret file is unreadable or invalid, or other users can read it.
+        """
+        self.name = settings.name
+        self.type = settings.type
         self._only_failures = settings.only_failures
         secret = _secret(settings)
-        self._clock, self._cluster, self._ask = clock, cluster, ask
-        self._url, self._key = (secret.decode(), b"") if settings.type == SLACK else (settings.url, secret)
+        self._clock = clock
+        self._cluster = cluster
+        self._ask = run_probe
+        if settings.type == SLACK:  # Slack's secret is the URL itself, and its requests are not signed.
+            self._url = secret.decode()
+            self._key = b""
+        else:
+            self._url = settings.url
+            self._key = secret
 
     async def send(self, notice: Notice) -> None:
-        """One attempt. Returns once the receiver has answered with a status of 200 to 299, or does not want to know;
-        raises NotSent."""
+        """Send a notice once, unless the receiver's settings filter it out.
+
+        Raises:
+            DeliveryError: The receiver did not respond with a 2xx status in time.
+        """
         if self._only_failures and notice.verdict in (Verdict.PASSED, Verdict.OBSERVED):
             return
         headers = {
@@ -72,25 +90,25 @@ class Notifier:
 
 
 def _proxy_to(url: str) -> str:
-    """The proxy of this environment for a URL, as HTTPS_PROXY and NO_PROXY say it; "" if there is none."""
+    """Return the proxy for a URL according to variables such as HTTPS_PROXY and NO_PROXY, or an empty string."""
     parts = urlsplit(url)
     return "" if proxy_bypass(parts.hostname or "") else getproxies().get(parts.scheme, "")
 
 
 def _secret(settings: NotifierSettings) -> bytes:
     path = absolute(settings.file)
-    what = f"the notifier {settings.name}"
+    subject = f"the notifier {settings.name}"
     check_private(path)
     try:
         secret = read_regular(path, _SECRET_MOST + 1).strip()
     except OSError as error:
-        raise MachineUnusable(f"cannot read the secret of {what} in {path}: {error.strerror}") from None
+        raise MachineUnusable(f"cannot read the secret of {subject} in {path}: {error.strerror}") from None
     if settings.type == SLACK:
         if not secret.isascii() or not good_url(secret.decode("ascii", "replace")):
-            raise MachineUnusable(f"found no valid URL for {what} in {path}, expected {URL_RULE}")
+            raise MachineUnusable(f"found no valid URL for {subject} in {path}, expected {URL_RULE}")
     elif not _SECRET_LEAST <= len(secret) <= _SECRET_MOST:
         raise MachineUnusable(
-            f"the secret of {what} in {path} has {len(secret)} bytes, expected {_SECRET_LEAST} to {_SECRET_MOST}",
+            f"the secret of {subject} in {path} has {len(secret)} bytes, expected {_SECRET_LEAST} to {_SECRET_MOST}",
             hint="`openssl rand -hex 32` makes a good one",
         )
     return secret

@@ -1,4 +1,7 @@
-"""The messages to receivers: the same bytes at each attempt and from each leader, but for the signature's time."""
+"""The bodies and the signature of notification requests.
+
+A notice produces the same body on every attempt and on every leader. Only the signature's timestamp differs.
+"""
 
 from __future__ import annotations
 
@@ -16,24 +19,24 @@ _SLACK_ESCAPES: Final = (("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"))
 
 
 def id_of(cluster: str, notice: Notice) -> str:
-    """The worldwide id of a notice: receivers ignore one that they already have."""
+    """Return the globally unique ID of a notice, by which receivers recognize duplicates."""
     return f"{cluster}/{notice.id}"
 
 
 def sentence(notice: Notice) -> str:
-    """The notice for people."""
-    why = f": {notice.plain_reason or notice.reason}" if notice.reason else ""
-    by = f" by {notice.by}" if notice.by else ""
+    """Return a one-sentence description of a notice."""
+    reason_suffix = f": {notice.plain_reason or notice.reason}" if notice.reason else ""
+    actor_suffix = f" by {notice.by}" if notice.by else ""
     if notice.kind == NoticeKind.REVERT_FAILED:
-        return f"The fault of run {notice.run} on {notice.node} could not be reverted{why}"
+        return f"The fault of run {notice.run} on {notice.node} could not be reverted{reason_suffix}"
     if notice.kind == NoticeKind.HALTED:
-        return f"The cluster was halted from {notice.node}{by}{why}"
-    return f"Task {notice.task} has ended: {notice.status}, verdict {notice.verdict}{why}"
+        return f"The cluster was halted from {notice.node}{actor_suffix}{reason_suffix}"
+    return f"Task {notice.task} has ended: {notice.status}, verdict {notice.verdict}{reason_suffix}"
 
 
 def webhook_body(cluster: str, notice: Notice) -> bytes:
-    """JSON for a program."""
-    told: dict[str, Any] = {
+    """Return the JSON body for a generic webhook."""
+    payload: dict[str, Any] = {
         "id": id_of(cluster, notice),
         "cluster": cluster,
         "kind": notice.kind,
@@ -48,11 +51,11 @@ def webhook_body(cluster: str, notice: Notice) -> bytes:
         "reasonCodes": notice.reason_codes,
         "by": notice.by,
     }
-    return json.dumps(told, ensure_ascii=False).encode("utf-8", "replace")
+    return json.dumps(payload, ensure_ascii=False).encode("utf-8", "replace")
 
 
 def slack_body(cluster: str, notice: Notice) -> bytes:
-    """JSON for Slack and compatible receivers."""
+    """Return the JSON body for Slack and compatible receivers."""
     text = sentence(notice)
     for character, escape in _SLACK_ESCAPES:
         text = text.replace(character, escape)
@@ -60,6 +63,6 @@ def slack_body(cluster: str, notice: Notice) -> bytes:
 
 
 def signature(secret: bytes, timestamp: int, body: bytes) -> str:
-    """The value of the signature's header: `t=SECONDS,v1=HEX`, the HMAC-SHA-256 over `SECONDS.BODY`."""
+    """Return the signature header `t=SECONDS,v1=HEX`, where HEX is the HMAC-SHA-256 of `SECONDS.BODY`."""
     digest = hmac.new(secret, f"{timestamp}.".encode() + body, hashlib.sha256).hexdigest()
     return f"t={timestamp},v1={digest}"

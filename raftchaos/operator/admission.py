@@ -1,7 +1,7 @@
-"""Checks experiments when they are applied, in the words of `raftchaos validate`.
+"""The admission webhook, which checks resources when they are applied and records who applied them.
 
-It is a webhook that may change them, since only such a one is asked before the server compares a resource with its
-schema: so people get all problems at once, and in our words.
+It is a mutating webhook, because only those run before the API server validates a resource against its schema. Users
+therefore see all problems at once, with the same messages as from `raftchaos validate`.
 """
 
 from __future__ import annotations
@@ -23,41 +23,54 @@ from raftchaos.operator.examining import check_bounds, check_scenario, examine
 from raftchaos.operator.kubernetes import ApiServer
 from raftchaos.operator.rights import Rights
 
-_REFUSED: Final = 422  # HTTP status
+_REFUSED: Final = 422
 _LATER: Final = "Kubernetes could not be asked about it now, so it is checked when it begins"
 
 
 class Admission:
-    """Answers the reviews (admission.k8s.io/v1) of one API server. The operator checks again when it begins something:
-    nobody is asked while no operator runs."""
+    """Answers AdmissionReview requests (admission.k8s.io/v1).
 
-    def __init__(self, server: ApiServer, bounds: Bounds, rights: Rights, clock: Clock) -> None:
-        self._server, self._bounds, self._rights, self._clock = server, bounds, rights, clock
+    The operator repeats these checks before it starts an experiment, because resources are admitted unchecked while no
+    operator is running.
+    """
+
+    def __init__(self, server: ApiServer, policy: Bounds, authorizer: Rights, clock: Clock) -> None:
+        self._server = server
+        self._bounds = policy
+        self._rights = authorizer
+        self._clock = clock
         self._times = Times()
 
     async def answer(self, review: Json, key: str) -> Json:
-        """The answer to a review of the API server, which knows who applies something. `key` is that of `applied_by`.
-        Raises KeyError, ValueError, TypeError and AttributeError for what is no review."""
+        """Return the response to an AdmissionReview.
+
+        Args:
+            key: The webhook's key, with which the applied-by annotation is signed.
+
+        Raises:
+            KeyError, ValueError, TypeError, AttributeError: The review is malformed.
+        """
         request = review["request"]
-        found = _as_before(request)
-        if found is None:
+        response = _as_before(request)
+        if response is None:
             if not is_name(request["object"]["metadata"]["namespace"]):
                 raise ValueError("found a namespace that is no name")
-            found = await self._times.fair(request["userInfo"]["username"], self._checked(request, key))
+            response = await self._times.fair(request["userInfo"]["username"], self._checked(request, key))
         return {
             "apiVersion": review["apiVersion"],
             "kind": review["kind"],
-            "response": {"uid": request["uid"], **found},
+            "response": {"uid": request["uid"], **response},
         }
 
     async def _checked(self, request: Json, key: str) -> Json:
-        data, user = request["object"], request["userInfo"]
-        name = data["metadata"].get("name") or "the resource"
+        manifest = request["object"]
+        user_info = request["userInfo"]
+        name = manifest["metadata"].get("name") or "the resource"
         try:
-            if data["kind"] == "ChaosScenario":
-                await check_scenario(user["username"], document("ChaosScenario", data), name)
+            if manifest["kind"] == "ChaosScenario":
+                await check_scenario(user_info["username"], document("ChaosScenario", manifest), name)
                 return {"allowed": True}
-            return await self._experiment(data, name, user, key)
+            return await self._experiment(manifest, name, user_info, key)
         except Refused as error:
             return _refusal(why_refused(error))
         except InvalidDocument as error:
@@ -65,22 +78,29 @@ class Admission:
         except (TooLarge, Busy) as error:
             return _refusal(error.message)
 
-    async def _experiment(self, data: Json, name: str, user: Json, key: str) -> Json:
-        spec, place = self._bounds.within(data["spec"]), data["metadata"]["namespace"]
-        await check_bounds(user["username"], self._bounds, spec, place, name)
-        change = [{"op": "add", "path": "/spec/safety", "value": spec["safety"]}] if spec != data["spec"] else []
-        whole, who = {**data, "spec": spec}, user_of(user)
+    async def _experiment(self, manifest: Json, name: str, user_info: Json, key: str) -> Json:
+        """Check a ChaosOrchestration, and patch in the policy's limits and the applied-by annotation."""
+        spec = self._bounds.within(manifest["spec"])
+        namespace = manifest["metadata"]["namespace"]
+        username = user_info["username"]
+        await check_bounds(username, self._bounds, spec, namespace, name)
+        patch: list[Json] = []
+        if spec != manifest["spec"]:
+            patch.append({"op": "add", "path": "/spec/safety", "value": spec["safety"]})
+        patched_manifest = {**manifest, "spec": spec}
+        user = user_of(user_info)
         try:
-            scenarios = await scenarios_of(self._server, data)
-            found = await examine(user["username"], document("ChaosOrchestration", whole), name, scenarios)
-            await self._rights.check(who, place, found.spaces)
+            scenarios = await scenarios_of(self._server, manifest)
+            analysis = await examine(username, document("ChaosOrchestration", patched_manifest), name, scenarios)
+            await self._rights.check(user, namespace, analysis.spaces)
         except ApiServerFailed:
-            return {"allowed": True, "warnings": [_LATER], **_changed(change)}
-        if who is not None:
-            now_ms, uid = int(self._clock.wall() * 1000), data["metadata"].get("uid") or ""
-            note = written(Note(who, found.spaces, hash_of(scenarios), now_ms, uid), whole, key)
-            change += _annotated(data, note)
-        return {"allowed": True, "warnings": list(found.risks), **_changed(change)}
+            return {"allowed": True, "warnings": [_LATER], **_changed(patch)}
+        if user is not None:
+            now_ms = int(self._clock.wall() * 1000)
+            uid = manifest["metadata"].get("uid") or ""
+            record = Note(user, analysis.spaces, hash_of(scenarios), now_ms, uid)
+            patch += _annotated(manifest, written(record, patched_manifest, key))
+        return {"allowed": True, "warnings": list(analysis.risks), **_changed(patch)}
 
 
 def _refusal(message: str, problems: Sequence[Mapping[str, Any]] = ()) -> Json:
@@ -95,24 +115,32 @@ def _refusal(message: str, problems: Sequence[Mapping[str, Any]] = ()) -> Json:
 
 
 def _as_before(request: Mapping[str, Any]) -> Json | None:
-    """The answer if nothing is to be checked: it goes, or says what it said. Who has said so stays noted."""
-    new, old = request.get("object"), request.get("oldObject")
+    """Return the response for a resource that is being deleted or whose spec is unchanged, or else None.
+
+    If the spec is unchanged, the previous applied-by annotation is preserved.
+    """
+    new = request.get("object")
+    old = request.get("oldObject")
     if not new or "deletionTimestamp" in new["metadata"]:
         return {"allowed": True}
     if not old or old.get("spec") != new.get("spec"):
         return None
-    before, now = ((one["metadata"].get("annotations") or {}).get(APPLIED_BY) for one in (old, new))
-    return {"allowed": True, **_changed(_annotated(new, before) if before and now != before else [])}
+    old_annotation = (old["metadata"].get("annotations") or {}).get(APPLIED_BY)
+    new_annotation = (new["metadata"].get("annotations") or {}).get(APPLIED_BY)
+    if old_annotation and new_annotation != old_annotation:
+        return {"allowed": True, **_changed(_annotated(new, old_annotation))}
+    return {"allowed": True}
 
 
-def _annotated(data: Json, note: str) -> list[Json]:
-    if not data["metadata"].get("annotations"):
-        return [{"op": "add", "path": "/metadata/annotations", "value": {APPLIED_BY: note}}]
-    return [{"op": "add", "path": f"/metadata/annotations/{APPLIED_BY.replace('/', '~1')}", "value": note}]
+def _annotated(manifest: Json, annotation: str) -> list[Json]:
+    """Return a JSON Patch that sets the applied-by annotation."""
+    if not manifest["metadata"].get("annotations"):
+        return [{"op": "add", "path": "/metadata/annotations", "value": {APPLIED_BY: annotation}}]
+    return [{"op": "add", "path": f"/metadata/annotations/{APPLIED_BY.replace('/', '~1')}", "value": annotation}]
 
 
-def _changed(change: list[Json]) -> Json:
-    """A change (RFC 6902) as an answer has it."""
-    if not change:
+def _changed(patch: list[Json]) -> Json:
+    """Return the fields of an admission response that carry a JSON Patch (RFC 6902)."""
+    if not patch:
         return {}
-    return {"patchType": "JSONPatch", "patch": base64.b64encode(json.dumps(change).encode()).decode()}
+    return {"patchType": "JSONPatch", "patch": base64.b64encode(json.dumps(patch).encode()).decode()}

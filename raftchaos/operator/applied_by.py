@@ -1,7 +1,8 @@
-"""Who has said last what an experiment does, noted in its annotations, where anybody may write and nobody can forge it.
+"""Authorization of experiments: records who applied a resource, and checks that user's rights in Kubernetes.
 
-The API server tells this only while something is applied. It calls the webhook by a path that holds a key, which the
-operators have made and only admins of Kubernetes can read; the note is sealed with the same key.
+The API server reveals the user only to the admission webhook, which records the user in the applied-by annotation. Any
+editor of the resource can write that annotation, so it is signed with an HMAC. The key is the secret part of the
+webhook's URL path. The operators generate it, and only Kubernetes administrators can read it.
 """
 
 from __future__ import annotations
@@ -22,69 +23,86 @@ from raftchaos.records.record import Count, Record, from_plain, to_plain
 
 APPLIED_BY: Final = "raftchaos.io/applied-by"
 _NEW: Final = 300_000
-"""Milliseconds between the note and the creation of its resource, by two clocks. What is just being created has no UID
-yet, by which its note could be told from that of an earlier resource of its name."""
+"""The maximum difference between the time of a record and the creation time of its resource.
+
+A resource has no UID yet when it is created, so only the time distinguishes its record from that of an earlier resource
+with the same name. The two times come from different clocks.
+"""
 
 
 class Note(Record, frozen=True):
-    """What an operator knew when an experiment was applied."""
+    """The content of the applied-by annotation. The field names are its JSON keys."""
 
     who: Mandate
+    """The user who last changed the spec."""
     spaces: Annotated[tuple[str, ...], Meta(min_length=1)]
-    """The namespaces that it reaches, as `rights` has them."""
+    """The namespaces that the experiment affects. An empty string stands for all namespaces."""
     scenarios: str
-    """A hash of those that its steps name: whoever changes one changes what it does."""
+    """A hash of the scenarios that the steps name, because changing a scenario changes the experiment."""
     at_ms: Count
     resource: str
-    """Its UID, if it had one."""
+    """The UID of the resource, or an empty string if it did not have one yet."""
 
 
-def user_of(told: Mapping[str, Any]) -> Mandate | None:
-    """The user that the API server names; None for a name that is too long. Groups beyond the limits are left out,
-    which gives fewer rights."""
-    groups = [group for group in told.get("groups") or () if len(group) <= limits.CALLER_TEXT]
+def user_of(user_info: Mapping[str, Any]) -> Mandate | None:
+    """Convert the `userInfo` of an admission request, or return None if the name is too long.
+
+    Groups and extra values that exceed the limits are dropped, which can only reduce the user's rights.
+    """
+    groups = [group for group in user_info.get("groups") or () if len(group) <= limits.CALLER_TEXT]
     extra = {
         key: [value for value in values if len(value) <= limits.CALLER_TEXT]
-        for key, values in (told.get("extra") or {}).items()
+        for key, values in (user_info.get("extra") or {}).items()
     }
     try:
         return from_plain(
-            {"user": told["username"], "uid": told.get("uid") or "", "groups": groups[:GROUPS], "extra": extra}, Mandate
+            {
+                "user": user_info["username"],
+                "uid": user_info.get("uid") or "",
+                "groups": groups[:GROUPS],
+                "extra": extra,
+            },
+            Mandate,
         )
     except ValueError:
         return None
 
 
 def hash_of(scenarios: Iterable[Json]) -> str:
-    """Of what these scenarios say."""
-    said = sorted((one["metadata"]["name"], one["spec"]) for one in scenarios)
-    return hashlib.sha256(json.dumps(said, sort_keys=True).encode()).hexdigest()
+    """Return a SHA-256 hash of the names and specs of scenarios, regardless of their order."""
+    names_and_specs = sorted((scenario["metadata"]["name"], scenario["spec"]) for scenario in scenarios)
+    return hashlib.sha256(json.dumps(names_and_specs, sort_keys=True).encode()).hexdigest()
 
 
-def written(note: Note, data: Json, key: str) -> str:
-    """The annotation of a resource."""
-    said = to_plain(note)
-    return json.dumps({**said, "seal": _seal(data, said, key)}, sort_keys=True)
+def written(record: Note, manifest: Json, key: str) -> str:
+    """Return the signed annotation that binds a record to a resource."""
+    fields = to_plain(record)
+    return json.dumps({**fields, "seal": _seal(manifest, fields, key)}, sort_keys=True)
 
 
-def read(data: Json, key: str) -> Note | None:
-    """The note of a resource; None if it has none: no operator was asked then, or it is not ours, or is about other
-    words or another resource."""
+def read(manifest: Json, key: str) -> Note | None:
+    """Return the record in a resource's applied-by annotation, or None if there is no valid one.
+
+    The annotation is missing if no operator was running when the resource was applied. It is invalid if it is forged,
+    or was made for a different spec or resource.
+    """
     try:
-        said = json.loads((data["metadata"].get("annotations") or {})[APPLIED_BY])
-        seal = said.pop("seal")
-        if not key or not hmac.compare_digest(seal, _seal(data, said, key)):
+        fields = json.loads((manifest["metadata"].get("annotations") or {})[APPLIED_BY])
+        signature = fields.pop("seal")
+        if not key or not hmac.compare_digest(signature, _seal(manifest, fields, key)):
             return None
-        note, metadata = from_plain(said, Note), data["metadata"]
+        record = from_plain(fields, Note)
+        metadata = manifest["metadata"]
         created_ms = datetime.fromisoformat(metadata["creationTimestamp"]).timestamp() * 1000
-        new = not note.resource and abs(created_ms - note.at_ms) <= _NEW
-        return note if new or note.resource == metadata["uid"] else None
+        made_at_creation = not record.resource and abs(created_ms - record.at_ms) <= _NEW
+        return record if made_at_creation or record.resource == metadata["uid"] else None
     except (KeyError, ValueError, TypeError, AttributeError):
         return None
 
 
-def _seal(data: Json, said: Json, key: str) -> str:
-    metadata = data["metadata"]
-    place = metadata["namespace"], metadata.get("generateName") or metadata["name"]
-    text = json.dumps([place, data["spec"], said], sort_keys=True)
+def _seal(manifest: Json, fields: Json, key: str) -> str:
+    """Return the HMAC of a record's fields together with the namespace, name and spec of its resource."""
+    metadata = manifest["metadata"]
+    namespaced_name = metadata["namespace"], metadata.get("generateName") or metadata["name"]
+    text = json.dumps([namespaced_name, manifest["spec"], fields], sort_keys=True)
     return hmac.new(key.encode(), text.encode(), hashlib.sha256).hexdigest()

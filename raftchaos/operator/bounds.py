@@ -1,4 +1,4 @@
-"""What an experiment in Kubernetes may not do, whatever it says, and what its author should know before it begins."""
+"""The operator's policy, which limits every experiment in Kubernetes, and its warnings about risky experiments."""
 
 from __future__ import annotations
 
@@ -23,81 +23,89 @@ Spec = Mapping[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class Bounds:
-    """The same when an experiment is applied and when it begins."""
+    """The limits that the operator enforces, both when an experiment is applied and when it starts."""
 
     protected: frozenset[str] = frozenset(PROTECTED)
-    """Namespaces from which nothing is started, and whose pods are left alone."""
+    """The namespaces in which no experiment may be created, and whose pods must not be targeted."""
     radius: Mapping[str, int] | None = None
-    """The most that `safety` may allow, by its fields, such as maxNodes."""
+    """The maximum blast radius: the highest allowed value for each field of `spec.safety`, such as maxNodes."""
 
     def within(self, spec: Spec) -> dict[str, Any]:
-        """The spec; where its `safety` does not limit the radius, the limit is the allowed one. What Kubernetes would
-        add to it is there, too."""
+        """Return a copy of the spec in which the missing limits of `safety` are set to the policy's maximums.
+
+        If a limit is added, the defaults that Kubernetes would fill in are added too.
+        """
         safety = spec.get("safety") or {}
-        added = {name: most for name, most in (self.radius or {}).items() if safety.get(name) is None}
-        return {**spec, "safety": {**_DEFAULTS, **safety, **added}} if added else dict(spec)
+        added_limits = {name: maximum for name, maximum in (self.radius or {}).items() if safety.get(name) is None}
+        if not added_limits:
+            return dict(spec)
+        return {**spec, "safety": {**_DEFAULTS, **safety, **added_limits}}
 
     def check(self, spec: Spec, namespace: str, origin: Origin, problems: Problems) -> None:
-        """Adds what is out of bounds, for a spec of any form. What its expressions give counts."""
+        """Add each violation of the policy to `problems`.
+
+        The spec does not have to be valid. Its expressions are evaluated before it is checked.
+        """
         spec = rendered({"spec": spec}, origin, Problems(), ())[0]["spec"]
         for path, name in ((("metadata", "namespace"), namespace), *_namespaces(spec, ("spec",))):
             if name in self.protected:
                 problems.add(origin, path, f"{name}, which is protected", ForbiddenByPolicy("another namespace"))
         safety = spec.get("safety")
-        for name, most in (self.radius or {}).items():
-            found = safety.get(name) if isinstance(safety, Mapping) else None
-            if isinstance(found, int) and found > most:
+        for name, maximum in (self.radius or {}).items():
+            requested = safety.get(name) if isinstance(safety, Mapping) else None
+            if isinstance(requested, int) and requested > maximum:
                 problems.add(
                     origin,
                     ("spec", "safety", name),
-                    str(found),
-                    ForbiddenByPolicy(f"at most {most}, which the operator allows"),
+                    str(requested),
+                    ForbiddenByPolicy(f"at most {maximum}, which the operator allows"),
                 )
 
 
-def _namespaces(part: Spec, path: Path) -> Iterator[tuple[Path, str]]:
-    """Those whose pods a document names, and where."""
-    if isinstance(part.get("else"), Mapping):
-        yield from _namespaces(part["else"], (*path, "else"))
-    pods: list[tuple[Path, Any]] = [(("targetPods",), part.get("targetPods"))]
+def _namespaces(section: Spec, path: Path) -> Iterator[tuple[Path, str]]:
+    """Yield the path and the name of each namespace whose pods a spec or a step targets."""
+    if isinstance(section.get("else"), Mapping):
+        yield from _namespaces(section["else"], (*path, "else"))
+    children: list[tuple[Path, Any]] = [(("targetPods",), section.get("targetPods"))]
     for field in ("targetServices", "steps"):
-        listed = part.get(field)
-        pods += [((field, index), one) for index, one in enumerate(listed if isinstance(listed, list) else [])]
-    for place, one in pods:
-        if isinstance(one, Mapping):
-            if place[0] == "steps":
-                yield from _namespaces(one, (*path, *place))
-            elif isinstance(one.get("namespace"), str):
-                yield (*path, *place, "namespace"), one["namespace"]
+        elements = section.get(field)
+        if isinstance(elements, list):
+            children += [((field, index), element) for index, element in enumerate(elements)]
+    for child_path, child in children:
+        if isinstance(child, Mapping):
+            if child_path[0] == "steps":
+                yield from _namespaces(child, (*path, *child_path))
+            elif isinstance(child.get("namespace"), str):
+                yield (*path, *child_path, "namespace"), child["namespace"]
 
 
-def risks(found: ResolvedOrchestration) -> Iterator[str]:
-    """What its author may not have thought of, in sentences of at most 120 characters."""
-    if not found.steady_state and found.explore is None:
+def risks(experiment: ResolvedOrchestration) -> Iterator[str]:
+    """Yield a warning of at most 120 characters for each risk that the author may have overlooked."""
+    if not experiment.steady_state and experiment.explore is None:
         yield "without spec.steadyState the verdict cannot say whether the service survives"
-    everywhere = found.targets == TargetRule() and not any(step.pod_rules for step in found.steps)
+    targets_all_nodes = experiment.targets == TargetRule() and not any(step.pod_rules for step in experiment.steps)
     if (
-        everywhere
-        and found.explore is None
-        and found.limits == SafetyLimits()
-        and found.mode is CoordinationMode.PARALLEL
+        targets_all_nodes
+        and experiment.explore is None
+        and experiment.limits == SafetyLimits()
+        and experiment.mode is CoordinationMode.PARALLEL
     ):
         yield "all nodes may have faults at the same time: spec.safety.maxNodes limits them"
-    if found.one_by_one:
-        yield f"all customers get up to {len(found.steps)} sets of faults in turn: spec.explore.identity is none"
-    elif found.explore is not None and not found.explore.look_only:
-        if found.explore.customers_share == 1:
+    if experiment.one_by_one:
+        yield f"all customers get up to {len(experiment.steps)} sets of faults in turn: spec.explore.identity is none"
+    elif experiment.explore is not None and not experiment.explore.look_only:
+        if experiment.explore.customers_share == 1:
             yield "all requests at the entry may get faults: spec.safety.customersPercent limits them"
-        if any(one.everybody for one in found.explore.candidates):
+        if any(candidate.everybody for candidate in experiment.explore.candidates):
             yield "all customers get the faults of the proxies in spec.explore.everybody, in turns"
-    if SELF_HARM in found.disarmed:
+    if SELF_HARM in experiment.disarmed:
         yield "spec.safety.disarm lets faults cut peers off and fill their disks"
-    for step in found.steps:
+    for step in experiment.steps:
         if any(fault.one_shot for fault in step.faults):
             yield f"what the step {step.name[:40]!r} does cannot be reverted"
-    asked = (*found.steady_state, *(hook.asks for hook in found.hooks))
-    headers: list[tuple[str, Any]] = [(load.name, load.sends.headers) for load in found.load]
-    headers += [(one.name, one.parameters.get("headers")) for one in asked]
-    for name, said in headers:
-        if any(_SECRET.search(header) for header, value in (said or {}).items() if isinstance(value, str)):
+    probes = (*experiment.steady_state, *(hook.asks for hook in experiment.hooks))
+    headers_by_sender: list[tuple[str, Any]] = [(load.name, load.sends.headers) for load in experiment.load]
+    headers_by_sender += [(probe.name, probe.parameters.get("headers")) for probe in probes]
+    for name, headers in headers_by_sender:
+        if any(_SECRET.search(header) for header, value in (headers or {}).items() if isinstance(value, str)):
             yield f"anyone who can read this resource sees the secret in the headers of {name[:40]!r}"

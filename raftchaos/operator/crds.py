@@ -1,4 +1,4 @@
-"""The two documents as resources of Kubernetes (CustomResourceDefinition), made of the same models that check files."""
+"""The CustomResourceDefinitions of ChaosOrchestration and ChaosScenario, generated from the document models."""
 
 from __future__ import annotations
 
@@ -27,7 +27,8 @@ _TOGETHER: Final[Rules] = {
         "no orchestration here: `raftchaos run FILE` knows the others of its files": "!has(self.orchestration)",
         "search or ramp, not both": "!has(self.search) || !has(self.ramp)",
         "retries with backoffSeconds": "!has(self.backoffSeconds) || (has(self.retries) && self.retries > 0)",
-        "when with else": "!has(self.__else__) || has(self.when)",  # a word of CEL
+        # `else` is reserved in CEL, so it is escaped.
+        "when with else": "!has(self.__else__) || has(self.when)",
         **_PODS,
     },
     "OrchestrationSpec": {"either steps or explore": "has(self.steps) != has(self.explore)", **_PODS},
@@ -42,7 +43,7 @@ _TOGETHER: Final[Rules] = {
     "Search": {"from and to that differ": "self.from != self.to"},
     "Ramp": {"from and to that differ": "self.from != self.to"},
 }
-"""What fields say together, in the words of the models."""
+"""The CEL rules that relate several fields, by model class. Their messages match those of the models."""
 
 _NAME: Final = {
     NAME_RULE: f"size(self.metadata.name) <= 63 && self.metadata.name.matches('^{NAME_LETTERS}$')",
@@ -64,11 +65,11 @@ _COLUMNS: Final = {
     "Task": ("string", ".status.taskId", 1),
     "Why": ("string", ".status.message", 1),
 }
-"""What `kubectl get` shows; the last ones with `-o wide`."""
+"""The type, JSONPath and priority of each column of `kubectl get`. Priority 1 appears only with `-o wide`."""
 
 
 def crds() -> list[Json]:
-    """Both definitions."""
+    """Return the definitions of ChaosOrchestration and ChaosScenario."""
     orchestration = _crd(ChaosOrchestration, ["chaos"], _NAME | _ONCE)
     version = orchestration["spec"]["versions"][0]
     version["schema"]["openAPIV3Schema"]["properties"]["status"] = structural(schema_of(Status), {})
@@ -81,17 +82,18 @@ def crds() -> list[Json]:
 
 
 def as_yaml(documents: list[Json]) -> str:
-    """Documents as one text for `kubectl apply -f -`."""
-    apart = json.loads(json.dumps(documents))  # parts that several of them share would be written as references
-    return yaml.safe_dump_all(apart, sort_keys=False, width=120, allow_unicode=True)
+    """Return the documents as one YAML stream for `kubectl apply -f -`."""
+    copies = json.loads(json.dumps(documents))  # YAML would write shared objects as aliases.
+    return yaml.safe_dump_all(copies, sort_keys=False, width=120, allow_unicode=True)
 
 
-def _crd(document: type[ChaosOrchestration] | type[ChaosScenario], short: list[str], rules: dict[str, str]) -> Json:
-    kind, spec = document.__name__, schema_of(document)["properties"]["spec"]
+def _crd(model: type[ChaosOrchestration] | type[ChaosScenario], short_names: list[str], rules: dict[str, str]) -> Json:
+    kind = model.__name__
+    spec = schema_of(model)["properties"]["spec"]
     singular = kind.lower()
     schema: Json = {
         "type": "object",
-        "description": f"{document.__doc__} The same document as in the files of `raftchaos run`.",
+        "description": f"{model.__doc__} The same document as in the files of `raftchaos run`.",
         "required": ["spec"],
         "properties": {
             "apiVersion": {"type": "string"},
@@ -99,7 +101,7 @@ def _crd(document: type[ChaosOrchestration] | type[ChaosScenario], short: list[s
             "metadata": {"type": "object"},
             "spec": structural(spec, _TOGETHER),
         },
-        "x-kubernetes-validations": [{"rule": rule, "message": words} for words, rule in rules.items()],
+        "x-kubernetes-validations": [{"rule": rule, "message": message} for message, rule in rules.items()],
     }
     names = {"kind": kind, "listKind": f"{kind}List", "plural": f"{singular}s", "singular": singular}
     return {
@@ -109,7 +111,7 @@ def _crd(document: type[ChaosOrchestration] | type[ChaosScenario], short: list[s
         "spec": {
             "group": GROUP,
             "scope": "Namespaced",
-            "names": {**names, "categories": ["raftchaos"], **({"shortNames": short} if short else {})},
+            "names": {**names, "categories": ["raftchaos"], **({"shortNames": short_names} if short_names else {})},
             "versions": [{"name": VERSION, "served": True, "storage": True, "schema": {"openAPIV3Schema": schema}}],
         },
     }

@@ -1,4 +1,8 @@
-"""What is to be done about a resource. It follows from the resource alone, never from what has just happened to it."""
+"""Chooses the operator's next action for a ChaosOrchestration resource.
+
+The choice is level-triggered: it depends only on the resource's current state and the time, never on the event that led
+there. "The cluster" means the raftchaos peers, which run the resource as a task or a schedule.
+"""
 
 from __future__ import annotations
 
@@ -13,142 +17,149 @@ from msgspec import convert
 from raftchaos.operator.status import Phase, Status
 
 FINALIZER: Final = "raftchaos.io/revert"
-"""While a resource has it, Kubernetes does not delete it."""
+"""The finalizer that keeps Kubernetes from deleting a resource before its faults are reverted."""
 TRACE: Final = "raftchaos.io/task"
-"""The annotation that names the task. It goes along with a copy or a backup, while the status does not."""
+"""The annotation that holds the task ID. Unlike the status, it survives in copies and backups."""
 PAUSED: Final = "raftchaos.io/paused"
-"""The annotation by which people pause (`true`) and resume (`false`) an experiment: its spec cannot be changed."""
+"""The annotation with which users pause (`true`) and resume (`false`) an experiment, whose spec is immutable."""
 START_WITHIN: Final = 600.0
-"""Seconds after its creation in which an experiment may begin: nobody expects a fault from a forgotten one."""
+"""An experiment must start within this time of its creation, so that a forgotten one injects no faults."""
 
-_TASK_NAME: Final = 43  # letters: with a hyphen and a UID it is as long as the id of a task may be
+_TASK_NAME: Final = 43  # With a hyphen and a UID, this reaches the maximum length of a task ID.
 _UID: Final = 36
 _SCHEDULE_NAME: Final = 40
+_SCHEDULE_SUFFIX_LENGTH: Final = 8
 
 
 class Action(Enum):
-    """What to do next."""
+    """The next step in reconciling a resource."""
 
     NOTHING = auto()
     CLAIM = auto()
-    """Take it on, so that it cannot vanish, then submit it."""
+    """Add the finalizer, record the task ID in the status, and submit the experiment."""
     SUBMIT = auto()
-    """Hand it to the cluster, perhaps again."""
+    """Submit the experiment to the cluster, possibly for a second time."""
     MIRROR = auto()
-    """Compare it with its task."""
+    """Copy the state of the task into the resource's status."""
     REJECT_COPY = auto()
+    """Mark the resource as not started, because it is a copy of one that has already run."""
     REJECT_OLD = auto()
+    """Mark the resource as not started, because its start deadline has passed."""
     WITHDRAW = auto()
-    """End its task, and let go of it."""
+    """Cancel the task, and remove the finalizer once the faults are reverted."""
     GIVE_UP = auto()
-    """The same, but keep it: the cluster did not take it in time."""
+    """Stop submitting and mark the resource as not started, unless the cluster has accepted it after all."""
     RELEASE = auto()
-    """Let Kubernetes delete it."""
+    """Remove the finalizer, so that Kubernetes can delete the resource."""
     KEEP = auto()
-    """Have the cluster know its schedule."""
+    """Create or update the resource's schedule in the cluster."""
     DROP = auto()
-    """End its schedule, and let go of it."""
+    """Delete the resource's schedule, and then remove the finalizer."""
 
 
 @dataclass(frozen=True)
 class Resource:
-    """A ChaosOrchestration as the API server gives it."""
+    """A ChaosOrchestration resource as the API server returned it."""
 
     data: dict[str, Any]
 
     @cached_property
     def status(self) -> Status:
-        """What it says about itself."""
+        """The parsed `status` field."""
         return convert(self.data.get("status", {}), Status)
 
     @property
     def metadata(self) -> dict[str, Any]:
-        """Who it is."""
-        found: dict[str, Any] = self.data["metadata"]
-        return found
+        """The `metadata` field."""
+        metadata: dict[str, Any] = self.data["metadata"]
+        return metadata
 
     @property
     def uid(self) -> str:
-        """No other resource has or had it."""
+        """The UID, which no other resource has or ever had."""
         return str(self.metadata["uid"])
 
     @property
     def version(self) -> tuple[str, str]:
-        """It as it is now: after any change it has another one."""
+        """The UID and the resource version, which together identify this state of the resource."""
         return self.uid, str(self.metadata.get("resourceVersion", ""))
 
     @property
     def place(self) -> tuple[str, str]:
-        """Its namespace and its name."""
+        """The namespace and the name."""
         return str(self.metadata["namespace"]), str(self.metadata["name"])
 
     @property
     def label(self) -> str:
-        """For people."""
+        """The resource as `NAMESPACE/NAME`, for messages."""
         return "/".join(self.place)
 
     @property
     def task(self) -> str:
-        """The id of its task: a resource runs once, however often it is submitted, edited or read from a backup."""
+        """The ID of the resource's task. It never changes, so the resource runs once however often it is submitted."""
         return f"{self.metadata['name'][:_TASK_NAME].rstrip('.-')}-{self.uid}"
 
     @property
     def scheduled(self) -> bool:
-        """Whether the cluster starts its tasks by itself."""
+        """Whether the resource has a schedule, or had one when its status was written."""
         return self.data["spec"].get("schedule") is not None or self.status.phase is Phase.SCHEDULED
 
     @property
     def schedule(self) -> str:
-        """The name of its schedule, which no other resource has."""
-        return f"{self.metadata['name'][:_SCHEDULE_NAME].rstrip('.-')}-{self.uid[:8]}"
+        """The name of the resource's schedule in the cluster. A part of the UID makes it unique."""
+        return f"{self.metadata['name'][:_SCHEDULE_NAME].rstrip('.-')}-{self.uid[:_SCHEDULE_SUFFIX_LENGTH]}"
 
     @property
     def finalizers(self) -> list[str]:
-        """What must be done before it is deleted."""
+        """The names of the finalizers."""
         return list(self.metadata.get("finalizers", []))
 
     @property
     def trace(self) -> str:
-        """The task that it is said to have."""
+        """The task ID in the resource's annotation, or an empty string."""
         return str(self.metadata.get("annotations", {}).get(TRACE, ""))
 
     @property
     def held(self) -> bool:
-        """Whether it cannot vanish, nor be restored as if it had never run."""
+        """Whether the resource has both the operator's finalizer and the annotation with its own task ID."""
         return FINALIZER in self.finalizers and self.trace == self.task
 
     @property
     def copied(self) -> bool:
-        """Whether it bears the trace of an earlier resource of its name: it comes from a backup, or from `-o yaml`. A
-        copy with another name is an experiment that somebody wants."""
-        restored = self.status.task_id not in (None, self.task)
-        return restored or (self.trace != self.task and self.trace[:-_UID] == self.task[:-_UID])
+        """Whether the resource refers to the task of an earlier resource with the same name.
+
+        This happens when it is restored from a backup or from the output of `kubectl get -o yaml`. A copy with a
+        different name counts as a new experiment.
+        """
+        has_foreign_status = self.status.task_id not in (None, self.task)
+        return has_foreign_status or (self.trace != self.task and self.trace[:-_UID] == self.task[:-_UID])
 
     @property
     def created(self) -> float:
-        """When it was, in seconds since 1970."""
+        """The creation time, in seconds since the epoch."""
         return datetime.fromisoformat(self.metadata["creationTimestamp"]).timestamp()
 
     def age(self, now: float) -> float:
-        """Seconds since it was created."""
+        """Return the seconds since the resource was created."""
         return now - self.created
 
 
 def next_action(resource: Resource, now: float) -> Action:
-    """What to do next with a resource at a time in seconds since 1970."""
+    """Return the next action for a resource. `now` is in seconds since the epoch."""
     if resource.scheduled:
         if resource.metadata.get("deletionTimestamp"):
             return Action.DROP if FINALIZER in resource.finalizers else Action.NOTHING
-        seen = resource.status.observed_generation == resource.metadata["generation"]
-        return Action.NOTHING if seen and resource.status.phase is Phase.REFUSED else Action.KEEP
-    phase, begun = resource.status.phase, resource.status.task_id == resource.task
-    over = phase is not None and phase.ended
+        is_spec_observed = resource.status.observed_generation == resource.metadata["generation"]
+        return Action.NOTHING if is_spec_observed and resource.status.phase is Phase.REFUSED else Action.KEEP
+    phase = resource.status.phase
+    has_started = resource.status.task_id == resource.task
+    has_ended = phase is not None and phase.ended
     if resource.metadata.get("deletionTimestamp"):
         if FINALIZER not in resource.finalizers:
             return Action.NOTHING
-        return Action.WITHDRAW if begun and not over else Action.RELEASE
-    if begun:
-        if over:
+        return Action.WITHDRAW if has_started and not has_ended else Action.RELEASE
+    if has_started:
+        if has_ended:
             return Action.NOTHING
         if phase is not Phase.SUBMITTING:
             return Action.MIRROR

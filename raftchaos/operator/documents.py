@@ -1,4 +1,4 @@
-"""Resources of Kubernetes as the documents that `raftchaos run` would take."""
+"""The conversion functions turn resources into the documents that `raftchaos run` accepts."""
 
 from __future__ import annotations
 
@@ -15,53 +15,64 @@ from raftchaos.operator.bounds import Bounds
 from raftchaos.operator.examining import check_bounds
 from raftchaos.operator.kubernetes import ApiServer
 
-_NONE: Final = 404  # HTTP status
+_NONE: Final = 404
 
 
-def document(kind: str, data: Mapping[str, Any]) -> Json:
-    """Without what Kubernetes adds to the metadata."""
-    metadata = data["metadata"]
-    name = metadata.get("name") or f"{metadata.get('generateName', '')}generated"  # it has none until it is stored
+def document(kind: str, manifest: Mapping[str, Any]) -> Json:
+    """Convert a resource to a document, without the metadata that Kubernetes adds."""
+    metadata = manifest["metadata"]
+    # With `generateName`, a resource has no name until it is stored.
+    name = metadata.get("name") or f"{metadata.get('generateName', '')}generated"
     return {
         "apiVersion": API_VERSION,
         "kind": kind,
         "metadata": {"name": name, "namespace": metadata["namespace"]},
-        "spec": data["spec"],
+        "spec": manifest["spec"],
     }
 
 
 def why_refused(error: RaftchaosError) -> str:
-    """In one line why the cluster did not accept an experiment, and what to do next, if the error has its own hint."""
-    why = [line.strip() for line in error.message.splitlines()]
-    return "; ".join([*why, str(error.hint)] if error.hint and error.has_specific_hint else why)
+    """Return the reason for a refusal as one line, followed by the error's hint if it has a specific one."""
+    parts = [line.strip() for line in error.message.splitlines()]
+    if error.hint and error.has_specific_hint:
+        parts.append(str(error.hint))
+    return "; ".join(parts)
 
 
-async def submission(server: ApiServer, data: Mapping[str, Any], bounds: Bounds) -> tuple[Json, list[Json]]:
-    """The document of an experiment within these bounds, and the scenarios that it names. Raises InvalidDocument and
-    ApiServerFailed."""
-    spec, name, namespace = bounds.within(data["spec"]), data["metadata"]["name"], data["metadata"]["namespace"]
-    await check_bounds(namespace, bounds, spec, namespace, name)
-    return document("ChaosOrchestration", {**data, "spec": spec}), await scenarios_of(server, data)
+async def submission(server: ApiServer, manifest: Mapping[str, Any], policy: Bounds) -> tuple[Json, list[Json]]:
+    """Return an experiment's document with the policy's limits applied, and the scenarios that it names.
+
+    Raises:
+        InvalidDocument: The experiment violates the policy.
+        ApiServerFailed: The scenarios could not be fetched.
+    """
+    spec = policy.within(manifest["spec"])
+    name = manifest["metadata"]["name"]
+    namespace = manifest["metadata"]["namespace"]
+    await check_bounds(namespace, policy, spec, namespace, name)
+    return document("ChaosOrchestration", {**manifest, "spec": spec}), await scenarios_of(server, manifest)
 
 
 def named_in(spec: Any) -> set[str]:
-    """The scenarios that its steps name."""
-    said = {step.get("scenario") for _, step in entries(spec, "steps")}
-    return {name for name in said if isinstance(name, str)} - set(FAULTS)
+    """Return the names of the scenarios that the steps of a spec refer to, excluding fault types."""
+    references = {step.get("scenario") for _, step in entries(spec, "steps")}
+    return {name for name in references if isinstance(name, str)} - set(FAULTS)
 
 
-async def scenarios_of(server: ApiServer, data: Mapping[str, Any]) -> list[Json]:
-    """The scenarios that the steps of an experiment name, from its namespace. Raises ApiServerFailed."""
-    named = named_in(data["spec"])
-    if not named:
+async def scenarios_of(server: ApiServer, manifest: Mapping[str, Any]) -> list[Json]:
+    """Fetch the scenarios that an experiment names from its namespace. Raises ApiServerFailed."""
+    names = named_in(manifest["spec"])
+    if not names:
         return []
     try:
-        listed = await server.list("chaosscenarios", data["metadata"]["namespace"])
+        listing = await server.list("chaosscenarios", manifest["metadata"]["namespace"])
     except ApiServerFailed as error:
         if error.status != _NONE:
             raise
-        if named <= set(BUILT_IN):
+        if names <= set(BUILT_IN):
             return []
-        told = f"found no definition of ChaosScenario in Kubernetes, so {', '.join(sorted(named))} cannot be looked up"
-        raise ApiServerFailed(told) from error
-    return [document("ChaosScenario", item) for item in listed["items"] if item["metadata"]["name"] in named]
+        message = (
+            f"found no definition of ChaosScenario in Kubernetes, so {', '.join(sorted(names))} cannot be looked up"
+        )
+        raise ApiServerFailed(message) from error
+    return [document("ChaosScenario", item) for item in listing["items"] if item["metadata"]["name"] in names]

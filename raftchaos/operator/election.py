@@ -1,6 +1,8 @@
-"""Which of several operators acts: the one that holds a Lease of Kubernetes.
+"""Leader election among the replicas of the operator, by means of a Kubernetes Lease.
 
-Two that act at once do no harm, so this only saves work; where there is no Lease, an operator acts without."""
+Two active operators do no harm, so the election only avoids duplicate work. If the Lease does not exist or is not
+accessible, every operator is active.
+"""
 
 from __future__ import annotations
 
@@ -16,37 +18,41 @@ from raftchaos.operator.kubernetes import ApiServer
 from raftchaos.operator.troubles import Troubles
 
 LEASE: Final = 15.0
-"""Seconds after its last word in which a silent operator is not replaced."""
+"""The time after its last renewal for which a leader is not replaced."""
 _PAUSE: Final = 4.0
 _RELEASE: Final = 2.0
 _CHANGED: Final = 409
-_NONE: Final = (403, 404)  # HTTP statuses
+_NONE: Final = (403, 404)
 
 log = logging.getLogger(__name__)
 
 
 class Election:
-    """Takes the Lease `raftchaos-operator` of a namespace, and keeps it."""
+    """Acquires and renews the Lease `raftchaos-operator` in a namespace."""
 
-    def __init__(self, server: ApiServer, clock: Clock, namespace: str, name: str, troubles: Troubles) -> None:
-        """`name` is this operator's own; one that is started anew under it continues at once."""
+    def __init__(self, server: ApiServer, clock: Clock, namespace: str, identity: str, error_log: Troubles) -> None:
+        """Create a candidate. An operator that restarts with the same `identity` regains its Lease immediately."""
         self._path = f"/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases/raftchaos-operator"
-        self._server, self._clock, self._name, self._troubles = server, clock, name, troubles
+        self._server = server
+        self._clock = clock
+        self._name = identity
+        self._troubles = error_log
         self._until = 0.0
-        self._seen, self._since = "", 0.0
-        """The version of the Lease, and since when it is the same by this clock: those of others may be wrong."""
+        self._seen = ""
+        self._since = 0.0
+        """The time at which `_observed_version` was first seen. The clocks of other operators are not trusted."""
 
     def leads(self) -> bool:
-        """Whether this one acts."""
+        """Return whether this operator is the active one."""
         return self._clock.boot() < self._until
 
     async def run(self) -> None:
-        """Until it is cancelled; then the next one may act at once."""
+        """Take part in the election until canceled. Then release the Lease, so that a successor need not wait."""
         try:
             while True:
-                led = self.leads()
+                was_leader = self.leads()
                 await self._look()
-                if self.leads() is not led:
+                if self.leads() is not was_leader:
                     log.info("%s", "this operator acts" if self.leads() else "another operator acts")
                 await asyncio.sleep(_PAUSE)
         finally:
@@ -60,7 +66,8 @@ class Election:
         try:
             lease = await self._server.get(self._path)
             if lease["metadata"]["resourceVersion"] != self._seen:
-                self._seen, self._since = lease["metadata"]["resourceVersion"], now
+                self._seen = lease["metadata"]["resourceVersion"]
+                self._since = now
             holder = (lease.get("spec") or {}).get("holderIdentity")
             if holder in (None, "", self._name) or now - self._since >= LEASE:
                 await self._write(lease, self._name)
@@ -76,7 +83,7 @@ class Election:
             if error.status in _NONE:
                 self._until = now + LEASE
 
-    async def _write(self, lease: dict[str, Any], name: str) -> None:
+    async def _write(self, lease: dict[str, Any], holder: str) -> None:
         now = datetime.fromtimestamp(self._clock.wall(), UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
-        spec = {"holderIdentity": name, "leaseDurationSeconds": int(LEASE), "renewTime": now}
+        spec = {"holderIdentity": holder, "leaseDurationSeconds": int(LEASE), "renewTime": now}
         await self._server.change(self._path, lease, {"spec": spec})

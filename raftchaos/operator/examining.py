@@ -1,5 +1,8 @@
-"""What resources ask for. Whoever may create one could write what takes long, so it is found out in processes that
-are ended then (`raftchaos.http_server.reading`), one at a time for each user or namespace."""
+"""Validates and analyzes the experiments and scenarios in Kubernetes resources.
+
+Any user who may create a resource could write one that takes very long to parse. Parsing therefore runs in separate
+processes that are killed at a time limit (`raftchaos.http_server.reading`), one at a time for each user or namespace.
+"""
 
 from __future__ import annotations
 
@@ -16,51 +19,58 @@ from raftchaos.operator.bounds import Bounds, Spec, risks
 from raftchaos.records.record import Record
 
 _ALL: Final = ""
-"""Stands for all namespaces, as the API server has it: a node belongs to none."""
+"""The API server's notation for all namespaces. Faults on nodes need it, because a node has no namespace."""
 _READER: Final = Reader()
 
 
 class Examined(Record, frozen=True):
-    """What an experiment would do."""
+    """The scope and the risks of an experiment."""
 
     spaces: tuple[str, ...]
-    """The namespaces that it reaches."""
+    """The namespaces that the experiment affects."""
     risks: tuple[str, ...]
-    """What its author may not have thought of."""
+    """Warnings about risks that the author may have overlooked."""
 
 
-async def check_bounds(who: str, bounds: Bounds, spec: Spec, namespace: str, name: str) -> None:
-    """Raises InvalidDocument for what is out of bounds, and what `Reader.read` raises."""
-    await _READER.read(who, type(None), bounded, bounds, spec, namespace, name)
+async def check_bounds(caller: str, policy: Bounds, spec: Spec, namespace: str, name: str) -> None:
+    """Check a spec against the operator's policy.
+
+    Args:
+        caller: The user or namespace in whose queue the work waits.
+
+    Raises:
+        InvalidDocument: The spec violates the policy. The errors of the validator pool are passed on too.
+    """
+    await _READER.read(caller, type(None), bounded, policy, spec, namespace, name)
 
 
-async def examine(who: str, document: object, name: str, scenarios: Sequence[object]) -> Examined:
-    """What an experiment with these scenarios would do. Raises as `check_bounds` does."""
-    return await _READER.read(who, Examined, examined, document, name, scenarios)
+async def examine(caller: str, document: object, name: str, scenarios: Sequence[object]) -> Examined:
+    """Validate an experiment with its scenarios, and return its analysis. Raises as `check_policy` does."""
+    return await _READER.read(caller, Examined, examined, document, name, scenarios)
 
 
-async def check_scenario(who: str, document: object, name: str) -> None:
-    """Raises as `check_bounds` does."""
-    await _READER.scenario(who, name, document)
+async def check_scenario(caller: str, document: object, name: str) -> None:
+    """Validate a scenario. Raises as `check_policy` does."""
+    await _READER.scenario(caller, name, document)
 
 
-# ---- what a process of its own does
+# ---- Functions that run in a worker process
 
 
-def bounded(bounds: Mapping[str, Any], spec: Spec, namespace: str, name: str) -> None:
-    """See `check_bounds`."""
+def bounded(policy: Mapping[str, Any], spec: Spec, namespace: str, name: str) -> None:
+    """Do the work of `check_policy`. The policy arrives as plain data."""
     check_size(len(msgspec.json.encode(spec)), name)
     problems = Problems()
-    msgspec.convert(bounds, Bounds).check(spec, namespace, Origin(name), problems)
+    msgspec.convert(policy, Bounds).check(spec, namespace, Origin(name), problems)
     problems.raise_if_any()
 
 
 def examined(document: object, name: str, scenarios: Sequence[object]) -> Examined:
-    """See `examine`."""
+    """Do the work of `analyze_experiment`."""
     check_size(len(msgspec.json.encode([document, scenarios])), name)
-    found = parse_submission(document, name, scenarios)
-    return Examined(_spaces(found), tuple(risks(found)))
+    experiment = parse_submission(document, name, scenarios)
+    return Examined(_spaces(experiment), tuple(risks(experiment)))
 
 
-def _spaces(wanted: ResolvedOrchestration) -> tuple[str, ...]:
-    return tuple(sorted({rule.namespace for step in wanted.steps for rule in step.pod_rules} or {_ALL}))
+def _spaces(experiment: ResolvedOrchestration) -> tuple[str, ...]:
+    return tuple(sorted({rule.namespace for step in experiment.steps for rule in step.pod_rules} or {_ALL}))

@@ -1,7 +1,7 @@
-"""What the operator asks the API server of Kubernetes. Each request is sent once; whoever asks repeats it.
+"""The operator's asynchronous client for the Kubernetes API server. It never retries a request.
 
-`raftchaos.kubernetes` sends the requests, in threads. Only a watch is read on the loop: it must end when it
-is cancelled.
+Ordinary requests run the blocking client `raftchaos.kubernetes` in threads. Watches run on the event loop instead,
+because they must be cancelable.
 """
 
 from __future__ import annotations
@@ -22,27 +22,29 @@ from raftchaos.model.documents import API_VERSION
 from raftchaos.model.names import NAME_RULE, is_name
 
 _ANSWER: Final = 10.0
-_WATCH: Final = 30  # seconds: a connection that broke unseen is noticed after this long at most
+_WATCH: Final = 30  # A connection that breaks silently is noticed after about this time.
 _LINE: Final = 16 * 1024 * 1024
-_LIST: Final = 256 * 1024 * 1024  # bytes: some ten thousand experiments
-_AT_ONCE: Final = 32  # requests
+_LIST: Final = 256 * 1024 * 1024  # This is enough to list tens of thousands of experiments.
+_AT_ONCE: Final = 32
+_MAX_EVENT_MESSAGE_LENGTH: Final = 1024
 _LATE: Final = "no answer in time"
 
 
 class ApiServer:
-    """One API server, asked as a service account; `async with` opens and closes it."""
+    """A client that authenticates as a service account. Use it as an asynchronous context manager."""
 
     def __init__(self, url: str, account: Path = SERVICE_ACCOUNT) -> None:
-        """`account` is read only for HTTPS: `kubectl proxy` knows its user itself."""
-        secure = url.lower().startswith("https:")
-        self._server = Kubernetes(url.rstrip("/"), account if secure else None, _ANSWER, _LIST)
+        """Create a client. The `account` directory is read only for HTTPS, since `kubectl proxy` needs no login."""
+        uses_tls = url.lower().startswith("https:")
+        self._server = Kubernetes(url.rstrip("/"), account if uses_tls else None, _ANSWER, _LIST)
 
     async def __aenter__(self) -> ApiServer:
         try:
             context = self._server.tls()
         except OSError as error:
             raise MachineUnusable(f"ca.crt in {self._server.account} cannot be used: {error}") from error
-        self._threads = ThreadPoolExecutor(_AT_ONCE, "kubernetes")  # the loop would wait for its own before it ends
+        # The loop's default executor would delay the shutdown.
+        self._threads = ThreadPoolExecutor(_AT_ONCE, "kubernetes")
         self._session = http_session(connector=aiohttp.TCPConnector(ssl=context or False))
         return self
 
@@ -51,41 +53,47 @@ class ApiServer:
         await self._session.close()
 
     async def list(self, kind: str, namespace: str = "") -> Json:
-        """All resources of a kind of ours (in the plural), in one namespace or all, with their `resourceVersion`."""
+        """List the raftchaos resources of a kind (given in the plural) in one namespace, or in all."""
         return await self.ask("GET", _path(kind, namespace))
 
     async def get(self, path: str) -> Json:
-        """Any resource."""
+        """Return the resource at an API path."""
         return await self.ask("GET", path)
 
-    async def change(self, path: str, found: Json, change: Json, *, by_name: bool = False) -> Json:
-        """Merge a change into a resource that was read as `found`, and return it whole. Lists are replaced, or merged
-        `by_name`, which is possible for Kubernetes' own resources only.
+    async def change(self, path: str, current: Json, patch: Json, *, strategic: bool = False) -> Json:
+        """Apply a merge patch to a resource, provided that it is unchanged, and return the updated resource.
 
-        Raises ApiServerFailed with the status 409 if somebody else has changed it since it was read.
+        Args:
+            current: The resource as it was last read.
+            strategic: Merge lists by the names of their elements instead of replacing them. Only built-in resource
+                types support this.
+
+        Raises:
+            ApiServerFailed: The request failed. The status is 409 if the resource has changed since it was read.
         """
-        version = {"resourceVersion": found["metadata"]["resourceVersion"]}
-        body = {**change, "metadata": {**change.get("metadata", {}), **version}}
-        return await self.ask(
-            "PATCH", path, body, f"application/{'strategic-merge' if by_name else 'merge'}-patch+json"
-        )
+        version = {"resourceVersion": current["metadata"]["resourceVersion"]}
+        body = {**patch, "metadata": {**patch.get("metadata", {}), **version}}
+        patch_type = "strategic-merge" if strategic else "merge"
+        return await self.ask("PATCH", path, body, f"application/{patch_type}-patch+json")
 
-    async def patch(self, resource: Json, change: Json, *, status: bool = False) -> Json:
-        """The same for a ChaosOrchestration, or its status."""
+    async def patch(self, resource: Json, patch: Json, *, status: bool = False) -> Json:
+        """Apply `merge_patch` to a ChaosOrchestration, or to its status subresource."""
         metadata = resource["metadata"]
-        path = f"{_path('chaosorchestrations', metadata['namespace'])}/{metadata['name']}{'/status' if status else ''}"
-        return await self.change(path, resource, change)
+        path = f"{_path('chaosorchestrations', metadata['namespace'])}/{metadata['name']}"
+        if status:
+            path += "/status"
+        return await self.change(path, resource, patch)
 
     async def tell(self, resource: Json, reason: str, message: str, *, warning: bool, now: str) -> None:
-        """Write an event about a resource."""
+        """Create a Kubernetes Event for a ChaosOrchestration."""
         metadata = resource["metadata"]
-        about = {key: metadata[key] for key in ("name", "namespace", "uid", "resourceVersion")}
+        reference = {key: metadata[key] for key in ("name", "namespace", "uid", "resourceVersion")}
         body = {
             "metadata": {"generateName": f"{metadata['name']}.", "namespace": metadata["namespace"]},
-            "involvedObject": {"apiVersion": API_VERSION, "kind": "ChaosOrchestration", **about},
+            "involvedObject": {"apiVersion": API_VERSION, "kind": "ChaosOrchestration", **reference},
             "type": "Warning" if warning else "Normal",
             "reason": reason,
-            "message": message[:1024],
+            "message": message[:_MAX_EVENT_MESSAGE_LENGTH],
             "source": {"component": "raftchaos"},
             "firstTimestamp": now,
             "lastTimestamp": now,
@@ -94,22 +102,25 @@ class ApiServer:
         await self.ask("POST", f"/api/v1/namespaces/{metadata['namespace']}/events", body)
 
     async def watch(self, kind: str, namespace: str, version: str) -> AsyncGenerator[tuple[str, Json], None]:
-        """What is ADDED, MODIFIED or DELETED after a `resourceVersion`, for half a minute. Raises ApiServerFailed."""
+        """Yield the type (ADDED, MODIFIED or DELETED) and the object of each change after a resource version.
+
+        The watch ends after `_WATCH_SECONDS`. Raises ApiServerFailed.
+        """
         url = f"{self._server.url}{_path(kind, namespace)}?watch=1&resourceVersion={version}&timeoutSeconds={_WATCH}"
         timeout = aiohttp.ClientTimeout(total=_WATCH + _ANSWER, sock_connect=_ANSWER)
-        rest = b""
+        partial_line = b""
         try:
-            async with self._session.get(url, headers=self._server.credentials(), timeout=timeout) as answer:
-                if answer.status >= 400:
-                    raise refusal(answer.status, await answer.read())
-                async for piece in answer.content.iter_any():
-                    *lines, rest = (rest + piece).split(b"\n")
+            async with self._session.get(url, headers=self._server.credentials(), timeout=timeout) as response:
+                if response.status >= 400:
+                    raise refusal(response.status, await response.read())
+                async for chunk in response.content.iter_any():
+                    *lines, partial_line = (partial_line + chunk).split(b"\n")
                     for line in lines:
                         event = parsed(line)
                         if event["type"] == "ERROR":
                             raise refusal(int(event["object"].get("code", 500)), json.dumps(event["object"]).encode())
                         yield event["type"], event["object"]
-                    if len(rest) > _LINE:
+                    if len(partial_line) > _LINE:
                         raise ApiServerFailed(f"found an event of more than {_LINE} bytes")
         except (aiohttp.ClientError, OSError) as error:
             raise self._server.failed(_LATE if isinstance(error, TimeoutError) else words_of(error)) from error
@@ -117,17 +128,22 @@ class ApiServer:
     async def ask(
         self, method: str, path: str, body: Json | None = None, content_type: str = "application/json"
     ) -> Json:
-        """Send one request; returns the answer. Raises ApiServerFailed."""
-        answer = asyncio.wrap_future(self._threads.submit(self._server.ask, method, path, body, content_type))
+        """Send one request and return the parsed response. Raises ApiServerFailed."""
+        response = asyncio.wrap_future(self._threads.submit(self._server.ask, method, path, body, content_type))
         try:
             async with asyncio.timeout(_ANSWER):
-                return await answer
+                return await response
         except TimeoutError:
             raise self._server.failed(_LATE) from None
 
 
 def _path(kind: str, namespace: str) -> str:
-    """Of our resources. Raises ValueError for a namespace that is no name, and would lead elsewhere."""
+    """Return the API path of a kind of raftchaos resource.
+
+    Raises:
+        ValueError: The namespace is not a valid name, so it could alter the path.
+    """
     if namespace and not is_name(namespace):
         raise ValueError(f"found the namespace {namespace[:60]!r}, expected {NAME_RULE}")
-    return f"/apis/{API_VERSION}{f'/namespaces/{namespace}' if namespace else ''}/{kind}"
+    scope = f"/namespaces/{namespace}" if namespace else ""
+    return f"/apis/{API_VERSION}{scope}/{kind}"

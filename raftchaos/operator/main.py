@@ -1,4 +1,4 @@
-"""The parts of an operator, put together and run until it is told to end."""
+"""The entry point of the Kubernetes operator: connects its components and runs them until a signal arrives."""
 
 from __future__ import annotations
 
@@ -28,67 +28,75 @@ from raftchaos.operator.troubles import Troubles
 from raftchaos.operator.watching import Experiments
 
 _NAMESPACE: Final = "namespace"
-"""The file of a service account that says where its pod is."""
+"""The file in a service account's directory that holds the pod's namespace."""
 
 log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
 class OperatorSettings:
-    """What `raftchaos operator run` was told."""
+    """The options of `raftchaos operator run`."""
 
     namespaces: tuple[str, ...] = ()
-    """None: all."""
+    """The namespaces to watch. An empty tuple means all of them."""
     url: str = ""
-    """Of the API server; empty: that of this pod."""
+    """The URL of the API server. If it is empty, the pod's environment provides it."""
     account: Path = SERVICE_ACCOUNT
-    """Folder of the service account that asks it. Where it names a namespace, operators elect one that acts."""
+    """The directory of the service account. If it names a namespace, the operators elect a leader there."""
     listen: str = ""
-    """HOST:PORT of the operator's own port; empty: it has none."""
+    """The HOST:PORT for the webhook, health checks and metrics. If it is empty, they are not served."""
     certificate: Path | None = None
-    """Folder of that port's certificate; None: it makes one, and registers it at the API server."""
+    """The directory of the server's certificate. If it is None, the operator generates and registers one."""
     bounds: Bounds = field(default_factory=Bounds)
 
 
 async def run_operator(settings: OperatorSettings, client: Client) -> None:
-    """Until SIGTERM or SIGINT. Raises RaftchaosError for settings that cannot work."""
-    running = asyncio.current_task()
-    assert running is not None
-    for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, running.cancel)
+    """Run the operator until SIGTERM or SIGINT. Raises RaftchaosError if the settings are unusable."""
+    main_task = asyncio.current_task()
+    assert main_task is not None
+    for signal_number in (signal.SIGTERM, signal.SIGINT):
+        asyncio.get_running_loop().add_signal_handler(signal_number, main_task.cancel)
     try:
-        async with ApiServer(settings.url or server_of_pod(), settings.account) as server, AsyncExitStack() as parts:
-            await _run(settings, server, client, parts)
+        async with (
+            ApiServer(settings.url or server_of_pod(), settings.account) as server,
+            AsyncExitStack() as exit_stack,
+        ):
+            await _run(settings, server, client, exit_stack)
     except asyncio.CancelledError:
         log.info("ended; experiments continue")
 
 
-async def _run(settings: OperatorSettings, server: ApiServer, client: Client, parts: AsyncExitStack) -> None:
-    clock, troubles, metrics = SystemClock(), Troubles(), OperatorMetrics()
-    experiments = Experiments(server, settings.namespaces, troubles, metrics.told)
-    work = [experiments.follow()]
-    leads = _always
+async def _run(settings: OperatorSettings, server: ApiServer, client: Client, exit_stack: AsyncExitStack) -> None:
+    clock = SystemClock()
+    error_log = Troubles()
+    metrics = OperatorMetrics()
+    informer = Experiments(server, settings.namespaces, error_log, metrics.told)
+    coroutines = [informer.follow()]
+    is_leader = _always
     if (settings.account / _NAMESPACE).exists():
         namespace = (settings.account / _NAMESPACE).read_text().strip()
-        election = Election(server, clock, namespace, socket.gethostname(), troubles)
-        leads = election.leads
-        work.append(election.run())
-    metrics.show(lambda: experiments.all, leads)
-    rights = Rights(server, settings.bounds.protected)
+        election = Election(server, clock, namespace, socket.gethostname(), error_log)
+        is_leader = election.leads
+        coroutines.append(election.run())
+    metrics.show(lambda: informer.all, is_leader)
+    authorizer = Rights(server, settings.bounds.protected)
     if settings.listen:
-        registration = Registration(server, clock, troubles, settings.certificate)
-        await registration.look()
-        rights = Rights(server, settings.bounds.protected, lambda: registration.key)
-        admission = Admission(server, settings.bounds, rights, clock)
-        await check_bounds("", settings.bounds, {}, "", "")  # the first takes seconds, for which no user would wait
-        port = serving(settings.listen, registration, admission, metrics, experiments.complete)
-        await parts.enter_async_context(port)
-        work.append(registration.run())
-    operator = Operator(server, client, clock, experiments, metrics, leads=leads, bounds=settings.bounds, rights=rights)
-    work.append(operator.run())
+        registrar = Registration(server, clock, error_log, settings.certificate)
+        await registrar.look()
+        authorizer = Rights(server, settings.bounds.protected, lambda: registrar.key)
+        admission = Admission(server, settings.bounds, authorizer, clock)
+        # The first validation takes seconds, so an empty one runs before any user has to wait for it.
+        await check_bounds("", settings.bounds, {}, "", "")
+        http_server = serving(settings.listen, registrar, admission, metrics, informer.complete)
+        await exit_stack.enter_async_context(http_server)
+        coroutines.append(registrar.run())
+    operator = Operator(
+        server, client, clock, informer, metrics, is_leader=is_leader, policy=settings.bounds, authorizer=authorizer
+    )
+    coroutines.append(operator.run())
     async with asyncio.TaskGroup() as group:
-        for one in work:
-            group.create_task(one)
+        for coroutine in coroutines:
+            group.create_task(coroutine)
 
 
 def _always() -> bool:

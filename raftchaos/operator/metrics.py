@@ -1,4 +1,4 @@
-"""What the operator counts, as Prometheus reads it."""
+"""The operator's Prometheus metrics."""
 
 from __future__ import annotations
 
@@ -21,10 +21,11 @@ M = TypeVar("M", Counter, Histogram)
 
 
 class OperatorMetrics:
-    """The metrics of this operator since it started, and of the experiments that it knows now."""
+    """The counters of this operator since it started, and the gauges of its current experiments."""
 
     def __init__(self) -> None:
-        disable_created_metrics()  # type: ignore[no-untyped-call]  # as in the metrics of peers
+        # The metrics of peers have no `_created` series either.
+        disable_created_metrics()  # type: ignore[no-untyped-call]
         self._registry = CollectorRegistry(auto_describe=False)
         self._tries = self._made(Counter, "reconciliations_total")
         self._errors = self._made(Counter, "reconciliation_errors_total")
@@ -35,52 +36,62 @@ class OperatorMetrics:
         for event in EVENTS:
             self._events.labels(event)
 
-    def show(self, experiments: Callable[[], Iterable[Resource]], leads: Callable[[], bool]) -> None:
-        """Read these at each scrape, too."""
-        self._registry.register(_Now(experiments, leads))
+    def show(self, experiments: Callable[[], Iterable[Resource]], is_leader: Callable[[], bool]) -> None:
+        """Add the gauges, which call these functions at each scrape."""
+        self._registry.register(_Now(experiments, is_leader))
 
     def tried(self, seconds: float) -> None:
-        """Something was due for an experiment, and took so long."""
+        """Count one attempt to reconcile a resource, and its duration."""
         self._tries.inc()
         self._seconds.observe(seconds)
 
     def failed(self, code: str) -> None:
-        """That failed, with an error of this code."""
+        """Count a failed reconciliation under its error code."""
         self._errors.labels(code if code in ERROR_TYPES else OTHER).inc()
 
-    def told(self, event: str) -> None:
-        """The API server has told a change of this type."""
-        if event in EVENTS:
-            self._events.labels(event).inc()
+    def told(self, event_type: str) -> None:
+        """Count a watch event from the API server under its type."""
+        if event_type in EVENTS:
+            self._events.labels(event_type).inc()
 
     def text(self) -> bytes:
-        """Everything, in the Prometheus text format."""
+        """Return all metrics in the Prometheus text format."""
         return generate_latest(self._registry)
 
-    def _made(self, kind: type[M], name: str, **more: Any) -> M:
+    def _made(self, metric_class: type[M], name: str, **options: Any) -> M:
         metric = _CATALOGUE[_PREFIX + name]
-        return kind(metric.name, metric.meaning, list(metric.labels), registry=self._registry, **more)
+        return metric_class(metric.name, metric.meaning, list(metric.labels), registry=self._registry, **options)
 
 
 class _Now(Collector):
-    """The series of experiments end with them."""
+    """Computes the gauges at each scrape, so that the series of an experiment disappear when it ends."""
 
-    def __init__(self, experiments: Callable[[], Iterable[Resource]], leads: Callable[[], bool]) -> None:
-        self._experiments, self._leads = experiments, leads
+    def __init__(self, experiments: Callable[[], Iterable[Resource]], is_leader: Callable[[], bool]) -> None:
+        self._experiments = experiments
+        self._leads = is_leader
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        active = [one for one in self._experiments() if one.status.phase is None or not one.status.phase.ended]
-        newest = sorted(active, key=lambda one: one.created, reverse=True)[: limits.TASK_SERIES]
+        active = [
+            resource
+            for resource in self._experiments()
+            if resource.status.phase is None or not resource.status.phase.ended
+        ]
+        newest = sorted(active, key=lambda resource: resource.created, reverse=True)[: limits.TASK_SERIES]
         yield _gauge("leader", [((), self._leads())])
         yield _gauge("active_orchestrations", [((), len(active))])
-        yield _gauge("orchestration_progress", [(one.place, (one.status.progress or 0) / 100) for one in newest])
-        yield _gauge("orchestration_step", [(one.place, one.status.current_step or 0) for one in newest])
-        yield _gauge("orchestration_failed_steps", [(one.place, len(one.status.failed_steps or ())) for one in newest])
+        yield _gauge(
+            "orchestration_progress", [(resource.place, (resource.status.progress or 0) / 100) for resource in newest]
+        )
+        yield _gauge("orchestration_step", [(resource.place, resource.status.current_step or 0) for resource in newest])
+        yield _gauge(
+            "orchestration_failed_steps",
+            [(resource.place, len(resource.status.failed_steps or ())) for resource in newest],
+        )
 
 
 def _gauge(name: str, samples: Iterable[tuple[tuple[str, ...], float]]) -> GaugeMetricFamily:
     metric = _CATALOGUE[_PREFIX + name]
-    made = GaugeMetricFamily(metric.name, metric.meaning, labels=list(metric.labels))
+    gauge = GaugeMetricFamily(metric.name, metric.meaning, labels=list(metric.labels))
     for labels, value in samples:
-        made.add_metric(labels, float(value))
-    return made
+        gauge.add_metric(labels, float(value))
+    return gauge

@@ -1,4 +1,4 @@
-"""The operator's port: whether it lives and its metrics, for anybody; the webhook, for the API server. All over TLS."""
+"""The operator's HTTPS server: public health checks and metrics, and the admission webhook for the API server."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from raftchaos.operator.metrics import OperatorMetrics
 from raftchaos.operator.registration import Registration
 
 _REVIEW: Final = 4 * 1024 * 1024
-"""Bytes: a resource of Kubernetes has 1.5 MiB at most, and a review the old and the new one."""
+"""A Kubernetes resource has at most 1.5 MiB, and a review contains both its old and its new version."""
 _API_SERVER: Final = "the API server"
 
 log = logging.getLogger(__name__)
@@ -28,45 +28,49 @@ log = logging.getLogger(__name__)
 
 @asynccontextmanager
 async def serving(
-    listen: str, registration: Registration, admission: Admission, metrics: OperatorMetrics, ready: Callable[[], bool]
+    listen: str, registrar: Registration, admission: Admission, metrics: OperatorMetrics, ready: Callable[[], bool]
 ) -> AsyncGenerator[str, None]:
-    """Serves at `HOST:PORT` until it is left; gives the address. Raises MachineUnusable if the port cannot be had."""
+    """Serve at `listen` (HOST:PORT) for the duration of the context, and yield the actual address.
 
-    async def alive(_: web.Request) -> web.StreamResponse:
+    Raises:
+        HostEnvironmentError: The port cannot be opened.
+    """
+
+    async def liveness(_: web.Request) -> web.StreamResponse:
         return web.Response(text="ok\n")
 
-    async def is_ready(_: web.Request) -> web.StreamResponse:
+    async def readiness(_: web.Request) -> web.StreamResponse:
         return web.Response(text="ok\n") if ready() else web.Response(status=503, text="the API server is silent\n")
 
-    async def exposition(_: web.Request) -> web.StreamResponse:
+    async def scrape(_: web.Request) -> web.StreamResponse:
         return web.Response(body=metrics.text(), content_type="text/plain", charset="utf-8")
 
     async def review(request: web.Request) -> web.StreamResponse:
         key = request.match_info["key"]
-        if not registration.knows(key):
+        if not registrar.knows(key):
             raise Forbidden("only the API server asks here, by the path in the configuration of the webhook")
-        door.remember(request, _API_SERVER)
-        data = await data_of(request, _REVIEW)
+        server.remember(request, _API_SERVER)
+        body = await data_of(request, _REVIEW)
         try:
-            return web.json_response(await admission.answer(json.loads(data), key))
+            return web.json_response(await admission.answer(json.loads(body), key))
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
             log.warning("found no review of an admission: %r", error)
             raise UsageError("found no AdmissionReview of admission.k8s.io/v1") from error
 
-    door = HttpPort(problems)
+    server = HttpPort(problems)
     for method, path, handler in (
-        ("GET", "/healthz", alive),
-        ("GET", "/readyz", is_ready),
-        ("GET", "/metrics", exposition),
+        ("GET", "/healthz", liveness),
+        ("GET", "/readyz", readiness),
+        ("GET", "/metrics", scrape),
         ("POST", "/admission/{key}", review),
     ):
-        door.router.add_route(method, path, handler)
+        server.router.add_route(method, path, handler)
     host, port = parse_address(listen, what="--listen", any_port=True)
     try:
-        port = await door.listen(host, port, registration.context)
+        port = await server.listen(host, port, registrar.context)
     except OSError as error:
         raise MachineUnusable(f"cannot listen at {listen}: {error.strerror}") from error
     try:
         yield f"{host}:{port}"
     finally:
-        await door.close()
+        await server.close()

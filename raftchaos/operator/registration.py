@@ -1,8 +1,8 @@
-"""How the API server and the operators know each other.
+"""Maintains the webhook configuration through which the API server and the operators authenticate each other.
 
-Each operator makes its own certificate and adds it to the `caBundle` of the webhook. The CA of the peers has no part in
-this: its clients take any server that it signed for a peer. The path of the webhook holds a key: a request that has it
-comes from the API server.
+Each operator generates a self-signed certificate and adds it to the webhook's `caBundle`. The peers' CA is not used,
+because its clients accept any server that it has signed as a peer. In the other direction, the webhook's URL path
+contains a secret key, which proves that a request comes from the API server.
 """
 
 from __future__ import annotations
@@ -28,7 +28,8 @@ from raftchaos.operator.troubles import Troubles
 WEBHOOK: Final = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations/raftchaos"
 _LIFE: Final = 30 * 24 * 3600.0
 _LOOK: Final = 30.0
-_KEPT: Final = 8  # certificates: of operators that run, and of some that have ended
+_KEPT: Final = 8  # This covers the running operators and some that have exited.
+_KEY_BYTES: Final = 24
 _CHANGED: Final = 409
 _TRIES: Final = 3
 _PATH: Final = "/admission"
@@ -38,26 +39,38 @@ Json = dict[str, Any]
 
 
 class Registration:
-    """Keeps `context` good for new connections, and the webhook's `caBundle` equal to it."""
+    """Keeps the server's certificate valid, and the webhook's `caBundle` and key up to date."""
 
-    def __init__(self, server: ApiServer, clock: Clock, troubles: Troubles, folder: Path | None) -> None:
-        """`folder` has `tls.crt` and `tls.key`, of cert-manager for instance, which then also sets the `caBundle`."""
-        self._server, self._clock, self._troubles, self._folder = server, clock, troubles, folder
+    def __init__(self, server: ApiServer, clock: Clock, error_log: Troubles, certificate_dir: Path | None) -> None:
+        """Create a registrar, which has no certificate until the first `refresh`.
+
+        Args:
+            certificate_dir: A directory with `tls.crt` and `tls.key`, or None to generate a certificate. The provider
+                of these files, such as cert-manager, must also set the `caBundle`.
+        """
+        self._server = server
+        self._clock = clock
+        self._troubles = error_log
+        self._folder = certificate_dir
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self._hosts: Sequence[str] = ()
         self._certificate = b""
         self._renew = 0.0
         self.key = ""
-        """That of `applied_by`; empty until it is known."""
+        """The secret in the webhook's path, which also signs applied-by annotations. It is empty until it is known."""
 
     async def run(self) -> None:
-        """Until it is cancelled."""
+        """Refresh periodically until this task is canceled."""
         while True:
             await asyncio.sleep(_LOOK)
             await self.look()
 
     async def look(self) -> None:
-        """Once. Raises MachineUnusable only if there is no certificate at all."""
+        """Load or renew the certificate, and update the webhook configuration.
+
+        Raises:
+            HostEnvironmentError: The certificate directory is unusable, and no earlier certificate is loaded.
+        """
         if self._folder is not None:
             self._load(self._folder)
         try:
@@ -71,44 +84,55 @@ class Registration:
             self._troubles.tell(WEBHOOK, f"experiments are not checked when they are applied, but later: {error}")
 
     def knows(self, key: str) -> bool:
-        """Whether a request with this key comes from the API server."""
+        """Return whether `key` is the webhook's key, which only the API server sends."""
         return bool(self.key) and hmac.compare_digest(key.encode(), self.key.encode())
 
-    def _load(self, folder: Path) -> None:
+    def _load(self, directory: Path) -> None:
         try:
-            self.context.load_cert_chain(folder / "tls.crt", folder / "tls.key")
+            self.context.load_cert_chain(directory / "tls.crt", directory / "tls.key")
         except (OSError, ssl.SSLError) as error:
             if not self._certificate:
-                raise MachineUnusable(f"{folder} has no usable tls.crt and tls.key: {error}") from error
-            self._troubles.tell(str(folder), f"{folder} has no usable tls.crt and tls.key, the old ones stay: {error}")
+                raise MachineUnusable(f"{directory} has no usable tls.crt and tls.key: {error}") from error
+            self._troubles.tell(
+                str(directory), f"{directory} has no usable tls.crt and tls.key, the old ones stay: {error}"
+            )
         else:
             self._certificate = b"loaded"
-            self._troubles.tell(str(folder), "")
+            self._troubles.tell(str(directory), "")
 
     def _make(self, hosts: Sequence[str]) -> None:
+        """Generate a new certificate if the hosts have changed or the current one is past half of its lifetime."""
         now = self._clock.wall()
         if self._hosts == hosts and now < self._renew:
             return
         key, certificate = self_signed(hosts, now=now, seconds=_LIFE)
-        with os.fdopen(os.memfd_create("certificate"), "wb") as file:  # `ssl` reads files only, and no disk needs a key
+        # `ssl` loads only files, and an in-memory file keeps the private key off the disk.
+        with os.fdopen(os.memfd_create("certificate"), "wb") as file:
             file.write(key + certificate)
             file.flush()
             self.context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
-        self._hosts, self._certificate, self._renew = hosts, certificate, now + _LIFE / 2
+        self._hosts = hosts
+        self._certificate = certificate
+        self._renew = now + _LIFE / 2
 
     async def _registered(self) -> bool:
-        """Let the webhook have what it lacks. False if another operator was faster: then all has to be read again."""
-        found = await self._server.get(WEBHOOK)
-        configs = [one["clientConfig"] for one in found["webhooks"]]
+        """Add the certificate and the key to each webhook that lacks them.
+
+        Returns:
+            False if another operator changed the configuration first, so that it must be read again.
+        """
+        configuration = await self._server.get(WEBHOOK)
+        webhooks = configuration["webhooks"]
+        client_configs = [webhook["clientConfig"] for webhook in webhooks]
         if self._folder is None:
-            self._make(sorted(map(_host, configs)))
-        # Kubernetes wants DNS labels in the path
-        key = next(filter(None, map(_key, configs)), None) or secrets.token_hex(24)
-        missing = [(one["name"], self._missing(one["clientConfig"], key)) for one in found["webhooks"]]
-        wanted = [{"name": name, "clientConfig": change} for name, change in missing if change]
+            self._make(sorted(map(_host, client_configs)))
+        # The key is hexadecimal because Kubernetes requires the segments of the path to be DNS labels.
+        key = next(filter(None, map(_key, client_configs)), None) or secrets.token_hex(_KEY_BYTES)
+        patches = [(webhook["name"], self._missing(webhook["clientConfig"], key)) for webhook in webhooks]
+        updates = [{"name": name, "clientConfig": patch} for name, patch in patches if patch]
         try:
-            if wanted:
-                await self._server.change(WEBHOOK, found, {"webhooks": wanted}, by_name=True)
+            if updates:
+                await self._server.change(WEBHOOK, configuration, {"webhooks": updates}, strategic=True)
         except ApiServerFailed as error:
             if error.status != _CHANGED:
                 raise
@@ -117,31 +141,32 @@ class Registration:
         return True
 
     def _missing(self, config: Json, key: str) -> Json:
-        """What is to be changed about a webhook, so that it calls this operator and shows the key."""
-        change: Json = {} if _key(config) == key else _with_key(config, key)
-        known = base64.b64decode(config.get("caBundle") or "")
-        if self._folder is None and self._certificate not in known:
-            change["caBundle"] = base64.b64encode(self._certificate + self._others(known)).decode()
-        return change
+        """Return the patch that makes a webhook trust this operator and send the key. It may be empty."""
+        patch: Json = {} if _key(config) == key else _with_key(config, key)
+        ca_bundle = base64.b64decode(config.get("caBundle") or "")
+        if self._folder is None and self._certificate not in ca_bundle:
+            patch["caBundle"] = base64.b64encode(self._certificate + self._others(ca_bundle)).decode()
+        return patch
 
-    def _others(self, known: bytes) -> bytes:
-        """The certificates of other operators, the newest first."""
+    def _others(self, ca_bundle: bytes) -> bytes:
+        """Return the unexpired certificates in a bundle, newest first, leaving space for this operator's own."""
         try:
-            certificates = split(known) if known.strip() else []
+            certificates = split(ca_bundle) if ca_bundle.strip() else []
         except DataCorrupt:
             return b""
         now = self._clock.wall()
-        valid = [one for one in certificates if validity(one).ends > now]
-        return b"".join(map(pem_of, valid[: _KEPT - 1]))
+        unexpired = [certificate for certificate in certificates if validity(certificate).ends > now]
+        return b"".join(map(pem_of, unexpired[: _KEPT - 1]))
 
 
 def _key(config: Json) -> str | None:
-    """The key that a webhook shows; None if it has none."""
-    found = _KEY.search((config.get("service") or {}).get("path") or config.get("url") or "")
-    return found[1] if found else None
+    """Return the key in a webhook's path, or None if there is none."""
+    match = _KEY.search((config.get("service") or {}).get("path") or config.get("url") or "")
+    return match[1] if match else None
 
 
 def _with_key(config: Json, key: str) -> Json:
+    """Return the patch that puts the key into a webhook's service path or URL."""
     service = config.get("service")
     if service:
         return {"service": {**service, "path": f"{_PATH}/{key}"}}
@@ -149,6 +174,6 @@ def _with_key(config: Json, key: str) -> Json:
 
 
 def _host(config: Json) -> str:
-    """The name by which the API server calls a webhook."""
+    """Return the host name by which the API server calls a webhook."""
     service = config.get("service")
     return f"{service['name']}.{service['namespace']}.svc" if service else str(urlsplit(config["url"]).hostname)

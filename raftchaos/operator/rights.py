@@ -1,4 +1,4 @@
-"""Whether whoever has applied an experiment may do that to the pods and nodes which it means."""
+"""`ExperimentAuthorizer` asks the API server whether that user may affect the experiment's pods and nodes."""
 
 from __future__ import annotations
 
@@ -22,41 +22,64 @@ _UNKNOWN: Final = (
 
 
 class Rights:
-    """The same when something is applied, when it begins, and for as long as it is scheduled. The peers ask again when
-    they inject a fault, for what it then touches."""
+    """Checks a user's rights when an experiment is applied, when it starts, and while it is scheduled.
 
-    def __init__(self, server: ApiServer, spared: Iterable[str], key: Callable[[], str] | None = None) -> None:
-        """`spared` are the namespaces whose pods are left alone, `key` is that of `applied_by`. Without it nobody tells
-        who has applied something: then whoever runs this operator answers for all."""
-        self._server, self._spared, self._key = server, tuple(sorted(spared)), key
+    The peers check again when they inject a fault, for the objects that it actually affects.
+    """
 
-    async def begin(self, data: Json, whole: Json, scenarios: Sequence[Json]) -> Mandate:
-        """For whom the peers are to run a resource, which they get as `whole` with these scenarios. Raises `Refused` if
-        its user may not, `InvalidDocument`, and `ApiServerFailed`."""
+    def __init__(
+        self, server: ApiServer, protected_namespaces: Iterable[str], get_key: Callable[[], str] | None = None
+    ) -> None:
+        """Create an authorizer.
+
+        Args:
+            protected_namespaces: The namespaces whose pods must not be targeted.
+            get_key: Returns the key that signs applied-by annotations. Without it, users cannot be identified, and the
+                administrator who runs this operator is responsible for all experiments.
+        """
+        self._server = server
+        self._spared = tuple(sorted(protected_namespaces))
+        self._key = get_key
+
+    async def begin(self, manifest: Json, experiment: Json, scenarios: Sequence[Json]) -> Mandate:
+        """Check that a resource may start, and return the identity under which the peers must run it.
+
+        Args:
+            manifest: The resource as the API server returned it.
+            experiment: The document that the peers will receive, together with `scenarios`.
+
+        Raises:
+            Refused: The user lacks a required right.
+            InvalidDocument: The experiment is not valid.
+            ApiServerFailed: The rights could not be checked.
+        """
         if self._key is None:
             return Mandate(spared=self._spared)
-        note = read(data, self._key())
-        if note is not None and note.scenarios == hash_of(scenarios):
-            await self.check(note.who, data["metadata"]["namespace"], note.spaces)
-            return replace(note.who, spared=self._spared)
-        name, namespace = data["metadata"]["name"], data["metadata"]["namespace"]
-        await self.check(None, namespace, (await examine(namespace, whole, name, scenarios)).spaces)
+        record = read(manifest, self._key())
+        if record is not None and record.scenarios == hash_of(scenarios):
+            await self.check(record.who, manifest["metadata"]["namespace"], record.spaces)
+            return replace(record.who, spared=self._spared)
+        name = manifest["metadata"]["name"]
+        namespace = manifest["metadata"]["namespace"]
+        await self.check(None, namespace, (await examine(namespace, experiment, name, scenarios)).spaces)
         return Mandate(within=namespace, spared=self._spared)
 
-    async def still(self, data: Json) -> None:
-        """Raises `Refused` if the user of a resource that has begun may not do any more what it does, and
-        `ApiServerFailed`."""
-        note = read(data, self._key()) if self._key is not None else None
-        if note is not None:
-            await self.check(note.who, data["metadata"]["namespace"], note.spaces)
+    async def still(self, manifest: Json) -> None:
+        """Raise Refused if the user who applied a resource has lost a required right. May raise ApiServerFailed."""
+        record = read(manifest, self._key()) if self._key is not None else None
+        if record is not None:
+            await self.check(record.who, manifest["metadata"]["namespace"], record.spaces)
 
-    async def check(self, who: Mandate | None, namespace: str, spaces: Collection[str]) -> None:
-        """Raises `Refused` if who applies something in a namespace may not reach these ones, and `ApiServerFailed`. A
-        user whom nobody knows has shown a right for that namespace alone."""
-        if who is None:
-            if set(spaces) != {namespace}:
+    async def check(self, user: Mandate | None, own_namespace: str, target_namespaces: Collection[str]) -> None:
+        """Raise Refused unless the user may affect all target namespaces. May raise ApiServerFailed.
+
+        An unknown user (None) may affect only the resource's own namespace. Creating the resource has proved that
+        right.
+        """
+        if user is None:
+            if set(target_namespaces) != {own_namespace}:
                 raise Refused(_UNKNOWN, hint=RunCommand("apply it again", "kubectl replace --force -f FILE"))
             return
-        for space in spaces:
-            if not is_allowed(await self._server.ask("POST", REVIEWS, review_of(who, space))):
-                raise Refused(may_not(who.user, space), hint="ask who manages the roles of Kubernetes")
+        for target_namespace in target_namespaces:
+            if not is_allowed(await self._server.ask("POST", REVIEWS, review_of(user, target_namespace))):
+                raise Refused(may_not(user.user, target_namespace), hint="ask who manages the roles of Kubernetes")

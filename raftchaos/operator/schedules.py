@@ -1,4 +1,4 @@
-"""Resources with a schedule: the cluster of peers starts their tasks by itself, as those of `raftchaos run FILE`."""
+"""Reconciles the resources that have a schedule. The raftchaos cluster stores the schedule and starts its tasks."""
 
 from __future__ import annotations
 
@@ -18,85 +18,106 @@ from raftchaos.operator.kubernetes import ApiServer
 from raftchaos.operator.rights import Rights
 from raftchaos.operator.status import Phase, Status, written
 
-LOOK: Final = 10.0
-"""Seconds between two looks at a schedule: nothing happens to it but its next time."""
+SCHEDULE_POLL_SECONDS: Final = 10.0
+"""Schedules are polled less often than tasks, because they change only when they fire."""
 
 
 class Schedules:
-    """Keeps the schedules of the cluster as the resources say."""
+    """Makes the cluster's schedules match their resources."""
 
-    def __init__(self, server: ApiServer, client: Client, bounds: Bounds, rights: Rights | None = None) -> None:
-        self._server, self._client, self._bounds = server, client, bounds
-        self._rights = rights or Rights(server, bounds.protected)
+    def __init__(self, server: ApiServer, client: Client, policy: Bounds, authorizer: Rights | None = None) -> None:
+        self._server = server
+        self._client = client
+        self._bounds = policy
+        self._rights = authorizer or Rights(server, policy.protected)
 
-    async def keep(self, one: Resource, now: float) -> Status:
-        """Have the cluster know it as it is now; returns its status. A cluster that was created anew is told again."""
-        generation, status = one.metadata["generation"], one.status
-        why: str | None = "its schedule was taken away, and has ended; `kubectl replace --force -f FILE` runs it once"
-        if one.data["spec"].get("schedule") is not None:
-            why = await self._may_not(one)
-        if why:
+    async def keep(self, resource: Resource, now: float) -> Status:
+        """Create, update or end a resource's schedule, and return the resource's new status.
+
+        A schedule that the cluster has lost, for example because the cluster was recreated, is saved again.
+        """
+        generation = resource.metadata["generation"]
+        status = resource.status
+        refusal: str | None
+        if resource.data["spec"].get("schedule") is None:
+            refusal = "its schedule was taken away, and has ended; `kubectl replace --force -f FILE` runs it once"
+        else:
+            refusal = await self._may_not(resource)
+        if refusal:
             with suppress(NotFound):
-                await self._client.delete_schedule(one.schedule)
-            return Status(observed_generation=generation).changed(now, phase=Phase.REFUSED, message=why)
+                await self._client.delete_schedule(resource.schedule)
+            return Status(observed_generation=generation).changed(now, phase=Phase.REFUSED, message=refusal)
         try:
-            view = None
+            schedule = None
             if status.phase is Phase.SCHEDULED and status.observed_generation == generation:
-                view = await self._known(one)
-            if view is None:
-                whole, scenarios = await submission(self._server, one.data, self._bounds)
-                mandate = await self._rights.begin(one.data, whole, scenarios)
-                whole["metadata"]["name"] = one.schedule
-                view = await self._client.save_schedule(whole, scenarios=scenarios, mandate=mandate)
+                schedule = await self._known(resource)
+            if schedule is None:
+                experiment, scenarios = await submission(self._server, resource.data, self._bounds)
+                impersonation = await self._rights.begin(resource.data, experiment, scenarios)
+                experiment["metadata"]["name"] = resource.schedule
+                schedule = await self._client.save_schedule(experiment, scenarios=scenarios, mandate=impersonation)
         except (InvalidDocument, Refused, UsageError) as error:
-            why = why_refused(error)
+            refusal = why_refused(error)
             if status.phase is Phase.SCHEDULED:
-                why += "; its schedule continues unchanged"
-            return Status(observed_generation=generation).changed(now, phase=Phase.REFUSED, message=why)
-        last = view.firings[-1] if view.firings else None
-        upcoming = "suspended" if view.suspended else "it is over"
-        if view.upcoming_ms:
-            upcoming = f"next at {written(view.upcoming_ms[0] / 1000)}"
-        left_out = f"; last time it started nothing: {last.reason}" if last is not None and last.reason else ""
-        started = [firing for firing in reversed(view.firings) if firing.task]
-        ended = next((firing for firing in started if firing.outcome in set(Verdict)), None)
-        shown = ended or next(iter(started), None)
+                refusal += "; its schedule continues unchanged"
+            return Status(observed_generation=generation).changed(now, phase=Phase.REFUSED, message=refusal)
+        # The status shows the latest task that has a verdict, or else the latest task.
+        started_firings = [firing for firing in reversed(schedule.firings) if firing.task]
+        concluded_firing = next((firing for firing in started_firings if firing.outcome in set(Verdict)), None)
+        reported_firing = concluded_firing or next(iter(started_firings), None)
         return status.changed(
             now,
             phase=Phase.SCHEDULED,
-            message=upcoming + left_out,
+            message=_describe_schedule(schedule),
             observed_generation=generation,
-            task_id=shown.task if shown else None,
-            start_time=written(shown.at_ms / 1000) if shown else None,
-            verdict=Verdict(ended.outcome) if ended else None,
+            task_id=reported_firing.task if reported_firing else None,
+            start_time=written(reported_firing.at_ms / 1000) if reported_firing else None,
+            verdict=Verdict(concluded_firing.outcome) if concluded_firing else None,
         )
 
-    async def _may_not(self, one: Resource) -> str | None:
-        """Why its schedule has to end, since its user has lost a right; None if it may continue."""
+    async def _may_not(self, resource: Resource) -> str | None:
+        """Return a message if the schedule must end because its user has lost a right, or else None."""
         try:
-            await self._rights.still(one.data)
+            await self._rights.still(resource.data)
         except Refused as error:
             return f"{why_refused(error)}; its schedule has ended"
         return None
 
-    async def drop(self, one: Resource, unfinished: Mapping[str, TaskRow]) -> bool:
-        """End its tasks, then forget it. Returns whether that is done."""
-        view = await self._known(one)
-        if view is None:
+    async def drop(self, resource: Resource, unfinished_tasks: Mapping[str, TaskRow]) -> bool:
+        """Take the next step in deleting a schedule: suspend it, cancel its tasks, and then delete it.
+
+        Returns:
+            Whether the schedule is gone.
+        """
+        schedule = await self._known(resource)
+        if schedule is None:
             return True
-        if not view.suspended:
-            await self._client.suspend_schedule(view.name)
-            return False  # it may have started a task after `unfinished` was read
-        going_on = [unfinished[firing.task] for firing in view.firings if firing.task in unfinished]
-        for task in going_on:
+        if not schedule.suspended:
+            await self._client.suspend_schedule(schedule.name)
+            return False  # It may have started a task since `unfinished_tasks` was read.
+        active_tasks = [unfinished_tasks[firing.task] for firing in schedule.firings if firing.task in unfinished_tasks]
+        for task in active_tasks:
             if task.final is None:
                 await self._client.cancel(task.id, reason="its resource in Kubernetes was deleted")
-        if not going_on:
-            await self._client.delete_schedule(view.name)
-        return not going_on
+        if not active_tasks:
+            await self._client.delete_schedule(schedule.name)
+        return not active_tasks
 
-    async def _known(self, one: Resource) -> ScheduleView | None:
+    async def _known(self, resource: Resource) -> ScheduleView | None:
         try:
-            return await self._client.schedule(one.schedule, strong=True)
+            return await self._client.schedule(resource.schedule, strong=True)
         except NotFound:
             return None
+
+
+def _describe_schedule(schedule: ScheduleView) -> str:
+    """Return when a schedule fires next, and why its last firing was skipped if it was."""
+    if schedule.upcoming_ms:
+        message = f"next at {written(schedule.upcoming_ms[0] / 1000)}"
+    elif schedule.suspended:
+        message = "suspended"
+    else:
+        message = "it is over"
+    if schedule.firings and schedule.firings[-1].reason:
+        message += f"; last time it started nothing: {schedule.firings[-1].reason}"
+    return message

@@ -1,4 +1,4 @@
-"""The schema of a part of a document as Kubernetes takes it: structural, with CEL rules for fields that go together."""
+"""Converts a JSON Schema to the structural schema that a Kubernetes CustomResourceDefinition requires."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any, Final
 from raftchaos.model.schemas import Json
 
 Rules = Mapping[str, Mapping[str, str]]
-"""CEL rules by the name of their class: the words of the refusal, and what must hold."""
+"""CEL validation rules by the name of their model class. Each rule maps an error message to its condition."""
 
 _KEPT: Final = (
     *("description", "type", "format", "enum", "default", "pattern", "minimum", "maximum"),
@@ -18,22 +18,31 @@ _FREE: Final = "x-kubernetes-preserve-unknown-fields"
 
 
 def structural(schema: Json, rules: Rules) -> Json:
-    """A JSON schema and all within it. What may have several forms is let through: the peers check it."""
-    found: dict[str, Any] = {key: schema[key] for key in _KEPT if key in schema}
+    """Convert a schema recursively, and attach the CEL rules of each class.
+
+    A value that can have several types is accepted without validation; the peers check it later.
+    """
+    converted: dict[str, Any] = {key: schema[key] for key in _KEPT if key in schema}
     if "type" not in schema:
         return {"description": schema["description"], _FREE: True}
-    for bound, side in (("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")):
-        if bound in schema:
-            found |= {side: schema[bound], bound: True}
+    for exclusive_keyword, inclusive_keyword in (("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")):
+        if exclusive_keyword in schema:
+            converted |= {inclusive_keyword: schema[exclusive_keyword], exclusive_keyword: True}
     if schema.get("uniqueItems"):
-        found["x-kubernetes-list-type"] = "set"
+        converted["x-kubernetes-list-type"] = "set"
     if "items" in schema:
-        found["items"] = structural(schema["items"], rules)
+        converted["items"] = structural(schema["items"], rules)
     if "properties" in schema:
-        found["properties"] = {name: structural(inner, rules) for name, inner in schema["properties"].items()}
+        converted["properties"] = {
+            name: structural(property_schema, rules) for name, property_schema in schema["properties"].items()
+        }
     elif schema["type"] == "object":
-        values = schema.get("additionalProperties", True)
-        found |= {_FREE: True} if values is True else {"additionalProperties": structural(values, rules)}
-    if cel := rules.get(schema.get("title", "")):
-        found["x-kubernetes-validations"] = [{"rule": rule, "message": words} for words, rule in cel.items()]
-    return found
+        value_schema = schema.get("additionalProperties", True)
+        converted |= (
+            {_FREE: True} if value_schema is True else {"additionalProperties": structural(value_schema, rules)}
+        )
+    if class_rules := rules.get(schema.get("title", "")):
+        converted["x-kubernetes-validations"] = [
+            {"rule": rule, "message": message} for message, rule in class_rules.items()
+        ]
+    return converted

@@ -1,4 +1,7 @@
-"""What a ChaosOrchestration in Kubernetes says about itself: `status`."""
+"""The `status` of a ChaosOrchestration resource, which mirrors the state of its task in the raftchaos cluster.
+
+The docstrings of the two models and the descriptions of their fields appear in the CustomResourceDefinition.
+"""
 
 from __future__ import annotations
 
@@ -14,24 +17,24 @@ from raftchaos.model.explained import explain_task, verdict_words
 from raftchaos.model.part import Part, Schema
 from raftchaos.model.statuses import Verdict
 
-_PROGRESS: Final = 5  # percent: finer steps would be a write a second for each experiment
+_PROGRESS: Final = 5  # Finer steps would cause one write per second for each experiment.
 
 
 class Phase(StrEnum):
-    """Where it is: the words of the operator, then those of `TaskStatus`, spelled as Kubernetes does."""
+    """The phase of a resource: the operator's own phases, followed by those of `TaskStatus` in PascalCase."""
 
     WAITING = "Waiting"
-    """The cluster does not answer, so nothing was begun."""
+    """The cluster is unavailable, so the experiment has not been submitted."""
     SUBMITTING = "Submitting"
-    """It is being handed to the cluster, which may have it already."""
+    """The experiment is being submitted. The cluster may already have accepted it."""
     NOT_STARTED = "NotStarted"
-    """It will not run: it is a copy of one that ran, or too old."""
+    """The experiment will not run, because it is too old or is a copy of one that has run."""
     REFUSED = "Refused"
-    """The cluster did not accept it."""
+    """The cluster did not accept the experiment."""
     LOST = "Lost"
-    """The cluster does not know its task any more."""
+    """The cluster no longer knows the task."""
     SCHEDULED = "Scheduled"
-    """The cluster starts its tasks by itself."""
+    """The cluster starts the experiment according to its schedule."""
 
     AWAITING_APPROVAL = "AwaitingApproval"
     PENDING = "Pending"
@@ -48,11 +51,12 @@ class Phase(StrEnum):
 
     @classmethod
     def _missing_(cls, value: object) -> Phase:
-        return cls.RUNNING  # of a later release; its task tells what it is in the words of this one
+        # A newer release wrote this phase. Mirroring the task replaces it with a known one.
+        return cls.RUNNING
 
     @property
     def ended(self) -> bool:
-        """Whether nothing more comes of it."""
+        """Whether the experiment has ended or will never start."""
         return self in _ENDED
 
 
@@ -64,7 +68,7 @@ _ENDED = frozenset(
 )
 
 Time = Annotated[str, Schema({"type": "string", "format": "date-time"})]
-"""As Kubernetes writes it: UTC, in seconds."""
+"""A time in the format of Kubernetes: RFC 3339, in UTC and whole seconds."""
 
 
 _Kind = Literal["Valid", "Progressing", "Reverted", "Complete"]
@@ -109,20 +113,20 @@ class Status(Part):
     conditions: Annotated[list[Condition], "For `kubectl wait`."] = []
 
     def changed(self, now: float, **fields: Any) -> Status:
-        """With these fields, and the conditions that follow from them at this time (seconds since 1970)."""
-        new = replace(self, **fields)
-        return replace(new, conditions=_conditions(new, now))
+        """Return a copy with these fields and the resulting conditions. `now` is in seconds since the epoch."""
+        status = replace(self, **fields)
+        return replace(status, conditions=_conditions(status, now))
 
     def mirroring(self, task: TaskRow, now: float) -> Status:
-        """With what the cluster says about its task."""
+        """Return a copy that reflects the current state of the task."""
         phase = Phase(task.status[0].upper() + task.status[1:])
-        why = verdict_words(task) if task.verdict else explain_task(task)
+        message = verdict_words(task) if task.verdict else explain_task(task)
         steps = task.steps if isinstance(task, TaskView) else ()
-        pods = dict.fromkeys(pod for step in steps for pod in step.pods)  # a list of tasks does not name them
+        pods = dict.fromkeys(pod for step in steps for pod in step.pods)  # Only a `TaskView` names the pods.
         return self.changed(
             now,
             phase=phase,
-            message=why or None,
+            message=message or None,
             verdict=task.verdict,
             current_step=task.current_step,
             total_steps=task.step_count,
@@ -135,30 +139,33 @@ class Status(Part):
 
 
 def written(seconds: float) -> str:
-    """A time since 1970 as Kubernetes writes it."""
+    """Format seconds since the epoch as a Kubernetes timestamp."""
     return datetime.fromtimestamp(int(seconds), UTC).isoformat().replace("+00:00", "Z")
 
 
 def _conditions(status: Status, now: float) -> list[Condition]:
-    """Those that can be told. One that stays as it was keeps its time and its reason."""
+    """Return the conditions that follow from the phase. An unchanged condition keeps its time and its reason."""
     phase = status.phase
     if phase in (None, Phase.WAITING, Phase.SUBMITTING, Phase.SCHEDULED):
         return status.conditions
-    holds: dict[_Kind, bool | None] = {
+    truth_values: dict[_Kind, bool | None] = {
         "Valid": None if phase is Phase.NOT_STARTED else phase is not Phase.REFUSED,
         "Progressing": not phase.ended,
         "Reverted": phase is Phase.RECOVERING or (phase.ended and phase not in (Phase.REVERT_FAILED, Phase.LOST)),
         "Complete": phase.ended,
     }
-    before: dict[str, Condition] = {condition.type: condition for condition in status.conditions}
-    found = []
-    for type_, so in holds.items():
-        if so is None:
+    old_conditions: dict[str, Condition] = {condition.type: condition for condition in status.conditions}
+    conditions = []
+    for condition_type, is_true in truth_values.items():
+        if is_true is None:
             continue
-        old = before.get(type_)
-        if old is None or (old.status == "True") is not so:
-            old = Condition(
-                type=type_, status="True" if so else "False", reason=phase, last_transition_time=written(now)
+        condition = old_conditions.get(condition_type)
+        if condition is None or (condition.status == "True") is not is_true:
+            condition = Condition(
+                type=condition_type,
+                status="True" if is_true else "False",
+                reason=phase,
+                last_transition_time=written(now),
             )
-        found.append(old)
-    return found
+        conditions.append(condition)
+    return conditions

@@ -1,4 +1,4 @@
-"""What is wrong at present, and has been told."""
+"""Deduplicates the log messages of errors that recur in a retry loop."""
 
 from __future__ import annotations
 
@@ -9,20 +9,24 @@ log = logging.getLogger(__name__)
 
 
 class Troubles:
-    """Logs a trouble when it begins, changes and ends, however often it is met in between."""
+    """Logs an error when it appears, changes or is resolved, however often it is reported in between."""
 
     def __init__(self) -> None:
         self._told: dict[str, str] = {}
 
-    def tell(self, about: str, trouble: str) -> bool:
-        """What is wrong with something now; empty if nothing is. Returns whether it is a new trouble."""
-        before = self._told.pop(about, "")
-        if trouble:
-            self._told[about] = trouble
-        if trouble != before:
-            log.warning("%s", trouble) if trouble else log.info("solved: %s", before)
-        return trouble not in ("", before)
+    def tell(self, subject: str, message: str) -> bool:
+        """Record the current error of a subject, and return whether it is new. An empty message clears the error."""
+        previous_message = self._told.pop(subject, "")
+        if not message:
+            if previous_message:
+                log.info("solved: %s", previous_message)
+            return False
+        self._told[subject] = message
+        if message == previous_message:
+            return False
+        log.warning("%s", message)
+        return True
 
-    def keep(self, about: Container[str]) -> None:
-        """Forget the troubles of everything else: it is gone."""
-        self._told = {one: told for one, told in self._told.items() if one in about}
+    def keep(self, subjects: Container[str]) -> None:
+        """Forget the errors of all other subjects, without logging them as resolved."""
+        self._told = {subject: message for subject, message in self._told.items() if subject in subjects}

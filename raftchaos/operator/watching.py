@@ -1,4 +1,4 @@
-"""A copy of the experiments in Kubernetes, kept fresh."""
+"""An informer: a local cache of the ChaosOrchestration resources, kept current by listing and watching them."""
 
 from __future__ import annotations
 
@@ -13,39 +13,45 @@ from raftchaos.operator.kubernetes import ApiServer
 from raftchaos.operator.troubles import Troubles
 
 _KIND: Final = "chaosorchestrations"
-_PAUSE: Final = 1.0  # seconds, also if a watch ended at once: whoever lists again and again is a burden
+_PAUSE: Final = 1.0  # Without a delay, a watch that ends immediately would flood the API server with lists.
 
 
 class Experiments:
-    """Those of some namespaces, or of all. That one is missing after an outage proves nothing, and ends no task."""
+    """Caches the resources of the given namespaces, or of all namespaces if none are given.
+
+    A resource can be missing from the cache after an outage, so its absence must never end a task.
+    """
 
     def __init__(
-        self, server: ApiServer, namespaces: Sequence[str], troubles: Troubles, count: Callable[[str], None]
+        self, server: ApiServer, namespaces: Sequence[str], error_log: Troubles, on_event: Callable[[str], None]
     ) -> None:
-        """`count` gets the type of each change that the server tells."""
-        self._server, self._troubles, self._count = server, troubles, count
+        """Create an empty cache. `on_event` is called with the type of each watch event."""
+        self._server = server
+        self._troubles = error_log
+        self._count = on_event
         self._known: dict[str, dict[str, Resource]] = {}
+        """The resources by namespace and UID. The empty namespace stands for all of them."""
         self._namespaces = tuple(namespaces) or ("",)
         self.changed = asyncio.Event()
-        """Set at each change; whoever looks clears it."""
+        """Is set at each change. The controller clears it."""
 
     @property
     def all(self) -> list[Resource]:
-        """As far as they are known."""
-        return [one for known in self._known.values() for one in known.values()]
+        """All cached resources."""
+        return [resource for resources_by_uid in self._known.values() for resource in resources_by_uid.values()]
 
     def complete(self) -> bool:
-        """Whether all namespaces have been read."""
+        """Return whether every namespace has been listed at least once."""
         return len(self._known) == len(self._namespaces)
 
-    def put(self, one: Resource) -> None:
-        """What the server has just answered."""
-        for known in self._known.values():
-            if one.uid in known:
-                known[one.uid] = one
+    def put(self, resource: Resource) -> None:
+        """Replace a cached resource with a version that the API server has just returned."""
+        for resources_by_uid in self._known.values():
+            if resource.uid in resources_by_uid:
+                resources_by_uid[resource.uid] = resource
 
     async def follow(self) -> None:
-        """Keeps the copy fresh until it is cancelled."""
+        """Keep the cache current until this task is canceled."""
         async with asyncio.TaskGroup() as group:
             for namespace in self._namespaces:
                 group.create_task(self._follow(namespace))
@@ -53,18 +59,20 @@ class Experiments:
     async def _follow(self, namespace: str) -> None:
         while True:
             try:
-                found = await self._server.list(_KIND, namespace)
-                known = self._known[namespace] = {one.uid: one for one in map(Resource, found["items"])}
+                listing = await self._server.list(_KIND, namespace)
+                resources_by_uid = self._known[namespace] = {
+                    resource.uid: resource for resource in map(Resource, listing["items"])
+                }
                 self._troubles.tell(f"list {namespace}", "")
                 self.changed.set()
-                version = found["metadata"]["resourceVersion"]
-                async with aclosing(self._server.watch(_KIND, namespace, version)) as changes:
-                    async for type_, data in changes:
-                        self._count(type_)
-                        one = Resource(data)
-                        known[one.uid] = one
-                        if type_ == "DELETED":
-                            del known[one.uid]
+                version = listing["metadata"]["resourceVersion"]
+                async with aclosing(self._server.watch(_KIND, namespace, version)) as events:
+                    async for event_type, manifest in events:
+                        self._count(event_type)
+                        resource = Resource(manifest)
+                        resources_by_uid[resource.uid] = resource
+                        if event_type == "DELETED":
+                            del resources_by_uid[resource.uid]
                         self.changed.set()
             except ApiServerFailed as error:
                 self._troubles.tell(f"list {namespace}", str(error))

@@ -38,7 +38,7 @@ class Reporting:
             Courier(
                 notifier,
                 replicated=peer.log,
-                acting=lambda: leader.acting,
+                is_active_leader=lambda: leader.acting,
                 state=lambda: peer.state,
                 request_ids=peer.request_ids,
                 clock=peer.clock,

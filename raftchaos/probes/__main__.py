@@ -1,8 +1,9 @@
-"""`python -m raftchaos.probes`: the process that asks probes, or sends loads. Started by the peer, not by hand.
+"""The entry point of the child process that runs probes or sends loads. Only a peer starts it.
 
-It does what strangers say, so it seals itself first (`subprocesses/sandbox.py`), and leaves two helpers that do what
-it may not: one with the rights of the peer's user (`powers`), one with those of anybody (`opening`). All end when main
-closes its end of the socket, or is gone.
+The process handles untrusted input, so it first enters a sandbox (`raftchaos.subprocesses.sandbox`). Before that, it
+forks helpers for the operations that the sandbox forbids. The privileged helper has the rights of the peer's user, and
+the unprivileged helper has the rights that every user has. All of these processes exit when the main process closes its
+end of the socket or dies.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ log = logging.getLogger(__name__)
 
 
 def main() -> None:
-    """Run until main is gone."""
+    """Run probes or send loads until the main process disconnects."""
     parser = argparse.ArgumentParser(prog="raftchaos.probes", description="asks the probes of a raftchaos peer")
     parser.add_argument("--socket", required=True, type=int, help="number of an open, connected socket")
     parser.add_argument("--load", action="store_true", help="send loads instead")
@@ -48,58 +49,65 @@ def main() -> None:
     parser.add_argument("--link-local", action="store_true", help="reach link-local and metadata addresses too")
     parser.add_argument("--closed", type=int, action="append", default=[], help="port here that nobody asks")
     arguments = parser.parse_args()
-    name = "load" if arguments.load else "probes"
-    for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, signal.SIG_IGN)  # main alone says when to end
-    allowed = Allowed(arguments.plugins, arguments.link_local, arguments.secrets, frozenset(arguments.closed))
-    line, means = _sealed(socket.socket(fileno=arguments.socket), allowed, name)
+    process_name = "load" if arguments.load else "probes"
+    for signal_number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(signal_number, signal.SIG_IGN)  # Only the main process decides when this process exits.
+    policy = Allowed(arguments.plugins, arguments.link_local, arguments.secrets, frozenset(arguments.closed))
+    main_socket, access = _sealed(socket.socket(fileno=arguments.socket), policy, process_name)
     with asyncio.Runner(loop_factory=Loop) as runner:
-        runner.run(_work(line, means, arguments.load))
+        runner.run(_work(main_socket, access, arguments.load))
 
 
-def _sealed(line: socket.socket, allowed: Allowed, name: str) -> tuple[socket.socket, Sealed]:
-    """Seal this process. Returns its line to main, and the means that it has left."""
+def _sealed(main_socket: socket.socket, policy: Allowed, process_name: str) -> tuple[socket.socket, Sealed]:
+    """Fork the helpers and sandbox this process.
+
+    Returns:
+        The socket that now leads to the main process, and the probes' access to the helpers.
+    """
     _load_late_parts()
-    powers = None
-    if name == "probes":
-        ours, theirs = socket.socketpair()
-        held = line.fileno(), theirs.fileno()
-        powers = sandbox.helper(partial(hold_for, line, theirs, allowed=allowed), held)
-        line.close()
-        theirs.close()
-        line = ours
-    missing = sandbox.lower()
-    read, write = os.pipe()
-    opener = sandbox.helper(partial(open_for, read, allowed=allowed), [read])
-    os.dup2(write, _STANDARD_ERROR)  # a terminal could be read, too
-    sandbox.close_but([one.fileno() for one in (line, opener, powers) if one is not None])
-    logs.set_up_child(name)
-    missing |= sandbox.seal()
-    for wall, why in missing.items():
-        if why:
-            log.debug("a wall is missing, %s: %s", wall, why)
-    return line, Sealed(Broker(opener), None if powers is None else Broker(powers))
+    privileged_channel = None
+    if process_name == "probes":  # Loads need no privileges.
+        # The privileged helper relays the messages of the main process, so that it learns which probes exist.
+        sandbox_end, helper_end = socket.socketpair()
+        inherited_fds = main_socket.fileno(), helper_end.fileno()
+        privileged_channel = sandbox.helper(partial(hold_for, main_socket, helper_end, policy=policy), inherited_fds)
+        main_socket.close()
+        helper_end.close()
+        main_socket = sandbox_end
+    missing_layers = sandbox.lower()
+    log_read_fd, log_write_fd = os.pipe()
+    unprivileged_channel = sandbox.helper(partial(open_for, log_read_fd, policy=policy), [log_read_fd])
+    os.dup2(log_write_fd, _STANDARD_ERROR)  # The inherited stderr may be a terminal, which could also be read.
+    channels = (main_socket, unprivileged_channel, privileged_channel)
+    sandbox.close_but([channel.fileno() for channel in channels if channel is not None])
+    logs.set_up_child(process_name)
+    missing_layers |= sandbox.seal()
+    for layer, reason in missing_layers.items():
+        if reason:
+            log.debug("a wall is missing, %s: %s", layer, reason)
+    privileged_broker = None if privileged_channel is None else Broker(privileged_channel)
+    return main_socket, Sealed(Broker(unprivileged_channel), privileged_broker)
 
 
 def _load_late_parts() -> None:
-    """What Python and its libraries read from the disk only when it is needed."""
-    URL("http://schön.example/").host_subcomponent  # noqa: B018 - it reads tables of letters
+    """Load the files that Python and its libraries read lazily, because the sandbox cannot read them later."""
+    URL("http://schön.example/").host_subcomponent  # noqa: B018 - This loads the Unicode tables.
     "shop.example".encode("idna")
     time.localtime()
     ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     find('$[?search(@, "\\\\d")]', ["1"])
-    gc.freeze()  # the helpers share this memory
+    gc.freeze()  # The forked helpers share this memory.
 
 
-async def _work(line: socket.socket, means: Sealed, load: bool) -> None:
-    main = await Main.connected(line)
-    if load:
-        await send_loads(main, means)
+async def _work(main_socket: socket.socket, access: Sealed, sends_loads: bool) -> None:
+    channel = await Main.connected(main_socket)
+    if sends_loads:
+        await send_loads(channel, access)
     else:
-        await ask_probes(main, means)
+        await ask_probes(channel, access)
 
 
 if __name__ == "__main__":
     main()
     logging.shutdown()
-    os._exit(0)  # a lookup or a disk that hangs would keep its thread, and with it the process
+    os._exit(0)  # A normal exit would wait for threads that hang in a DNS lookup or a disk read.

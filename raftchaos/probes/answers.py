@@ -1,4 +1,4 @@
-"""What a service answered over HTTP, as text that people and conditions can read."""
+"""Reads an HTTP response into text of limited size, with the request's secrets redacted."""
 
 from __future__ import annotations
 
@@ -15,47 +15,55 @@ from raftchaos import limits
 
 _HIDDEN: Final = "***"
 _GZIP_OR_ZLIB: Final = 32 + zlib.MAX_WBITS
-"""zlib then tells by the first bytes which of the two it is."""
+"""With this value, zlib detects the format from the first bytes."""
 _COMPRESSED: Final = ("gzip", "x-gzip", "deflate")
 _CHARSETS: Final = {
     name: codecs.lookup(name) for name in ("utf-8", "us-ascii", "iso-8859-1", "iso-8859-15", "windows-1252", "utf-16")
 }
-"""Looked up now, since a process that asks probes can load no others. Some that Python knows take minutes for a
-mebibyte, as punycode does."""
+"""The supported codecs. They are looked up at import time because the sandbox cannot load any later.
+
+Other codecs are excluded on purpose: some, such as punycode, take minutes to decode a mebibyte.
+"""
 
 
 class Answer(NamedTuple):
-    """An answer over HTTP."""
+    """An HTTP response with a decoded and possibly truncated body."""
 
     status: int
     headers: CIMultiDict[str]
-    """A name may come several times, as Set-Cookie does."""
+    """The headers. A name can occur several times, as Set-Cookie does."""
     text: str
-    """The first `limits.PROBE_BODY` bytes of its body."""
+    """The first `limits.PROBE_BODY` bytes of the body, decoded."""
     whole: bool
-    """That was all."""
+    """Whether `text` is the entire body."""
 
 
-async def read(answer: aiohttp.ClientResponse, secrets: Sequence[str]) -> Answer:
-    """The beginning of an answer. It does not repeat the secrets of its request: what it says may be shown to people.
-    Raises as aiohttp does."""
+async def read(response: aiohttp.ClientResponse, secrets: Sequence[str]) -> Answer:
+    """Read the beginning of a response, and redact `secrets` from it because users may see it.
+
+    The errors of aiohttp are passed on.
+    """
     body = bytearray()
-    while len(body) < limits.PROBE_BODY and (more := await answer.content.read(limits.PROBE_BODY - len(body))):
-        body += more
-    text, whole = _text(answer, bytes(body), answer.content.at_eof())
-    headers = CIMultiDict(answer.headers)
+    while len(body) < limits.PROBE_BODY and (chunk := await response.content.read(limits.PROBE_BODY - len(body))):
+        body += chunk
+    text, is_complete = _text(response, bytes(body), response.content.at_eof())
+    headers = CIMultiDict(response.headers)
     for secret in secrets:
         text = text.replace(secret, _HIDDEN)
         headers = CIMultiDict((name, value.replace(secret, _HIDDEN)) for name, value in headers.items())
-    return Answer(answer.status, headers, text, whole)
+    return Answer(response.status, headers, text, is_complete)
 
 
-def _text(answer: aiohttp.ClientResponse, body: bytes, whole: bool) -> tuple[str, bool]:
-    """The text of a body, and whether that is all of it. Some servers compress although nobody asked for it; what
-    they send may be a thousand times larger than it looks, so only its beginning is expanded."""
-    if answer.headers.get("Content-Encoding", "").lower() in _COMPRESSED:
-        expanding = zlib.decompressobj(_GZIP_OR_ZLIB)
-        with contextlib.suppress(zlib.error):  # not what its header says: shown as it came
-            body, whole = expanding.decompress(body, limits.PROBE_BODY), expanding.eof
-    text, _ = _CHARSETS.get((answer.charset or "").lower(), _CHARSETS["utf-8"]).decode(body, "replace")
-    return text.removeprefix("\ufeff"), whole
+def _text(response: aiohttp.ClientResponse, body: bytes, is_complete: bool) -> tuple[str, bool]:
+    """Return the text of a body, and whether that text is complete.
+
+    Some servers compress a body although the request did not allow it. The body may then expand to a thousand times its
+    size, so only its beginning is decompressed.
+    """
+    if response.headers.get("Content-Encoding", "").lower() in _COMPRESSED:
+        decompressor = zlib.decompressobj(_GZIP_OR_ZLIB)
+        with contextlib.suppress(zlib.error):  # If the header is wrong, the body is used as it arrived.
+            body = decompressor.decompress(body, limits.PROBE_BODY)
+            is_complete = decompressor.eof
+    text, _ = _CHARSETS.get((response.charset or "").lower(), _CHARSETS["utf-8"]).decode(body, "replace")
+    return text.removeprefix("\ufeff"), is_complete

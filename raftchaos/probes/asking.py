@@ -1,4 +1,7 @@
-"""What it takes to ask a probe of any type."""
+"""The base class of all probers, and the interfaces and checks that they share.
+
+A prober runs one probe, which is a repeated check of a service.
+"""
 
 from __future__ import annotations
 
@@ -37,71 +40,81 @@ class CannotAsk(Exception):
 
 
 class Allowed(NamedTuple):
-    """What the operator of this peer allows probes to do."""
+    """The limits that the administrator of this peer has set for probes."""
 
     plugins: Path | None = None
-    """Folder of the commands that they may run."""
+    """The directory of the commands that probes may run."""
     link_local: bool = False
-    """They may reach link-local addresses, and with them the metadata of a cloud."""
+    """Whether probes may reach link-local addresses, which include the metadata services of clouds."""
     secrets: Path | None = None
-    """Folder of the secrets that their requests may bear, in one for each host."""
+    """The directory of the secrets that requests may carry. It has a subdirectory for each host."""
     closed: frozenset[int] = frozenset()
-    """Ports of this machine that they may not ask: those of the peer itself."""
+    """The ports of this machine that probes must not connect to, because they belong to the peer itself."""
 
 
 class Means(Protocol):
-    """How questions get what they need."""
+    """The interface through which a prober obtains sockets, files and privileged data."""
 
     def connecting(self, host: str, port: int) -> socket.socket:
-        """A socket that connects already to an IP address. Raises OSError."""
+        """Return a socket that has started to connect to an IP address. Raises OSError."""
         ...
 
-    def apart(self, what: str) -> Apart:
-        """Runs functions of `opening` that may hang; `what` names them in errors."""
+    def apart(self, description: str) -> Apart:
+        """Return a worker that runs the blocking functions of `raftchaos.probes.opening`.
+
+        Args:
+            description: Names the worker's calls in error messages.
+        """
         ...
 
     async def power(self, key: str) -> Any:
-        """What the question with this key needs of the rights of the peer's user; see `powers`. Raises CannotAsk and
-        OSError."""
+        """Perform the privileged operation of the probe with this key, and return its result.
+
+        `raftchaos.probes.powers` defines the operation for each probe type. Raises ProbeUnavailableError or OSError.
+        """
         ...
 
 
 class Question(ABC):
-    """A probe that is asked again and again, one reading at a time."""
+    """Runs one probe repeatedly, one check at a time. Each probe type has a subclass."""
 
     key = ""
-    """Names it in the whole cluster: whoever is called twice for one hook can tell by it."""
+    """Identifies the probe in the whole cluster, so that a command can detect a repeated call for the same hook."""
     patience: asyncio.Timeout | None = None
-    """Ends the present reading when the service has had its time."""
+    """The timeout of the current check."""
     found: float | None = None
-    """The number that the last reading has found, if its type finds one (`ProbeType.finds`)."""
+    """The number that the last check measured, if the probe type measures one."""
 
     @abstractmethod
     async def ask(self) -> ProbeFailure | None:
-        """Run the probe once and return how the service failed it, or None if it passed. Raises CannotAsk."""
+        """Run the probe once, and return its failure or None if it passed. Raises ProbeUnavailableError."""
 
     def pending_operation(self) -> PendingOperation | None:
         """Return what the probe is waiting for, or None if that is the service. Only then is a timeout its fault."""
         return None
 
-    async def close(self) -> None:  # noqa: B027 - most have nothing to close
-        """It is asked no more."""
+    async def close(self) -> None:  # noqa: B027 - Most probers have nothing to close.
+        """Release the prober's resources after its last check."""
 
 
 class _Endless(BaseException):
-    """The time for a judgement is over. No `except Exception` on the way catches it."""
+    """An evaluation has used up its CPU time. As a BaseException, this passes through any `except Exception`."""
 
 
-def judged(judge: Callable[..., T], *arguments: object) -> T:
-    """What `judge` says, if a CPU needs no more than `limits.PROBE_JUDGING` seconds for it. Raises CannotAsk.
+def judged(function: Callable[..., T], *arguments: object) -> T:
+    """Call a function, and interrupt it after `limits.PROBE_JUDGING` seconds of CPU time.
 
-    A JSONPath can take very long on an answer that somebody else writes. Works in the main thread only.
+    A JSONPath query can take very long on an untrusted response. The limit uses a signal, so it works only in the main
+    thread.
+
+    Raises:
+        ProbeUnavailableError: The function ran out of time, or a pattern was too expensive to match.
     """
-    before = signal.signal(signal.SIGVTALRM, _stop)
+    previous_handler = signal.signal(signal.SIGVTALRM, _stop)
     try:
         try:
             signal.setitimer(signal.ITIMER_VIRTUAL, limits.PROBE_JUDGING)
-            return judge(*arguments)
+            return function(*arguments)
         finally:
             signal.setitimer(signal.ITIMER_VIRTUAL, 0)
     except _Endless:
@@ -109,10 +122,10 @@ def judged(judge: Callable[..., T], *arguments: object) -> T:
     except TooLong as error:
         raise CannotAsk(PatternTooExpensive(str(error))) from None
     finally:
-        signal.signal(signal.SIGVTALRM, before)
+        signal.signal(signal.SIGVTALRM, previous_handler)
 
 
-def _stop(_number: int, _frame: FrameType | None) -> None:
+def _stop(_signal_number: int, _frame: FrameType | None) -> None:
     raise _Endless
 
 

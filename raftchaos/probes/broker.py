@@ -1,8 +1,10 @@
-"""How the sealed process that asks questions has things done that it may not do itself: the helpers that it was forked
-from do them (`opening`, `powers`).
+"""The remote procedure calls by which the sandboxed probe process uses its helper processes.
 
-Each request is one message and has a socket of its own for the answer, so none waits for another. Who closes that
-socket has given the request up.
+The helpers perform the operations that the sandbox forbids (`raftchaos.probes.opening` and `raftchaos.probes.powers`).
+A request is one message with a function's name and arguments. It carries its own reply socket, so that no request waits
+for another. Closing the reply socket cancels the request.
+
+A reply is a pair: the class name of an error and its details, or an empty name and the return value.
 """
 
 from __future__ import annotations
@@ -19,195 +21,212 @@ from msgspec import convert
 
 from raftchaos.model.probe_failures import HelperFailed, ProbeFailure
 from raftchaos.probes.asking import CannotAsk
-from raftchaos.probes.opening import Begun, Closed
+from raftchaos.probes.opening import Begun, Closed, connecting
 from raftchaos.records.record import pack, unpack
 from raftchaos.subprocesses.apart import Apart
 from raftchaos.subprocesses.shielded import shielded
 
-_PART: Final = 65_536  # bytes
-_AT_ONCE: Final = 1_000  # requests, each of which may need a thread
+_PART: Final = 65_536
+_AT_ONCE: Final = 1_000  # Each request may need a thread.
 _TOLD: Final[Mapping[str, type[Exception]]] = {error.__name__: error for error in (Closed, socket.gaierror, OSError)}
-"""The errors that a request may raise, besides `CannotAsk`."""
+"""The errors that a reply can carry, in addition to `ProbeUnavailableError`."""
 
 log = logging.getLogger(__name__)
 
 
 class Broker:
-    """The sealed side of one helper."""
+    """The sandboxed process's client for one helper."""
 
     def __init__(self, channel: socket.socket) -> None:
         self._channel = channel
 
     def connecting(self, host: str, port: int) -> Coming:
-        """See `opening.connecting`. The socket is of use once the event loop, a `Loop`, was told to connect it."""
-        return Coming(fileno=self._asked("connecting", host, port).detach())
+        """Ask the helper to connect to an IP address.
 
-    def ask(self, name: str, *arguments: object) -> asyncio.Future[Any]:
-        """What this function of the helper returns or raises. Whoever cancels it gives the request up."""
+        The returned socket is usable only after it has been passed to `BrokeredEventLoop.sock_connect`.
+        """
+        return Coming(fileno=self._asked(connecting.__name__, host, port).detach())
+
+    def ask(self, function_name: str, *arguments: object) -> asyncio.Future[Any]:
+        """Call a function in the helper and return its future result. Canceling the future cancels the request."""
         loop = asyncio.get_running_loop()
-        answer, said, found = self._asked(name, *arguments), bytearray(), loop.create_future()
-        answer.setblocking(False)
+        reply_socket = self._asked(function_name, *arguments)
+        reply = bytearray()
+        future = loop.create_future()
+        reply_socket.setblocking(False)
 
-        def take() -> None:  # a task for it would take as long as all else
+        # This is a callback because creating a task would take as long as the rest of the call.
+        def on_readable() -> None:
             try:
-                while data := answer.recv(_PART):
-                    said.extend(data)
+                while data := reply_socket.recv(_PART):
+                    reply.extend(data)
             except BlockingIOError:
-                return  # more is to come
+                return  # The reply is not complete yet.
             except ConnectionError:
-                pass  # the helper is gone, as if it had said nothing more
-            loop.remove_reader(answer)
+                pass  # The helper has died, which is treated as the end of the reply.
+            loop.remove_reader(reply_socket)
             try:
-                found.set_result(_value(bytes(said)))
-            except Exception as error:  # noqa: BLE001 - it is for who waits
-                found.set_exception(error)
+                future.set_result(_value(bytes(reply)))
+            except Exception as error:  # noqa: BLE001 - The future passes it to the caller.
+                future.set_exception(error)
 
-        def end(_: object) -> None:
-            loop.remove_reader(answer)
-            answer.close()
+        def close_reply_socket(_: object) -> None:
+            loop.remove_reader(reply_socket)
+            reply_socket.close()
 
-        loop.add_reader(answer, take)
-        found.add_done_callback(end)
-        return found
+        loop.add_reader(reply_socket, on_readable)
+        future.add_done_callback(close_reply_socket)
+        return future
 
-    def _asked(self, name: str, *arguments: object) -> socket.socket:
-        ours, theirs = socket.socketpair()
-        with theirs:
+    def _asked(self, function_name: str, *arguments: object) -> socket.socket:
+        """Send a request to the helper, and return the socket on which the reply will arrive."""
+        reply_socket, helper_end = socket.socketpair()
+        with helper_end:
             try:
-                socket.send_fds(self._channel, [pack((name, arguments))], [theirs.fileno()])
+                socket.send_fds(self._channel, [pack((function_name, arguments))], [helper_end.fileno()])
             except ConnectionError:
-                os._exit(1)  # the helper is gone: main starts all of them anew
-        return ours
+                # The helper has died. The main process restarts this process together with its helpers.
+                os._exit(1)
+        return reply_socket
 
 
 class Coming(Begun):
-    """A socket that a helper connects. Until it comes, this is the line on which it does."""
+    """A placeholder for a socket that the helper connects. Until that arrives, this is the reply socket."""
 
     async def come(self) -> None:
-        """Wait for it. Raises OSError if there is none."""
+        """Wait for the helper's socket and take over its descriptor. Raises OSError if the helper sent none."""
         loop = asyncio.get_running_loop()
-        here = loop.create_future()
-        loop.add_reader(self, here.set_result, None)
+        readable = loop.create_future()
+        loop.add_reader(self, readable.set_result, None)
         try:
-            await here
+            await readable
         finally:
             loop.remove_reader(self)
-        data, numbers, *_ = socket.recv_fds(self, _PART, 1)
+        data, fds, *_ = socket.recv_fds(self, _PART, 1)
         _value(data)
         self.close()
-        self.__init__(fileno=numbers[0])  # type: ignore[misc]
+        self.__init__(fileno=fds[0])  # type: ignore[misc]
         self.setblocking(False)
 
 
 class Loop(asyncio.SelectorEventLoop):
-    """An event loop whose sockets are connected by a helper."""
+    """An event loop that can connect a `PendingSocket`."""
 
     async def sock_connect(self, sock: socket.socket, address: Any) -> None:
-        """As every loop does, once the socket is there."""
+        """Wait until the helper has delivered the socket, and then until the connection is established."""
         if isinstance(sock, Coming):
             await sock.come()
         await super().sock_connect(sock, address)
 
 
 class Elsewhere(Apart):
-    """Runs a function of a helper, one at a time."""
+    """A replacement for a `DedicatedThread` that runs its calls in a helper process, one at a time."""
 
-    def __init__(self, what: str, broker: Broker) -> None:
-        super().__init__(what)
+    def __init__(self, description: str, broker: Broker) -> None:
+        super().__init__(description)
         self._broker = broker
 
     async def run(self, function: Callable[..., Any], *arguments: Any) -> Any:
-        """See `Apart`: also here a call that hangs cannot be ended."""
+        """Call the helper's function of the same name. As in a thread, a call that hangs cannot be canceled."""
         self.begin()
-        work = self._broker.ask(function.__name__, *arguments)
-        work.add_done_callback(self._ended)
-        return await shielded(work)
+        call = self._broker.ask(function.__name__, *arguments)
+        call.add_done_callback(self._ended)
+        return await shielded(call)
 
-    def _ended(self, _work: object) -> None:
+    def _ended(self, _call: object) -> None:
         self.busy = False
 
 
 async def serve(channel: socket.socket, functions: Mapping[str, Callable[..., Any]]) -> None:
-    """Answer requests until whoever sends them is gone. A function returns plain data or a socket, or is awaited."""
-    loop, under_way = asyncio.get_running_loop(), set[asyncio.Task[None]]()
-    gone = loop.create_future()
+    """Serve requests in a helper until the sandboxed process closes the channel.
+
+    Args:
+        functions: The functions that can be called, by name. Each returns plain data, a socket or a coroutine.
+    """
+    loop = asyncio.get_running_loop()
+    pending_tasks = set[asyncio.Task[None]]()
+    disconnected = loop.create_future()
     channel.setblocking(False)
 
-    def take() -> None:
-        data, numbers, *_ = socket.recv_fds(channel, _PART, 1)
+    def on_request() -> None:
+        data, fds, *_ = socket.recv_fds(channel, _PART, 1)
         if not data:
             loop.remove_reader(channel)
-            gone.set_result(None)
+            disconnected.set_result(None)
             return
-        name, arguments = unpack(data, tuple[str, list[Any]])
-        answer = socket.socket(fileno=numbers[0])
-        answer.setblocking(False)
+        function_name, arguments = unpack(data, tuple[str, list[Any]])
+        reply_socket = socket.socket(fileno=fds[0])
+        reply_socket.setblocking(False)
         try:
-            found = functions[name](*arguments)
+            result = functions[function_name](*arguments)
         except OSError as error:
-            found = error
-        if isinstance(found, Coroutine) and len(under_way) >= _AT_ONCE:
-            found.close()
-            found = CannotAsk(HelperFailed(f"{_AT_ONCE} other requests of probes are under way"))
-        if isinstance(found, Coroutine):
-            task = loop.create_task(_answered(answer, found))
-            under_way.add(task)
-            task.add_done_callback(under_way.discard)
+            result = error
+        if isinstance(result, Coroutine) and len(pending_tasks) >= _AT_ONCE:
+            result.close()
+            result = CannotAsk(HelperFailed(f"{_AT_ONCE} other requests of probes are under way"))
+        if isinstance(result, Coroutine):
+            task = loop.create_task(_answered(reply_socket, result))
+            pending_tasks.add(task)
+            task.add_done_callback(pending_tasks.discard)
             return
-        with answer, contextlib.suppress(ConnectionError):  # nobody waits for it any more
-            if isinstance(found, socket.socket):
-                with found:
-                    socket.send_fds(answer, [_packed(None)], [found.fileno()])
+        with reply_socket, contextlib.suppress(ConnectionError):  # The caller may have canceled the request.
+            if isinstance(result, socket.socket):
+                with result:
+                    socket.send_fds(reply_socket, [_packed(None)], [result.fileno()])
             else:
-                answer.send(_packed(found))
+                reply_socket.send(_packed(result))
 
-    loop.add_reader(channel, take)
-    await gone
-    for task in under_way:
+    loop.add_reader(channel, on_request)
+    await disconnected
+    for task in pending_tasks:
         task.cancel()
-    await asyncio.gather(*under_way, return_exceptions=True)
+    await asyncio.gather(*pending_tasks, return_exceptions=True)
 
 
-async def _answered(answer: socket.socket, work: Coroutine[Any, Any, Any]) -> None:
-    """Tell what comes of it, unless nobody waits for that any more."""
-    loop, own, found = asyncio.get_running_loop(), asyncio.current_task(), None
-    assert own is not None
+async def _answered(reply_socket: socket.socket, call: Coroutine[Any, Any, Any]) -> None:
+    """Await a call and send its result or error. Cancel the call if the caller closes the reply socket."""
+    loop = asyncio.get_running_loop()
+    task = asyncio.current_task()
+    result = None
+    assert task is not None
 
-    def give_up() -> None:
-        loop.remove_reader(answer)
-        own.cancel()
+    def cancel() -> None:
+        loop.remove_reader(reply_socket)
+        task.cancel()
 
-    loop.add_reader(answer, give_up)
-    with answer, contextlib.suppress(ConnectionError):
+    loop.add_reader(reply_socket, cancel)
+    with reply_socket, contextlib.suppress(ConnectionError):
         try:
-            found = await work
-        except Exception as error:  # noqa: BLE001 - it is told
-            found = error
+            result = await call
+        except Exception as error:  # noqa: BLE001 - It is sent to the caller.
+            result = error
         finally:
-            loop.remove_reader(answer)
-        await loop.sock_sendall(answer, _packed(found))
+            loop.remove_reader(reply_socket)
+        await loop.sock_sendall(reply_socket, _packed(result))
 
 
-def _packed(found: object) -> bytes:
-    """A value, or an error by its name and what it says."""
-    if isinstance(found, Closed):
-        return pack(("Closed", [found.strerror]))
-    if isinstance(found, OSError):
-        return pack(("gaierror" if isinstance(found, socket.gaierror) else "OSError", found.args))
-    if isinstance(found, CannotAsk):
-        return pack(("CannotAsk", found.failure))
-    if isinstance(found, BaseException):
-        log.error("a request failed", exc_info=found)
-        return pack(("CannotAsk", HelperFailed(str(found) or repr(found))))
-    return pack(("", found))
+def _packed(result: object) -> bytes:
+    """Encode a return value or an error as a reply."""
+    if isinstance(result, Closed):
+        return pack((Closed.__name__, [result.strerror]))
+    if isinstance(result, OSError):
+        error_type = socket.gaierror if isinstance(result, socket.gaierror) else OSError
+        return pack((error_type.__name__, result.args))
+    if isinstance(result, CannotAsk):
+        return pack((CannotAsk.__name__, result.failure))
+    if isinstance(result, BaseException):
+        log.error("a request failed", exc_info=result)
+        return pack((CannotAsk.__name__, HelperFailed(str(result) or repr(result))))
+    return pack(("", result))
 
 
 def _value(data: bytes) -> Any:
+    """Return the value in a reply, or raise the error in it."""
     if not data:
         raise CannotAsk(HelperFailed("the process that does this for probes has ended"))
-    kind, found = unpack(data, tuple[str, Any])
-    if kind == "CannotAsk":
-        raise CannotAsk(convert(found, ProbeFailure))
-    if kind:
-        raise _TOLD[kind](*found)
-    return found
+    error_name, payload = unpack(data, tuple[str, Any])
+    if error_name == CannotAsk.__name__:
+        raise CannotAsk(convert(payload, ProbeFailure))
+    if error_name:
+        raise _TOLD[error_name](*payload)
+    return payload

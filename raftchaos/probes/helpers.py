@@ -1,5 +1,8 @@
-"""What the two helpers of the sealed process do until it is gone: one opens what anybody may open, the other has the
-rights of the peer's user."""
+"""The main functions of the two helper processes that serve the sandboxed probe process.
+
+The unprivileged helper opens only what every user of the machine may open. The privileged helper has the rights of the
+peer's user. Both exit when the sandboxed process does.
+"""
 
 from __future__ import annotations
 
@@ -23,75 +26,89 @@ from raftchaos.probes.powers import Power
 from raftchaos.records.frames import listener
 from raftchaos.subprocesses.apart import Apart
 
-_PART: Final = 65_536  # bytes
-_LAST: Final = 1.0  # seconds for the last words of the sealed process
+_PART: Final = 65_536
+_LAST: Final = 1.0  # The helper waits this long for the last log lines of the sandboxed process.
 
 
-def open_for(said: int, channel: socket.socket, *, allowed: Allowed) -> None:
-    """Open what anybody may open, and pass on what the sealed process says for the log."""
+def open_for(log_fd: int, channel: socket.socket, *, policy: Allowed) -> None:
+    """Serve requests for connections, DNS lookups and public files, and copy the sandbox's log to stderr."""
     logs.set_up_child("probes")
-    speaking = threading.Thread(target=_pass_on, args=(said,), daemon=True)
-    speaking.start()
+    log_thread = threading.Thread(target=_pass_on, args=(log_fd,), daemon=True)
+    log_thread.start()
     functions: dict[str, Callable[..., Any]] = {
-        "connecting": partial(connecting, allowed=allowed),
-        "look_up": partial(_apart, look_up),
-        "public_file": partial(_apart, public_file),
-        "certificates": partial(_apart, partial(certificates, public=True)),
+        connecting.__name__: partial(connecting, policy=policy),
+        look_up.__name__: partial(_apart, look_up),
+        public_file.__name__: partial(_apart, public_file),
+        certificates.__name__: partial(_apart, partial(certificates, public=True)),
     }
     asyncio.run(serve(channel, functions))
-    speaking.join(_LAST)
+    log_thread.join(_LAST)
 
 
-def hold_for(main: socket.socket, sealed: socket.socket, channel: socket.socket, *, allowed: Allowed) -> None:
-    """Do with the rights of the peer's user what the questions need that main asks, and no others. So what main and the
-    sealed process tell each other passes through here."""
+def hold_for(
+    main_socket: socket.socket, sandbox_socket: socket.socket, channel: socket.socket, *, policy: Allowed
+) -> None:
+    """Serve requests for privileged operations, but only for the probes that the main process has assigned.
+
+    To learn which probes those are, this helper relays all messages between the main process and the sandbox.
+    """
     logs.set_up_child("probes")
-    asyncio.run(_held(main, sealed, channel, allowed))
+    asyncio.run(_held(main_socket, sandbox_socket, channel, policy))
 
 
-async def _held(main: socket.socket, sealed: socket.socket, channel: socket.socket, allowed: Allowed) -> None:
+async def _held(
+    main_socket: socket.socket, sandbox_socket: socket.socket, channel: socket.socket, policy: Allowed
+) -> None:
     probes: dict[str, ResolvedProbe] = {}
-    powers: dict[str, Power] = {}
+    operations: dict[str, Power] = {}
 
-    def take(message: Asked) -> None:
-        """A probe that is still there keeps what it has under way."""
-        for key in [key for key in powers if message.probes.get(key) != probes[key]]:
-            del powers[key]
+    def on_assignment(message: Asked) -> None:
+        """Replace the set of probes. An unchanged probe keeps its operation, which may still be running."""
+        stale_keys = [key for key in operations if message.probes.get(key) != probes[key]]
+        for key in stale_keys:
+            del operations[key]
         probes.clear()
         probes.update(message.probes)
 
-    async def power(key: str) -> Any:
+    async def run_privileged(key: str) -> Any:
         if key not in probes:
             raise CannotAsk(HelperFailed("nobody asks it any more"))
-        if key not in powers:
-            powers[key] = Power(probes[key], allowed)
-        return await powers[key].use(key)
+        if key not in operations:
+            operations[key] = Power(probes[key], policy)
+        return await operations[key].use(key)
 
-    hear = listener(Asked, take, limits.PROBES_MESSAGE)
-    parts = [_relay(main, sealed, hear), _relay(sealed, main, lambda _: None), serve(channel, {"power": power})]
-    tasks = [asyncio.create_task(part) for part in parts]
+    on_data_from_main = listener(Asked, on_assignment, limits.PROBES_MESSAGE)
+    coroutines = [
+        _relay(main_socket, sandbox_socket, on_data_from_main),
+        _relay(sandbox_socket, main_socket, lambda _: None),
+        serve(channel, {"run_privileged": run_privileged}),
+    ]
+    tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
     await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
 
 
-async def _relay(source: socket.socket, target: socket.socket, hear: Callable[[bytes], None]) -> None:
-    """Until one of them is closed."""
+async def _relay(source: socket.socket, target: socket.socket, on_data: Callable[[bytes], None]) -> None:
+    """Copy data from `source` to `target`, passing it to `on_data` first, until either socket is closed."""
     loop = asyncio.get_running_loop()
     source.setblocking(False)
     target.setblocking(False)
     try:
         while data := await loop.sock_recv(source, _PART):
-            hear(data)
+            on_data(data)
             await loop.sock_sendall(target, data)
     except ConnectionError:
         return
 
 
 async def _apart(function: Callable[..., Any], *arguments: Any) -> Any:
-    """The sealed process has each of its questions wait until this has ended."""
+    """Call a blocking function in a new thread.
+
+    The sandboxed process limits the number of threads: a probe makes no new call until its previous one has returned.
+    """
     return await Apart("an earlier one").run(function, *arguments)
 
 
-def _pass_on(said: int) -> None:
-    while data := os.read(said, _PART):
+def _pass_on(log_fd: int) -> None:
+    while data := os.read(log_fd, _PART):
         sys.stderr.buffer.write(data)
         sys.stderr.buffer.flush()

@@ -1,4 +1,4 @@
-"""The probe http."""
+"""The `http` probe, which sends a request and checks the status, headers, body and latency of the response."""
 
 from __future__ import annotations
 
@@ -30,10 +30,12 @@ from raftchaos.probes.reaching import Unreached, Way
 
 
 class HttpQuestion(Question):
-    """Sends the request."""
+    """The prober for `http` probes."""
 
-    def __init__(self, parameters: HttpParameters, expect: HttpExpected, means: Means) -> None:
-        self._parameters, self._expect, self._way = parameters, expect, Way(means)
+    def __init__(self, parameters: HttpParameters, expect: HttpExpected, access: Means) -> None:
+        self._parameters = parameters
+        self._expect = expect
+        self._way = Way(access)
 
     async def ask(self) -> ProbeFailure | None:
         """Send one request and check its response."""
@@ -41,7 +43,7 @@ class HttpQuestion(Question):
         started = time.monotonic()
         try:
             response = await self._way.fetch(
-                request, request.url, request.method, request.body, key=self.key, keep=request.keep_alive
+                request, request.url, request.method, request.body, key=self.key, keep_alive=request.keep_alive
             )
         except Unreached as error:
             return error.failure
@@ -56,7 +58,7 @@ class HttpQuestion(Question):
         return self._way.pending_operation
 
     async def close(self) -> None:
-        """Its connection is closed."""
+        """Close the keep-alive connection, if there is one."""
         await self._way.close()
 
 
@@ -68,7 +70,11 @@ def check_latency(limit_ms: float | None, elapsed_ms: float) -> SlowResponse | N
 
 
 def check_response(expected: HttpExpected, response: Answer) -> ProbeFailure | None:
-    """Check the status, headers and body of a response, and return the first failure. Raises CannotAsk."""
+    """Check the status, headers and body of a response, and return the first failure.
+
+    Raises:
+        ProbeUnavailableError: The body was truncated, so the check has no definite result.
+    """
     statuses = tuple(str(status) for status in expected.status or ["2xx"])
     if str(response.status) not in statuses and f"{response.status // 100}xx" not in statuses:
         # A redirect is reported, not followed: it might loop, or lead to another service.
@@ -83,11 +89,12 @@ def check_response(expected: HttpExpected, response: Answer) -> ProbeFailure | N
     return _check_body(expected.body, response)
 
 
-def number_at(path: str, answer: Answer) -> float | None:
-    """The first value at a JSONPath that an answer has, if that is a number."""
+def number_at(path: str, response: Answer) -> float | None:
+    """Return the first value at a JSONPath in the response's body, or None if that is not a number."""
     with contextlib.suppress(ValueError, RecursionError, OverflowError):
-        found = next(iter(find(path, json.loads(answer.text))), None)
-        return float(found) if isinstance(found, int | float) and not isinstance(found, bool) else None
+        value = next(iter(find(path, json.loads(response.text))), None)
+        if isinstance(value, int | float) and not isinstance(value, bool):
+            return float(value)
     return None
 
 
@@ -118,6 +125,6 @@ def _check_body(expected: BodyExpected, response: Answer) -> ProbeFailure | None
     return None
 
 
-def _equal(found: Any, wanted: str | bool | float) -> bool:
-    """Python takes true for 1."""
-    return bool(found == wanted) and isinstance(found, bool) == isinstance(wanted, bool)
+def _equal(actual: Any, expected: str | bool | float) -> bool:
+    """Compare two JSON values. Unlike in Python, true does not equal 1."""
+    return bool(actual == expected) and isinstance(actual, bool) == isinstance(expected, bool)

@@ -1,4 +1,4 @@
-"""Secrets that the operator of a peer keeps in files, for the requests of probes."""
+"""Reads the secrets that probes send in HTTP headers from the peer's secret directory."""
 
 from __future__ import annotations
 
@@ -14,29 +14,35 @@ from raftchaos.model.problem_text import format_expectation
 from raftchaos.probes.asking import CannotAsk
 
 
-def with_secrets(folder: Path | None, asked: WebParameters) -> dict[str, str]:
-    """The headers of a request that are secrets, with their values. Raises CannotAsk.
+def with_secrets(secret_dir: Path | None, parameters: WebParameters) -> dict[str, str]:
+    """Return the headers of a request whose values come from secret files.
 
-    Each secret is in the folder of its host: whoever may submit an experiment could else name a host of his own.
+    A secret is looked up in the subdirectory for the request's host. Otherwise, the author of an experiment could send
+    any secret to a host under their own control.
+
+    Raises:
+        ProbeUnavailableError: The parameters are invalid, or a secret is missing or malformed.
     """
-    if violation := asked.validate():  # a release that knew less may have accepted it
+    if violation := parameters.validate():  # An older release may have accepted these parameters.
         raise CannotAsk(HelperFailed(f"its parameters do not go together, expected {format_expectation(violation)}"))
-    host = URL(asked.url).host or ""
-    headers = (asked.headers or {}).items()
-    return {name: _secret(folder, host, value.value_from) for name, value in headers if isinstance(value, KeptSecret)}
+    host = URL(parameters.url).host or ""
+    headers = (parameters.headers or {}).items()
+    return {
+        name: _secret(secret_dir, host, value.value_from) for name, value in headers if isinstance(value, KeptSecret)
+    }
 
 
-def _secret(folder: Path | None, host: str, name: str) -> str:
-    if folder is None:
+def _secret(secret_dir: Path | None, host: str, name: str) -> str:
+    if secret_dir is None:
         raise CannotAsk(SecretUnavailable(host, name, "noDirectory"))
     if not host.strip(".") or "/" in host:
         raise CannotAsk(SecretUnavailable(host, name, "invalidHost"))
     try:
-        found = read_regular(folder / host / name, limits.HEADER_VALUE + 1).decode().strip()
+        secret = read_regular(secret_dir / host / name, limits.HEADER_VALUE + 1).decode().strip()
     except OSError as error:
         raise CannotAsk(SecretUnavailable(host, name, "unreadable", str(error.strerror))) from None
     except UnicodeDecodeError:
-        found = ""
-    if not (0 < len(found) <= limits.HEADER_VALUE and found.isascii() and found.isprintable()):
+        secret = ""
+    if not (0 < len(secret) <= limits.HEADER_VALUE and secret.isascii() and secret.isprintable()):
         raise CannotAsk(SecretUnavailable(host, name, "malformed"))
-    return found
+    return secret

@@ -1,4 +1,4 @@
-"""The probe kubernetes."""
+"""The `kubernetes` probe, which checks the readiness and the restarts of pods."""
 
 from __future__ import annotations
 
@@ -9,15 +9,16 @@ from raftchaos.probes.asking import CannotAsk, Means, Question
 
 
 class KubernetesQuestion(Question):
-    """Has the API server asked for the pods."""
+    """The prober for `kubernetes` probes. It obtains the pods through a privileged operation."""
 
-    def __init__(self, _: KubernetesParameters, expect: KubernetesExpected, means: Means) -> None:
-        self._expect, self._means = expect, means
+    def __init__(self, _: KubernetesParameters, expect: KubernetesExpected, access: Means) -> None:
+        self._expect = expect
+        self._means = access
         self._before: dict[str, int] | None = None
-        """How often the containers of each pod had started again when they were first asked for."""
+        """The restart count of each pod at the first check, by UID."""
 
     async def ask(self) -> ProbeFailure | None:
-        """Count those that are ready, and the restarts."""
+        """List the pods, and check their readiness and restarts."""
         try:
             return self.judge(await self._means.power(self.key))
         except OSError as error:
@@ -48,13 +49,13 @@ class KubernetesQuestion(Question):
 
 def _is_ready(pod: Json) -> bool:
     conditions = pod["status"].get("conditions", [])
-    return any(one["type"] == "Ready" and one["status"] == "True" for one in conditions)
+    return any(condition["type"] == "Ready" and condition["status"] == "True" for condition in conditions)
 
 
 def _is_over(pod: Json) -> bool:
-    """Whether it has done its work, or is being deleted; another one may take its place."""
+    """Return whether a pod has completed or is being deleted. Another pod may replace it."""
     return pod["status"].get("phase") == "Succeeded" or "deletionTimestamp" in pod["metadata"]
 
 
 def _restarts(pod: Json) -> int:
-    return sum(one["restartCount"] for one in pod["status"].get("containerStatuses", []))
+    return sum(container["restartCount"] for container in pod["status"].get("containerStatuses", []))

@@ -1,4 +1,8 @@
-"""What the process that sends loads does."""
+"""The main loop of the load process: runs the assigned loads and reports their statistics every second.
+
+A load sends requests to a service at a constant rate. It may have a write audit, which verifies after the faults that
+the confirmed writes can be read back.
+"""
 
 from __future__ import annotations
 
@@ -24,100 +28,114 @@ log = logging.getLogger(__name__)
 
 
 class _Load:
-    """One load, and what became of its requests since the last second ended."""
+    """A running load, and the statistics of its requests in the current second."""
 
     def __init__(
-        self, key: str, load: ResolvedLoad, means: Means, may: Callable[[], bool], ledger: Keeping | None
+        self, key: str, load: ResolvedLoad, access: Means, has_lease: Callable[[], bool], audit: Keeping | None
     ) -> None:
-        self.key, self.load, self.stop = key, load, asyncio.Event()
+        self.key = key
+        self.load = load
+        self.stop = asyncio.Event()
         self._sending = Sending(
-            load.sends, self._take, means=means, may=may, write=None if ledger is None else ledger.write
+            load.sends, self._take, access=access, has_lease=has_lease, write=None if audit is None else audit.write
         )
-        self._requests = self._failed = 0
+        self._requests = 0
+        self._failed = 0
         self._latencies = LogHistogram()
         self._logged: set[ProbeFailure] = set()
         self.task = asyncio.create_task(self._sending.run(self.stop))
 
-    def _take(self, ended: Ended) -> None:
+    def _take(self, result: Ended) -> None:
         self._requests += 1
-        self._failed += ended.failure is not None
-        if ended.answered:
-            self._latencies.add(1000 * ended.seconds)
+        if result.failure is not None:
+            self._failed += 1
+        if result.answered:
+            self._latencies.add(1000 * result.seconds)
 
-    def second(self, at: int) -> bytes:
-        """The second that began at this time is over."""
-        endpoint, counts = endpoint_of_load(self.load.name), (self._requests, self._failed)
-        cell = Cell(
-            at,
+    def second(self, start_time: int) -> bytes:
+        """Return the encoded traffic bucket of the second that began at `start_time`, and reset the counters."""
+        endpoint = endpoint_of_load(self.load.name)
+        counts = (self._requests, self._failed)
+        bucket = Cell(
+            start_time,
             counts={"type": {LOAD: counts}, "endpoint": {endpoint: counts}},
             latencies={endpoint: self._latencies},
             waiting=Waiting.of(self._sending.waiting()),
         )
-        self._requests = self._failed = 0
+        self._requests = 0
+        self._failed = 0
         self._latencies = LogHistogram()
         for reason in self._sending.unsent.keys() - self._logged:
             self._logged.add(reason)
             log.warning("requests of the load %s were not sent: %s", self.load.name, describe_failure(reason))
-        return cell.encode()
+        return bucket.encode()
 
 
 class Loads:
-    """Sends loads. Those that nobody wants any more end once their last requests have."""
+    """Runs the assigned loads. A load that is withdrawn ends when its last request has ended."""
 
-    def __init__(self, means: Means) -> None:
-        self._means = means
+    def __init__(self, access: Means) -> None:
+        self._means = access
         self._until = 0.0
         self._wanted: dict[str, _Load] = {}
         self._all: list[_Load] = []
+        """The assigned loads, and the withdrawn loads that still have open requests."""
         self._ledgers: dict[str, tuple[Keeping, asyncio.Task[None]]] = {}
-        self._left: list[tuple[str, asyncio.Task[None]]] = []  # ledgers that end with the last requests of their loads
+        self._left: list[tuple[str, asyncio.Task[None]]] = []
+        """The tasks of withdrawn audits, by load key. Each is canceled after the last request of its load."""
 
     def want(self, message: Wanted) -> None:
-        """Send these from now on, and no others."""
+        """Start and stop loads and write audits to match an assignment from the main process."""
         self._until = message.until
-        loads = {key: one for key, one in message.loads.items() if one.sends.ledger is None or key in message.ledgers}
+        # A load that needs a write audit does not start before that audit has been assigned.
+        loads = {
+            key: load for key, load in message.loads.items() if load.sends.ledger is None or key in message.ledgers
+        }
         self._keep(message.ledgers)
-        for key, one in list(self._wanted.items()):
-            if loads.get(key) != one.load:
-                one.stop.set()
+        for key, running_load in list(self._wanted.items()):
+            if loads.get(key) != running_load.load:
+                running_load.stop.set()
                 del self._wanted[key]
         for key in loads.keys() - self._wanted.keys():
-            ledger = self._ledgers[key][0] if key in self._ledgers else None
-            self._wanted[key] = _Load(key, loads[key], self._means, self._may, ledger)
+            audit = self._ledgers[key][0] if key in self._ledgers else None
+            self._wanted[key] = _Load(key, loads[key], self._means, self._may, audit)
             self._all.append(self._wanted[key])
 
-    def _keep(self, ledgers: Mapping[str, Kept]) -> None:
-        for key in self._ledgers.keys() - ledgers.keys():
-            self._left.append((key, self._ledgers.pop(key)[1]))
-        for key, kept in ledgers.items():
+    def _keep(self, assignments: Mapping[str, Kept]) -> None:
+        for key in self._ledgers.keys() - assignments.keys():
+            _, task = self._ledgers.pop(key)
+            self._left.append((key, task))
+        for key, assignment in assignments.items():
             if key not in self._ledgers:
-                ledger = Keeping(kept, self._means, self._may)
-                self._ledgers[key] = ledger, asyncio.create_task(ledger.run())
-            self._ledgers[key][0].want(kept)
+                audit = Keeping(assignment, self._means, self._may)
+                self._ledgers[key] = audit, asyncio.create_task(audit.run())
+            audit, _ = self._ledgers[key]
+            audit.want(assignment)
 
     def second(self) -> Loaded:
-        """What became of the requests in the last second."""
-        at = round(time.time()) - 1
-        ended = [one for one in self._all if one.task.done()]
-        cells = tuple((one.key, one.second(at)) for one in self._all)
-        self._all = [one for one in self._all if one not in ended]
-        for one in ended:
-            if self._wanted.get(one.key) is one:  # nobody has stopped it; main soon says again that it is wanted
-                log.error("the load %s broke and begins again", one.load.name, exc_info=one.task.exception())
-                del self._wanted[one.key]
-        sending = {one.key for one in self._all if one.stop.is_set()}
+        """Return the report for the second that has just ended, and remove the loads that have finished."""
+        start_time = round(time.time()) - 1
+        finished_loads = [load for load in self._all if load.task.done()]
+        buckets = tuple((load.key, load.second(start_time)) for load in self._all)
+        self._all = [load for load in self._all if load not in finished_loads]
+        for finished in finished_loads:
+            # A load that finished while it was still assigned has crashed. The next assignment restarts it.
+            if self._wanted.get(finished.key) is finished:
+                log.error("the load %s broke and begins again", finished.load.name, exc_info=finished.task.exception())
+                del self._wanted[finished.key]
+        draining_keys = {load.key for load in self._all if load.stop.is_set()}
         for key, task in self._left:
-            if key not in sending:
+            if key not in draining_keys:
                 task.cancel()
-        self._left = [(key, task) for key, task in self._left if key in sending]
-        news = ((key, ledger.news()) for key, (ledger, _) in self._ledgers.items())
-        return Loaded(cells, tuple((key, tally) for key, tally in news if tally is not None))
+        self._left = [(key, task) for key, task in self._left if key in draining_keys]
+        audit_reports = ((key, audit.news()) for key, (audit, _) in self._ledgers.items())
+        return Loaded(buckets, tuple((key, report) for key, report in audit_reports if report is not None))
 
     def _may(self) -> bool:
         return SystemClock.boot() < self._until
 
 
-async def send_loads(main: Main, means: Means) -> None:
-    """Send what main says, until it is gone."""
-    loads = Loads(means)
-    await main.hear(Wanted, loads.want, loads.second)
+async def send_loads(channel: Main, access: Means) -> None:
+    """Send the loads that the main process assigns, until it disconnects."""
+    runner = Loads(access)
+    await channel.hear(Wanted, runner.want, runner.second)

@@ -1,4 +1,4 @@
-"""The probes of the node that asks: command, process, file."""
+"""The `command`, `process` and `file` probes, which inspect the node on which they run."""
 
 from __future__ import annotations
 
@@ -27,10 +27,11 @@ from raftchaos.probes.opening import public_file
 
 
 class CommandQuestion(Question):
-    """Has an executable run that the operator allows."""
+    """The prober for `command` probes, which run an executable from the peer's plug-in directory."""
 
-    def __init__(self, _: CommandParameters, expect: CommandExpected, means: Means) -> None:
-        self._expect, self._means = expect, means
+    def __init__(self, _: CommandParameters, expect: CommandExpected, access: Means) -> None:
+        self._expect = expect
+        self._means = access
 
     async def ask(self) -> ProbeFailure | None:
         """Run the command and check its exit code and output."""
@@ -48,10 +49,11 @@ class CommandQuestion(Question):
 
 
 class ProcessQuestion(Question):
-    """Has processes counted."""
+    """The prober for `process` probes, which count the running processes that match a pattern."""
 
-    def __init__(self, _: ProcessParameters, expect: ProcessExpected, means: Means) -> None:
-        self._expect, self._means = expect, means
+    def __init__(self, _: ProcessParameters, expect: ProcessExpected, access: Means) -> None:
+        self._expect = expect
+        self._means = access
 
     async def ask(self) -> ProbeFailure | None:
         """Check the number of matching processes."""
@@ -72,11 +74,12 @@ class ProcessQuestion(Question):
 
 
 class FileQuestion(Question):
-    """Reads a file."""
+    """The prober for `file` probes, which inspect a file that every user may read."""
 
-    def __init__(self, parameters: FileParameters, expect: FileExpected, means: Means) -> None:
-        self._path, self._expect = parameters.path, expect
-        self._apart = means.apart("the reading of the file")
+    def __init__(self, parameters: FileParameters, expect: FileExpected, access: Means) -> None:
+        self._path = parameters.path
+        self._expect = expect
+        self._apart = access.apart("the reading of the file")
         self._most = 0 if expect.contains is None and expect.matches is None else limits.PROBE_BODY
 
     async def ask(self) -> ProbeFailure | None:

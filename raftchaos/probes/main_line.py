@@ -1,4 +1,8 @@
-"""The line to main, of the processes that ask probes and send loads."""
+"""The communication between the main process and its child processes for probes and loads.
+
+The two sides exchange framed records over a socket. The main process sends assignments, each of which replaces the
+previous one. A child process sends results, and at least one message per second as a heartbeat.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +11,7 @@ import logging
 import socket
 import time
 from collections.abc import Callable
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from raftchaos import limits
 from raftchaos.records.frames import framed, listener
@@ -17,38 +21,48 @@ from raftchaos.records.wire import BadFrame
 log = logging.getLogger(__name__)
 T = TypeVar("T")
 
+_READ_BYTES: Final = 65_536
+_TICK_MARGIN_SECONDS: Final = 0.001
+"""Makes a tick fall just after the end of a second, not just before it."""
+
 
 class Main:
-    """The process that has started this one."""
+    """A child process's connection to the main process."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._reader, self._writer = reader, writer
+        self._reader = reader
+        self._writer = writer
 
     @classmethod
-    async def connected(cls, line: socket.socket) -> Main:
-        """On an open socket."""
-        return cls(*await asyncio.open_connection(sock=line))
+    async def connected(cls, main_socket: socket.socket) -> Main:
+        """Create a channel on a connected socket."""
+        return cls(*await asyncio.open_connection(sock=main_socket))
 
     def tell(self, message: Record) -> None:
-        """Send this, without waiting."""
+        """Send a message without waiting."""
         self._writer.write(framed(message))
 
-    async def hear(self, kind: type[T], take: Callable[[T], None], second: Callable[[], Record]) -> None:
-        """Take messages until main is gone. It is told what `second` returns, which is called at the end of each one;
-        what says nothing is a sign of life."""
-        hear = listener(kind, take, limits.PROBES_MESSAGE)
-        alive = asyncio.create_task(self._live(second))
+    async def hear(
+        self, message_type: type[T], on_message: Callable[[T], None], make_report: Callable[[], Record]
+    ) -> None:
+        """Pass incoming messages to `on_message` until the main process disconnects.
+
+        Args:
+            make_report: Is called at the end of each second. Its result is sent even if empty, as a heartbeat.
+        """
+        on_data = listener(message_type, on_message, limits.PROBES_MESSAGE)
+        heartbeat = asyncio.create_task(self._live(make_report))
         try:
-            while data := await self._reader.read(65_536):
-                hear(data)
+            while data := await self._reader.read(_READ_BYTES):
+                on_data(data)
         except BadFrame as error:
             log.error("this process ends and will be replaced: %s", error)
         except OSError:
-            return  # main is gone
+            return  # The main process has died.
         finally:
-            alive.cancel()
+            heartbeat.cancel()
 
-    async def _live(self, second: Callable[[], Record]) -> None:
+    async def _live(self, make_report: Callable[[], Record]) -> None:
         while True:
-            await asyncio.sleep(1.001 - time.time() % 1)
-            self.tell(second())
+            await asyncio.sleep(1 + _TICK_MARGIN_SECONDS - time.time() % 1)
+            self.tell(make_report())

@@ -1,5 +1,8 @@
-"""The two ways in which questions get what they need: with the rights of this process, as for a command at a terminal,
-or from the helpers of a sealed one."""
+"""The two implementations of `ProbeAccess`, through which probers obtain sockets, files and privileged data.
+
+`DirectAccess` uses the rights of the current process, as a command-line tool does. `SandboxedAccess` delegates to the
+helper processes of the sandbox.
+"""
 
 from __future__ import annotations
 
@@ -15,42 +18,43 @@ from raftchaos.subprocesses.apart import Apart
 
 
 class Own:
-    """For one question, or for a load. Implements `asking.Means`."""
+    """A `ProbeAccess` that performs all operations in this process, for one probe or one load."""
 
-    def __init__(self, allowed: Allowed, probe: ResolvedProbe | None = None) -> None:
-        self._allowed = allowed
-        self._power = None if probe is None else Power(probe, allowed)
+    def __init__(self, policy: Allowed, probe: ResolvedProbe | None = None) -> None:
+        self._allowed = policy
+        self._power = None if probe is None else Power(probe, policy)
 
     def connecting(self, host: str, port: int) -> Begun:
-        """See `Means`."""
+        """Start to connect to an IP address, if the policy allows it."""
         return connecting(host, port, self._allowed)
 
-    def apart(self, what: str) -> Apart:
-        """See `Means`."""
-        return Apart(what)
+    def apart(self, description: str) -> Apart:
+        """Return a worker that runs its calls in a thread."""
+        return Apart(description)
 
     async def power(self, key: str) -> Any:
-        """See `Means`."""
+        """Perform the probe's privileged operation in this process."""
         if self._power is None:
             raise CannotAsk(HelperFailed("this peer has no secrets for it"))
         return await self._power.use(key)
 
 
 class Sealed:
-    """For all questions of a process that can open nothing. Implements `asking.Means`."""
+    """A `ProbeAccess` that delegates to helper processes. All probers in a sandboxed process share one."""
 
-    def __init__(self, opener: Broker, powers: Broker | None) -> None:
-        self._opener, self._powers = opener, powers
+    def __init__(self, unprivileged_broker: Broker, privileged_broker: Broker | None) -> None:
+        self._opener = unprivileged_broker
+        self._powers = privileged_broker
 
     def connecting(self, host: str, port: int) -> Begun:
-        """See `Means`."""
+        """Ask the unprivileged helper to connect to an IP address."""
         return self._opener.connecting(host, port)
 
-    def apart(self, what: str) -> Elsewhere:
-        """See `Means`."""
-        return Elsewhere(what, self._opener)
+    def apart(self, description: str) -> Elsewhere:
+        """Return a worker that runs its calls in the unprivileged helper."""
+        return Elsewhere(description, self._opener)
 
     async def power(self, key: str) -> Any:
-        """See `Means`."""
-        assert self._powers is not None  # a load needs none
-        return await self._powers.ask("power", key)
+        """Ask the privileged helper to perform the operation of a probe."""
+        assert self._powers is not None  # Only the load process has no such helper, and loads need none.
+        return await self._powers.ask("run_privileged", key)

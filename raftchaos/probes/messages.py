@@ -1,4 +1,4 @@
-"""What main and the processes that ask probes and send loads tell each other."""
+"""The records in this module are the messages that the two sides exchange."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.records.record import Finite, Record
 
 Outcome = Literal["ok", "bad", "unknown"]
-"""As expected; not as expected; or it could not be asked, so nothing is known."""
+"""The probe passed, the probe failed, or the probe could not determine the state of the service."""
 
 
 class ProbeResult(Record, frozen=True):
-    """One answer of a probe."""
+    """The result of one check of a probe."""
 
     key: str
-    """The key under which the probe was given."""
+    """The key under which the probe was assigned."""
     failure: ProbeFailure | None
     """None if the probe passed."""
     took_ms: Finite
     found: Finite | None = None
-    """The number that the answer has."""
+    """The number that the probe measured, if any."""
 
     @property
     def outcome(self) -> Outcome:
@@ -34,30 +34,31 @@ class ProbeResult(Record, frozen=True):
 
 
 class Asked(Record, frozen=True):
-    """From main: all probes that are to be asked from now on, by their keys."""
+    """A message from the main process with all probes to run from now on, by key."""
 
     probes: Mapping[str, ResolvedProbe]
 
 
 class Answered(Record, frozen=True):
-    """To main: new answers. One without any comes every second, as a sign of life."""
+    """A message to the main process with new results. An empty one is sent every second as a heartbeat."""
 
     results: tuple[ProbeResult, ...] = ()
 
 
 class Wanted(Record, frozen=True):
-    """From main: all loads that are to be sent from now on, by their keys."""
+    """A message from the main process with all loads to send from now on, by key."""
 
     loads: Mapping[str, ResolvedLoad]
     until: Finite
-    """When the lease of this node ends, in boot seconds; nothing is sent after that."""
+    """The end of this node's lease, in seconds since boot. No request is sent after that time."""
     ledgers: Mapping[str, Kept] = {}
-    """By the keys of their loads, also of those that pause."""
+    """The write audits, by load key. These include the audits of paused loads."""
 
 
 class Loaded(Record, frozen=True):
-    """To main, every second: what became of the requests, as one cell for each load."""
+    """A message to the main process, sent every second, with the results of the loads."""
 
     cells: tuple[tuple[str, bytes], ...] = ()
+    """The key and the encoded traffic bucket of each load."""
     tallies: tuple[tuple[str, Tally], ...] = ()
-    """News of ledgers."""
+    """The key and the new report of each write audit whose state has changed."""

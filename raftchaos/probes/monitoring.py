@@ -1,4 +1,7 @@
-"""The probes prometheus and alert. What the monitoring cannot say is unknown: it is not the service."""
+"""The `prometheus` and `alert` probes, which query a Prometheus server or an Alertmanager.
+
+If the monitoring server fails or has no data, the result is unknown, because that says nothing about the service.
+"""
 
 from __future__ import annotations
 
@@ -38,15 +41,16 @@ from raftchaos.probes.reaching import Unreached, Way
 
 Labels = Mapping[str, str]
 
-_AGAIN: Final = 3  # times that an alert is pending before that is reported
-_WATCHED: Final = 1000  # pending alerts that are remembered
+_AGAIN: Final = 3  # An alert that becomes pending this many times is reported as flapping.
+_WATCHED: Final = 1000  # This bounds the memory that the detection of flapping uses.
 
 
 class _Monitoring(Question):
-    """Asks a server that watches the service."""
+    """The base class of the probers that query a monitoring server."""
 
-    def __init__(self, parameters: WebParameters, means: Means) -> None:
-        self._parameters, self._way = parameters, Way(means)
+    def __init__(self, parameters: WebParameters, access: Means) -> None:
+        self._parameters = parameters
+        self._way = Way(access)
 
     def pending_operation(self) -> PendingOperation:
         """Blame a timeout on the monitoring server or on this machine, never on the service."""
@@ -55,20 +59,21 @@ class _Monitoring(Question):
     async def _fetch(self, path: str, query: Iterable[tuple[str, str]]) -> Answer:
         url = f"{self._parameters.url.rstrip('/')}/{path}?{urlencode(list(query), quote_via=quote)}"
         try:
-            answer = await self._way.fetch(self._parameters, url, key=self.key)
+            response = await self._way.fetch(self._parameters, url, key=self.key)
         except Unreached as error:
             raise CannotAsk(MonitoringUnreachable(error.failure)) from None
-        if not answer.whole:
+        if not response.whole:
             raise CannotAsk(MonitoringResponseTooLarge(limits.PROBE_BODY))
-        return answer
+        return response
 
 
 class PrometheusQuestion(_Monitoring):
-    """Asks an instant query."""
+    """The prober for `prometheus` probes, which run an instant query."""
 
-    def __init__(self, parameters: PrometheusParameters, expect: PrometheusExpected, means: Means) -> None:
-        super().__init__(parameters, means)
-        self._query, self._expect = parameters.query, expect
+    def __init__(self, parameters: PrometheusParameters, expect: PrometheusExpected, access: Means) -> None:
+        super().__init__(parameters, access)
+        self._query = parameters.query
+        self._expect = expect
 
     async def ask(self) -> ProbeFailure | None:
         """Run the query and check its values."""
@@ -78,13 +83,20 @@ class PrometheusQuestion(_Monitoring):
 
 
 class AlertQuestion(_Monitoring):
-    """Asks which alerts fire: a Prometheus by its rules, which tell a wrong name, an Alertmanager by its alerts."""
+    """The prober for `alert` probes, which check that no selected alert is firing.
 
-    def __init__(self, parameters: AlertParameters, _expect: AlertExpected, means: Means) -> None:
-        super().__init__(parameters, means)
-        self._names, self._labels = parameters.names or [], parameters.labels or {}
-        self._until = 0.0  # when the Alertmanager takes an alert for over, unless it hears of it again
-        self._pending: dict[tuple[str, str], set[str]] = {}  # by alert: since when, for each time
+    It reads the rules of a Prometheus server, because they reveal a misspelled alert name. A server that has no rules
+    endpoint is assumed to be an Alertmanager, whose alerts are read instead.
+    """
+
+    def __init__(self, parameters: AlertParameters, _expect: AlertExpected, access: Means) -> None:
+        super().__init__(parameters, access)
+        self._names = parameters.names or []
+        self._labels = parameters.labels or {}
+        self._until = 0.0
+        """The time at which the Alertmanager considers the firing alert resolved, unless Prometheus repeats it."""
+        self._pending: dict[tuple[str, str], set[str]] = {}
+        """The distinct times at which each alert became pending, by the alert's name and labels."""
 
     async def ask(self) -> ProbeFailure | None:
         """Check that none of the alerts is firing."""
@@ -102,10 +114,10 @@ class AlertQuestion(_Monitoring):
         return failure
 
     def _detect_flapping(self, rules: Answer) -> None:
-        """Raise CannotAsk if an alert keeps becoming pending.
+        """Raise ProbeUnavailableError if an alert keeps becoming pending.
 
-        An alert whose condition comes and goes never fires, however bad the service is. The probe must not pass then.
-        Nor must it fail, because that would mean that the monitoring has noticed.
+        An alert whose condition comes and goes never fires, however unhealthy the service is, so the probe must not
+        pass. It must not fail either, because that would mean that the monitoring has noticed the problem.
         """
         for alert, pending_since in judged(pending, rules, self._names, self._labels):
             if alert in self._pending or len(self._pending) < _WATCHED:
@@ -117,9 +129,13 @@ class AlertQuestion(_Monitoring):
                 raise CannotAsk(AlertFlapping(name, labels, _AGAIN))
 
 
-def values_of(answer: Answer) -> list[tuple[str, float]]:
-    """Return the labels and the value of each series in a query result; there is at least one. Raises CannotAsk."""
-    data = data_of(answer)
+def values_of(response: Answer) -> list[tuple[str, float]]:
+    """Return the labels and the value of each series in a query result.
+
+    Raises:
+        ProbeUnavailableError: The query failed, or its result is empty or not numeric.
+    """
+    data = data_of(response)
     result_type = data.get("resultType")
     result = data.get("result")
     if result_type == "scalar":
@@ -137,7 +153,11 @@ def values_of(answer: Answer) -> list[tuple[str, float]]:
 
 
 def check_values(expected: PrometheusExpected, values: Iterable[tuple[str, float]]) -> MetricOutOfRange | None:
-    """Return a failure for the first value that is out of range. If there is none, a NaN raises CannotAsk."""
+    """Return a failure for the first value that is out of range.
+
+    Raises:
+        ProbeUnavailableError: No value is out of range, but one is NaN.
+    """
     nan_sample = None
     for labels, value in values:
         if math.isnan(value):
@@ -149,13 +169,13 @@ def check_values(expected: PrometheusExpected, values: Iterable[tuple[str, float
     return None
 
 
-def firing(answer: Answer, names: list[str], labels: Labels) -> AlertFiring | None:
-    """Return the first selected alert that fires according to the rules of a Prometheus.
+def firing(response: Answer, names: list[str], labels: Labels) -> AlertFiring | None:
+    """Return the first selected alert that is firing according to the rules of a Prometheus server.
 
     Raises:
-        CannotAsk: A name has no rule, or its rule cannot be evaluated.
+        ProbeUnavailableError: A name has no rule, or its rule cannot be evaluated.
     """
-    rules = [rule for group in data_of(answer)["groups"] for rule in group["rules"] if rule["type"] == "alerting"]
+    rules = [rule for group in data_of(response)["groups"] for rule in group["rules"] if rule["type"] == "alerting"]
     rule_names = {rule["name"] for rule in rules}
     if missing_names := [name for name in names if name not in rule_names]:
         raise CannotAsk(AlertRuleMissing(tuple(missing_names)))
@@ -170,9 +190,9 @@ def firing(answer: Answer, names: list[str], labels: Labels) -> AlertFiring | No
     return None
 
 
-def pending(answer: Answer, names: list[str], labels: Labels) -> list[tuple[tuple[str, str], str]]:
-    """Return the name and labels of each selected pending alert, and since when it is pending. Raises CannotAsk."""
-    rules = [rule for group in data_of(answer)["groups"] for rule in group["rules"] if rule["type"] == "alerting"]
+def pending(response: Answer, names: list[str], labels: Labels) -> list[tuple[tuple[str, str], str]]:
+    """Return the name and labels of each selected pending alert, and the time at which it became pending."""
+    rules = [rule for group in data_of(response)["groups"] for rule in group["rules"] if rule["type"] == "alerting"]
     alerts = [alert for rule in rules for alert in rule["alerts"] if alert["state"] == "pending"]
     return [
         (_identify(alert["labels"]), alert["activeAt"])
@@ -181,14 +201,14 @@ def pending(answer: Answer, names: list[str], labels: Labels) -> list[tuple[tupl
     ]
 
 
-def active(answer: Answer, names: list[str], labels: Labels) -> tuple[AlertFiring | None, float, float]:
-    """Evaluate the alerts of an Alertmanager. Raises CannotAsk.
+def active(response: Answer, names: list[str], labels: Labels) -> tuple[AlertFiring | None, float, float]:
+    """Evaluate the alerts of an Alertmanager. Raises ProbeUnavailableError if the response is not JSON.
 
     Returns:
-        The first selected alert or None, the time at which it expires unless Prometheus repeats it, and the time of
-        the latest update of any alert. Times are seconds since the epoch, or 0.
+        The first selected alert or None, the time at which it expires unless Prometheus repeats it, and the time of the
+        latest update of any alert. Times are seconds since the epoch, or 0.
     """
-    alerts = _json(answer)
+    alerts = _json(response)
     updated_at = max((_time(alert["updatedAt"]) for alert in alerts), default=0.0)
     for alert in alerts:
         if _is_selected(alert["labels"], names, labels):
@@ -200,20 +220,24 @@ def _time(text: str) -> float:
     return datetime.fromisoformat(text).timestamp()
 
 
-def data_of(answer: Answer) -> Any:
-    """What a Prometheus found. Raises CannotAsk if it found an error, or is no Prometheus."""
-    said = _json(answer)
-    if not isinstance(said, dict) or said.get("status") != "success":
-        found = said.get("error") if isinstance(said, dict) else None
-        raise CannotAsk(QueryRejected(str(found or excerpt(answer.text))))
-    return said["data"]
+def data_of(response: Answer) -> Any:
+    """Return the `data` field of a Prometheus API response.
+
+    Raises:
+        ProbeUnavailableError: The response reports an error, or does not come from Prometheus.
+    """
+    body = _json(response)
+    if not isinstance(body, dict) or body.get("status") != "success":
+        error_message = body.get("error") if isinstance(body, dict) else None
+        raise CannotAsk(QueryRejected(str(error_message or excerpt(response.text))))
+    return body["data"]
 
 
-def _json(answer: Answer) -> Any:
+def _json(response: Answer) -> Any:
     try:
-        return json.loads(answer.text)
+        return json.loads(response.text)
     except (ValueError, RecursionError):
-        raise CannotAsk(InvalidMonitoringResponse(answer.status, excerpt(answer.text))) from None
+        raise CannotAsk(InvalidMonitoringResponse(response.status, excerpt(response.text))) from None
 
 
 def _is_selected(alert_labels: Labels, names: list[str], labels: Labels) -> bool:

@@ -1,7 +1,7 @@
-"""What questions open on this node: connections, names and files. It is what anybody may open here.
+"""The unprivileged operations of probes: connecting, resolving names and reading world-readable files.
 
-A thing is opened first, and looked at then: whatever a name led to when it was checked, it may lead elsewhere
-afterwards.
+Each operation checks the object that a name has led to, not the name itself. A name could be redirected between the
+check and its use (a time-of-check to time-of-use race).
 """
 
 from __future__ import annotations
@@ -23,90 +23,113 @@ from raftchaos.address import is_link_local
 from raftchaos.files import read_regular
 from raftchaos.probes.asking import Allowed
 
-_PROC: Final = 0x9FA0  # PROC_SUPER_MAGIC of linux/magic.h
-_GET_ROUTE, _DESTINATION, _LOCAL = 26, 1, 2  # of linux/rtnetlink.h
-_ROUTE, _TYPE = 4096, 23  # bytes of an answer at most, and where it has the type of the route
-_LINKS: Final = 40  # as many as the kernel follows
-_CERTIFICATES: Final = 1024 * 1024  # bytes of a file
+_PROC: Final = 0x9FA0  # From linux/magic.h.
+
+# From linux/netlink.h and linux/rtnetlink.h.
+_NLM_F_REQUEST: Final = 1
+_NLMSG_HEADER_BYTES: Final = 16
+_RTA_HEADER_BYTES: Final = 4
+_GET_ROUTE: Final = 26
+_DESTINATION: Final = 1
+_LOCAL: Final = 2
+
+_ROUTE: Final = 4096
+_TYPE: Final = 23  # The position of `rtm_type` in a netlink reply.
+_LINKS: Final = 40  # The kernel has the same limit.
+_CERTIFICATES: Final = 1024 * 1024
 _ONE: Final = re.compile("-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")
 
 
 class Closed(PermissionError):
-    """This peer does not ask such an address; the text says why."""
+    """The policy of this peer forbids connections to an address. The message gives the reason."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(errno.EACCES, reason)
 
 
 class Begun(socket.socket):
-    """A socket that connects already."""
+    """A non-blocking socket whose connection attempt has already started."""
 
     def connect(self, address: Any) -> None:
-        """Tells the event loop to wait for it."""
+        """Report that the attempt is in progress, so that the event loop waits for it."""
         raise BlockingIOError(errno.EINPROGRESS, os.strerror(errno.EINPROGRESS))
 
 
-def connecting(host: str, port: int, allowed: Allowed) -> Begun:
-    """A socket that connects to an IP address. Raises OSError, `Closed` for one that this peer does not ask."""
+def connecting(host: str, port: int, policy: Allowed) -> Begun:
+    """Start to connect to an IP address, and return the socket without waiting.
+
+    Raises:
+        AddressBlockedError: The policy forbids the address.
+        OSError: The attempt failed immediately.
+    """
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    with socket.socket(family, socket.SOCK_DGRAM) as way:
-        way.connect((host, port))  # sends nothing: the kernel says where this leads
-        there = way.getpeername()
-    if not allowed.link_local and is_link_local(there[0]):
-        raise Closed(f"{there[0]} is a link-local or metadata address, which only a peer with probe-link-local asks")
-    if port in allowed.closed and _is_here(_address(there[0])):
+    with socket.socket(family, socket.SOCK_DGRAM) as udp_socket:
+        udp_socket.connect((host, port))  # This sends nothing, but makes the kernel reveal the real destination.
+        destination = udp_socket.getpeername()
+    if not policy.link_local and is_link_local(destination[0]):
+        raise Closed(
+            f"{destination[0]} is a link-local or metadata address, which only a peer with probe-link-local asks"
+        )
+    if port in policy.closed and _is_here(_address(destination[0])):
         raise Closed(f"{port} is a port of this peer itself, which no experiment asks")
-    made = Begun(family, socket.SOCK_STREAM)
+    tcp_socket = Begun(family, socket.SOCK_STREAM)
     try:
-        made.setblocking(False)
+        tcp_socket.setblocking(False)
         with contextlib.suppress(BlockingIOError):
-            socket.socket.connect(made, there)
+            socket.socket.connect(tcp_socket, destination)
     except OSError:
-        made.close()
+        tcp_socket.close()
         raise
-    return made
+    return tcp_socket
 
 
 def _is_here(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
-    """Whether the kernel keeps in this machine what is sent there, whichever of its addresses that is."""
-    to = address.packed
+    """Return whether an address belongs to this machine, according to the kernel's routing table."""
+    packed = address.packed
     family = socket.AF_INET if address.version == 4 else socket.AF_INET6
-    route = struct.pack("BB10xHH", family, 8 * len(to), 4 + len(to), _DESTINATION) + to
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW) as kernel:
-        kernel.send(struct.pack("IHH8x", 16 + len(route), _GET_ROUTE, 1) + route)
-        return kernel.recv(_ROUTE)[_TYPE] == _LOCAL
+    # A `struct rtmsg`, followed by one attribute that holds the destination.
+    query = struct.pack("BB10xHH", family, 8 * len(packed), _RTA_HEADER_BYTES + len(packed), _DESTINATION) + packed
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW) as netlink:
+        netlink.send(struct.pack("IHH8x", _NLMSG_HEADER_BYTES + len(query), _GET_ROUTE, _NLM_F_REQUEST) + query)
+        return netlink.recv(_ROUTE)[_TYPE] == _LOCAL
 
 
 def look_up(host: str, port: int, family: int) -> list[tuple[int, str]]:
-    """The addresses of a name, each with its family. Raises OSError."""
+    """Return the address family and the IP address of each result of a DNS lookup. Raises OSError."""
     try:
-        found = socket.getaddrinfo(host, port, family=family, type=socket.SOCK_STREAM)
+        address_infos = socket.getaddrinfo(host, port, family=family, type=socket.SOCK_STREAM)
     except UnicodeError as error:
         raise OSError(errno.EINVAL, str(error)) from None
-    return [(int(kind), str(address[0])) for kind, _, _, _, address in found]
+    return [(int(address_family), str(address[0])) for address_family, _, _, _, address in address_infos]
 
 
-def public_file(path: str, most: int) -> tuple[float, bytes]:
-    """When a file that every user of this machine may read was changed, and this many bytes from its beginning; with 0
-    it need only be one that they can see. Raises OSError."""
-    there, data = _public(path, most)
-    return there.st_mtime, data
+def public_file(path: str, max_bytes: int) -> tuple[float, bytes]:
+    """Return the modification time and the first `max_bytes` of a world-readable file. Raises OSError.
+
+    If `max_bytes` is 0, the file does not have to be readable, but every user must be able to reach its path.
+    """
+    file_stat, data = _public(path, max_bytes)
+    return file_stat.st_mtime, data
 
 
-def certificates(path: str, secret: bool, *, public: bool = False) -> str:
-    """Those in a file; "" stands for those that this machine trusts. Raises OSError.
+def certificates(path: str, protects_secret: bool, *, public: bool = False) -> str:
+    """Return the CA certificates in a file, in PEM format. Raises OSError.
 
-    Whoever writes the file says who gets a `secret`, so that must be root or this user. With `public` every user must
-    be able to read it.
+    Args:
+        path: The file, or an empty string for the certificates that this machine trusts.
+        protects_secret: Whether the request carries a secret. The file then decides which servers can receive the
+            secret, so only root or the current user may be able to write it.
+        public: Whether the file must be world-readable.
     """
     if not path:
         return _of_machine()
     if public:
-        there, data = _public(path, _CERTIFICATES)
+        file_stat, data = _public(path, _CERTIFICATES)
     else:
-        data, there = read_regular(Path(path), _CERTIFICATES), os.stat(path)
-    trusted = (0, os.geteuid(), os.stat("/").st_uid)  # the machine's root has no name in a user namespace
-    if secret and (there.st_uid not in trusted or there.st_mode & (stat.S_IWGRP | stat.S_IWOTH)):
+        data = read_regular(Path(path), _CERTIFICATES)
+        file_stat = os.stat(path)
+    trusted_uids = (0, os.geteuid(), os.stat("/").st_uid)  # In a user namespace, the host's root is not UID 0.
+    if protects_secret and (file_stat.st_uid not in trusted_uids or file_stat.st_mode & (stat.S_IWGRP | stat.S_IWOTH)):
         raise PermissionError(errno.EACCES, "others can change it, and would get the secret")
     text = data.decode("ascii", "replace")
     if _ONE.search(text) is None:
@@ -115,80 +138,95 @@ def certificates(path: str, secret: bool, *, public: bool = False) -> str:
 
 
 def _of_machine() -> str:
-    """Read as OpenSSL does it: one file, and a folder of files that are named by a hash. Most are in both."""
-    known, found = ssl.get_default_verify_paths(), dict[str, None]()
-    files = [Path(known.cafile)] if known.cafile else []
-    files += sorted(Path(known.capath).glob("[0-9a-f]*.[0-9]")) if known.capath else []
+    """Return the certificates that this machine trusts, without duplicates.
+
+    Like OpenSSL, this reads one bundle file and a directory of files with hashed names. Most certificates are in both.
+    """
+    verify_paths = ssl.get_default_verify_paths()
+    unique_certificates = dict[str, None]()
+    files = [Path(verify_paths.cafile)] if verify_paths.cafile else []
+    files += sorted(Path(verify_paths.capath).glob("[0-9a-f]*.[0-9]")) if verify_paths.capath else []
     for file in files:
         with contextlib.suppress(OSError):
-            found |= dict.fromkeys(_ONE.findall(read_regular(file, _CERTIFICATES).decode("ascii", "replace")))
-    return "\n".join(found)
+            unique_certificates |= dict.fromkeys(
+                _ONE.findall(read_regular(file, _CERTIFICATES).decode("ascii", "replace"))
+            )
+    return "\n".join(unique_certificates)
 
 
-def _public(path: str, most: int) -> tuple[os.stat_result, bytes]:
+def _public(path: str, max_bytes: int) -> tuple[os.stat_result, bytes]:
     try:
         with contextlib.ExitStack() as stack:
-            folder, name, there = _seen(path, stack)
-            if not most:
-                return there, b""
-            if not stat.S_ISREG(there.st_mode):
+            parent_fd, name, file_stat = _seen(path, stack)
+            if not max_bytes:
+                return file_stat, b""
+            if not stat.S_ISREG(file_stat.st_mode):
                 raise OSError(errno.EINVAL, "it is no regular file")
             flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY
-            file = stack.enter_context(open(os.open(name, flags, dir_fd=folder), "rb"))
-            there = os.fstat(file.fileno())  # it may be another one by now
-            if not stat.S_ISREG(there.st_mode) or not there.st_mode & stat.S_IROTH:
+            file = stack.enter_context(open(os.open(name, flags, dir_fd=parent_fd), "rb"))
+            file_stat = os.fstat(file.fileno())  # The file may have been replaced since the path was resolved.
+            if not stat.S_ISREG(file_stat.st_mode) or not file_stat.st_mode & stat.S_IROTH:
                 raise PermissionError
-            return there, file.read(most)
+            return file_stat, file.read(max_bytes)
     except PermissionError:
-        told = "only what every user of this machine may read is looked at"
-        raise PermissionError(errno.EACCES, told) from None
+        message = "only what every user of this machine may read is looked at"
+        raise PermissionError(errno.EACCES, message) from None
 
 
 def _address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
-    found = ipaddress.ip_address(text.partition("%")[0])
-    return getattr(found, "ipv4_mapped", None) or found
+    address = ipaddress.ip_address(text.partition("%")[0])
+    return getattr(address, "ipv4_mapped", None) or address
 
 
 def _seen(path: str, stack: contextlib.ExitStack) -> tuple[int, str, os.stat_result]:
-    """What is at the end of a path on which everybody can go: its folder, its name there, and what it is now.
+    """Resolve a path through directories that every user may enter.
 
-    Goes from folder to folder, as the kernel does, so that none can be replaced once it was looked at.
+    Like the kernel, this opens one component at a time, so that no directory can be replaced after it was checked.
+
+    Returns:
+        A descriptor of the final parent directory, the name in that directory, and the status of the file. The
+        descriptor stays open until `stack` exits.
     """
 
-    def opened(name: str, folder: int | None) -> int:
-        number = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=folder)
-        stack.callback(os.close, number)
-        return number
+    def open_component(name: str, directory_fd: int | None) -> int:
+        fd = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=directory_fd)
+        stack.callback(os.close, fd)
+        return fd
 
-    folder = place = opened("/", None)
-    name, links, left = ".", 0, path.split("/")[::-1]
-    while left:
-        part = left.pop()
-        if part in ("", "."):
+    parent_fd = current_fd = open_component("/", None)
+    name = "."
+    symlink_count = 0
+    remaining_components = path.split("/")[::-1]
+    while remaining_components:
+        component = remaining_components.pop()
+        if component in ("", "."):
             continue
-        if not os.fstat(place).st_mode & stat.S_IXOTH:
+        if not os.fstat(current_fd).st_mode & stat.S_IXOTH:
             raise PermissionError
-        found = opened(part, place)
-        there = os.fstat(found)
-        if part.isdigit() and _is_proc(place):
-            raise PermissionError  # a process, this one too: where its memory is helps who wants to take it over
-        if not stat.S_ISLNK(there.st_mode):
-            folder, name, place = place, part, found
+        component_fd = open_component(component, current_fd)
+        component_stat = os.fstat(component_fd)
+        if component.isdigit() and _is_proc(current_fd):
+            # /proc/PID reveals the memory layout of a process, including this one, which would help an attacker.
+            raise PermissionError
+        if not stat.S_ISLNK(component_stat.st_mode):
+            parent_fd = current_fd
+            name = component
+            current_fd = component_fd
             continue
-        target = os.readlink("", dir_fd=found)
-        links += 1
-        if links > _LINKS:
+        target = os.readlink("", dir_fd=component_fd)
+        symlink_count += 1
+        if symlink_count > _LINKS:
             raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
-        left.extend(target.split("/")[::-1])
+        remaining_components.extend(target.split("/")[::-1])
         if target.startswith("/"):
-            folder = place = opened("/", None)
+            parent_fd = current_fd = open_component("/", None)
             name = "."
-    return folder, name, os.fstat(place)
+    return parent_fd, name, os.fstat(current_fd)
 
 
-def _is_proc(folder: int) -> bool:
-    """Whether it is on a file system that shows processes."""
-    found = (ctypes.c_long * 32)()
-    if ctypes.CDLL(None, use_errno=True).fstatfs(folder, found) != 0:
+def _is_proc(directory_fd: int) -> bool:
+    """Return whether a directory is on a proc file system."""
+    statfs_buffer = (ctypes.c_long * 32)()
+    if ctypes.CDLL(None, use_errno=True).fstatfs(directory_fd, statfs_buffer) != 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    return int(found[0]) == _PROC
+    return int(statfs_buffer[0]) == _PROC

@@ -1,8 +1,8 @@
-"""What questions need of the rights of the peer's user: secrets, commands, counts of processes, and the service account
-of a pod.
+"""The operations of probes that need the rights of the peer's user.
 
-The process that asks questions has no rights. It can only name a question; what is done for it is what the experiment
-says there, and no more than that comes back.
+These operations read secrets, run commands, count processes, and list pods with the peer's service account. The
+sandboxed process cannot choose their arguments. It only names a probe, the experiment's definition of that probe
+determines the operation, and only the data that the probe needs is returned.
 """
 
 from __future__ import annotations
@@ -36,38 +36,46 @@ _OUTPUT: Final = 64 * 1024
 
 
 class Power:
-    """What is done for one question, once at a time."""
+    """The privileged operation of one probe. Only one call runs at a time."""
 
-    def __init__(self, probe: ResolvedProbe, allowed: Allowed) -> None:
-        self._allowed = allowed
+    def __init__(self, probe: ResolvedProbe, policy: Allowed) -> None:
+        self._allowed = policy
         self._parameters = convert(probe.parameters, declared(probe.type).parameters)
         self._apart = Apart("what this probe needs of the peer")
         self._turn = asyncio.Lock()
 
     async def use(self, key: str) -> Any:
-        """Plain data, as the type of the probe needs it; `key` names the question. Raises CannotAsk and OSError."""
-        wanted = self._parameters
+        """Perform the operation for the probe with this key. Raises ProbeUnavailableError or OSError.
+
+        Returns:
+            Depending on the probe type: an exit code and output, a number of processes, a list of pods, or secret
+            headers.
+        """
+        parameters = self._parameters
         try:
-            if isinstance(wanted, CommandParameters):
+            if isinstance(parameters, CommandParameters):
                 async with self._turn:
-                    return await _run(wanted.command, key, self._allowed)
-            if isinstance(wanted, ProcessParameters):
-                return await self._apart.run(count, wanted.name, wanted.command_line)
-            if isinstance(wanted, KubernetesParameters):
-                return await self._apart.run(pods, wanted)
-            if isinstance(wanted, WebParameters):
-                return await self._apart.run(with_secrets, self._allowed.secrets, wanted)
+                    return await _run(parameters.command, key, self._allowed)
+            if isinstance(parameters, ProcessParameters):
+                return await self._apart.run(count, parameters.name, parameters.command_line)
+            if isinstance(parameters, KubernetesParameters):
+                return await self._apart.run(pods, parameters)
+            if isinstance(parameters, WebParameters):
+                return await self._apart.run(with_secrets, self._allowed.secrets, parameters)
         except RaftchaosError as error:
             raise CannotAsk(HelperFailed(str(error))) from None
         raise CannotAsk(HelperFailed("it needs no rights of the peer"))
 
 
-async def _run(words: list[str], key: str, allowed: Allowed) -> tuple[int | None, str]:
-    """The exit code and the output of a command that the operator allows. Nothing of it is left running."""
-    path = program(allowed.plugins, words[0], for_owner=True)
+async def _run(argv: list[str], key: str, policy: Allowed) -> tuple[int | None, str]:
+    """Run a command from the plug-in directory, and return its exit code and output.
+
+    Any process that the command leaves behind in its process group is killed.
+    """
+    path = program(policy.plugins, argv[0], for_owner=True)
     options, variables = owner_of(path)
     process = await starting.start_async(
-        [str(path), *words[1:]],
+        [str(path), *argv[1:]],
         starting.small({**variables, "RAFTCHAOS_ID": key}),
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
@@ -75,33 +83,36 @@ async def _run(words: list[str], key: str, allowed: Allowed) -> tuple[int | None
         start_new_session=True,
         **options,
     )
-    said = await starting.until_ended(process, _OUTPUT)
+    output = await starting.until_ended(process, _OUTPUT)
     with contextlib.suppress(ProcessLookupError):
         os.killpg(process.pid, signal.SIGKILL)
-    return process.returncode, said
+    return process.returncode, output
 
 
 def count(name: str | None, command_line: str | None) -> int:
-    """How many processes run that match both patterns, each None matching all, as the faults of processes take them.
-    One that is frozen, as by process_pause, does not run."""
-    found = 0
+    """Return the number of running processes that match both patterns. A pattern of None matches every process.
+
+    The patterns work as in process faults. A stopped process, such as one under `process_pause`, is not running.
+    """
+    match_count = 0
     for pid in psutil.pids():
         with contextlib.suppress(psutil.Error):
             process = psutil.Process(pid)
-            words = process.cmdline()
-            names = (process.name(), words[0].rpartition("/")[2] if words else "")
-            found += (
-                (name is None or any(is_like(name, one) for one in names))
-                and (command_line is None or is_like(command_line, " ".join(words)))
+            argv = process.cmdline()
+            process_names = (process.name(), argv[0].rpartition("/")[2] if argv else "")
+            if (
+                (name is None or any(is_like(name, process_name) for process_name in process_names))
+                and (command_line is None or is_like(command_line, " ".join(argv)))
                 and process.status() not in (psutil.STATUS_ZOMBIE, psutil.STATUS_STOPPED)
-            )
-    return found
+            ):
+                match_count += 1
+    return match_count
 
 
-def pods(wanted: KubernetesParameters) -> list[Json]:
-    """The pods, without their specifications."""
-    found = pods_with(Kubernetes(server_of_pod()), wanted.namespace, wanted.selector or {})
-    return [{"metadata": _known(pod["metadata"]), "status": pod["status"]} for pod in found]
+def pods(parameters: KubernetesParameters) -> list[Json]:
+    """Return the selected pods, reduced to their status and the metadata that the probe needs."""
+    selected_pods = pods_with(Kubernetes(server_of_pod()), parameters.namespace, parameters.selector or {})
+    return [{"metadata": _known(pod["metadata"]), "status": pod["status"]} for pod in selected_pods]
 
 
 def _known(metadata: Json) -> Json:

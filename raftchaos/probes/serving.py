@@ -1,4 +1,4 @@
-"""What the process that asks probes does."""
+"""The main loop of the probe process: runs each assigned probe at its interval and reports the results."""
 
 from __future__ import annotations
 
@@ -43,97 +43,108 @@ QUESTIONS: Final[dict[str, Callable[[Any, Any, Means], Question]]] = {
     "process": ProcessQuestion,
     "file": FileQuestion,
 }
-"""The types that are asked here; main itself knows what the others ask."""
+"""The prober for each probe type that runs in this process. The main process handles the other types itself."""
 
 _LATE: Final = 0.5
-"""Seconds by which this process may wake too late and still blame the service for an answer that did not come."""
+"""If this process notices a timeout later than this, it does not blame the service for the missing response."""
 
 
 class Asker:
-    """Asks probes, each at once and then at its interval, never twice at a time."""
+    """Runs each probe immediately and then at its interval. The checks of one probe never overlap."""
 
-    def __init__(self, allowed: Allowed | Means, tell: Callable[[ProbeResult], None]) -> None:
-        """`allowed` as for `question_of`."""
-        self._allowed, self._tell = allowed, tell
+    def __init__(self, access: Allowed | Means, on_result: Callable[[ProbeResult], None]) -> None:
+        """Create a runner without probes. `access` is passed to `create_prober`."""
+        self._allowed = access
+        self._tell = on_result
         self._asked: dict[str, tuple[ResolvedProbe, asyncio.Task[None]]] = {}
 
     def ask(self, probes: Mapping[str, ResolvedProbe]) -> None:
-        """Ask these from now on, and no others."""
+        """Replace the set of probes. Unchanged probes keep running."""
         for key, (probe, task) in list(self._asked.items()):
             if probes.get(key) != probe:
                 task.cancel()
                 del self._asked[key]
-        new = sorted(probes.keys() - self._asked.keys())
-        for place, key in enumerate(new):
-            task = asyncio.create_task(self._repeat(key, probes[key], place / len(new)))
+        new_keys = sorted(probes.keys() - self._asked.keys())
+        for index, key in enumerate(new_keys):
+            task = asyncio.create_task(self._repeat(key, probes[key], index / len(new_keys)))
             self._asked[key] = probes[key], task
 
-    async def _repeat(self, key: str, probe: ResolvedProbe, sooner: float) -> None:
-        """The second reading comes `sooner` by that part of the interval: probes that are always asked together would
-        wait for each other, and their services seem slow."""
-        question = question_of(probe, self._allowed)
-        due = time.monotonic() - sooner * probe.interval_seconds
+    async def _repeat(self, key: str, probe: ResolvedProbe, stagger: float) -> None:
+        """Run a probe until this task is canceled.
+
+        Args:
+            stagger: The fraction by which the first interval is shortened. Probes that always ran at the same moment
+                would delay each other, which would make their services seem slow.
+        """
+        prober = question_of(probe, self._allowed)
+        next_check_at = time.monotonic() - stagger * probe.interval_seconds
         try:
             while True:
-                self._tell(await reading(key, probe, question))
-                due = max(due + probe.interval_seconds, time.monotonic())
-                await asyncio.sleep(due - time.monotonic())
+                self._tell(await reading(key, probe, prober))
+                next_check_at = max(next_check_at + probe.interval_seconds, time.monotonic())
+                await asyncio.sleep(next_check_at - time.monotonic())
         finally:
-            await question.close()
+            await prober.close()
 
 
 class _Unreadable(Question):
-    """A probe that a peer of a newer release has read."""
+    """The prober for a probe that only a newer release understands. Its result is always unknown."""
 
     async def ask(self) -> ProbeFailure | None:
         raise CannotAsk(UnsupportedProbe())
 
 
-def question_of(probe: ResolvedProbe, allowed: Allowed | Means) -> Question:
-    """What asks this probe: with the rights of this process, as far as they are `allowed`, or by other means."""
+def question_of(probe: ResolvedProbe, access: Allowed | Means) -> Question:
+    """Create the prober for a probe.
+
+    Args:
+        access: The prober's `ProbeAccess`, or a `ProbePolicy` under which it uses the rights of this process.
+    """
     if probe.type not in QUESTIONS:
         return _Unreadable()
-    known = declared(probe.type)
+    probe_type = declared(probe.type)
     try:
-        parameters, expect = convert(probe.parameters, known.parameters), convert(probe.expect, known.expect)
+        parameters = convert(probe.parameters, probe_type.parameters)
+        expect = convert(probe.expect, probe_type.expect)
     except ValueError:
         return _Unreadable()
-    means = Own(allowed, probe) if isinstance(allowed, Allowed) else allowed
-    return QUESTIONS[probe.type](parameters, expect, means)
+    if isinstance(access, Allowed):
+        access = Own(access, probe)
+    return QUESTIONS[probe.type](parameters, expect, access)
 
 
-async def reading(key: str, probe: ResolvedProbe, question: Question) -> ProbeResult:
+async def reading(key: str, probe: ResolvedProbe, prober: Question) -> ProbeResult:
     """Run a probe once, within its timeout."""
     started = time.monotonic()
-    question.found = None
-    question.key = key
+    prober.found = None
+    prober.key = key
     try:
-        async with asyncio.timeout(probe.timeout_seconds) as question.patience:
-            failure = await question.ask()
+        async with asyncio.timeout(probe.timeout_seconds) as prober.patience:
+            failure = await prober.ask()
     except CannotAsk as error:
         failure = error.failure
     except TimeoutError:
-        failure = _timeout_failure(probe, question, time.monotonic() - started)
+        failure = _timeout_failure(probe, prober, time.monotonic() - started)
     except Exception as error:  # An unforeseen response must not end the other probes.
         log.exception("the probe %s could not be asked", probe.name)
         failure = ProbeCrashed(repr(error))
-    value = question.found
+    value = prober.found
     if isinstance(failure, MeasurementFailure) or not math.isfinite(value or 0):
         value = None
     return ProbeResult(key, failure, 1000 * (time.monotonic() - started), value)
 
 
-def _timeout_failure(probe: ResolvedProbe, question: Question, elapsed_seconds: float) -> ProbeFailure:
+def _timeout_failure(probe: ResolvedProbe, prober: Question, elapsed_seconds: float) -> ProbeFailure:
     """Blame a timeout on the service, unless this process woke up late or was waiting for something else."""
     if elapsed_seconds > probe.timeout_seconds + _LATE:
         return MeasurementTimeout(probe.timeout_seconds, "cpu")
-    operation = question.pending_operation()
+    operation = prober.pending_operation()
     if operation is not None:
         return MeasurementTimeout(probe.timeout_seconds, operation)
     return ResponseTimeout(probe.timeout_seconds)
 
 
-async def ask_probes(main: Main, means: Means) -> None:
-    """Ask what main says, until it is gone."""
-    asker = Asker(means, lambda result: main.tell(Answered((result,))))
-    await main.hear(Asked, lambda message: asker.ask(message.probes), Answered)
+async def ask_probes(channel: Main, access: Means) -> None:
+    """Run the probes that the main process assigns, until it disconnects."""
+    runner = Asker(access, lambda result: channel.tell(Answered((result,))))
+    await channel.hear(Asked, lambda message: runner.ask(message.probes), Answered)

@@ -1,4 +1,4 @@
-"""The probe tcp."""
+"""The `tcp` probe, which checks that a service accepts connections."""
 
 from __future__ import annotations
 
@@ -13,11 +13,12 @@ from raftchaos.probes.reaching import Unreached, Way
 
 
 class TcpQuestion(Question):
-    """Connects, and closes the connection."""
+    """The prober for `tcp` probes. It opens a connection and closes it without sending anything."""
 
-    def __init__(self, parameters: TcpParameters, expect: TcpExpected, means: Means) -> None:
-        self._address, self._expect = parse_address(parameters.address), expect
-        self._way = Way(means)
+    def __init__(self, parameters: TcpParameters, expect: TcpExpected, access: Means) -> None:
+        self._address = parse_address(parameters.address)
+        self._expect = expect
+        self._way = Way(access)
 
     async def ask(self) -> ProbeFailure | None:
         """Open one connection and check how long that took."""

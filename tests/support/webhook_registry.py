@@ -22,8 +22,8 @@ class FakeWebhookRegistry(ApiServer):
     async def get(self, path: str) -> Json:
         return {"metadata": {"resourceVersion": "1"}, "webhooks": [{"name": "check", "clientConfig": self.config}]}
 
-    async def change(self, path: str, current: Json, change: Json, *, by_name: bool = False) -> Json:
-        assert by_name
+    async def change(self, path: str, current: Json, change: Json, *, strategic: bool = False) -> Json:
+        assert strategic
         (webhook,) = change["webhooks"]
         self.config = {**self.config, **webhook["clientConfig"]}
         for segment in self.config["service"]["path"].split("/")[1:]:

@@ -1,1 +1,9 @@
-"""Loads that keep a ledger: they write numbered records to a store, and read them after the faults."""
+"""Write audits: loads that write numbered records to a data store and read them back after the faults.
+
+An audit detects confirmed writes that were lost, duplicated or reordered. Documents call it a `ledger`. Each audit has
+a random *audit ID*, which distinguishes its records from those of other audits in the same store.
+
+- `recorder` records the writes, reads them back and reports the findings.
+- `store` defines the interface of a store client, and the connection pool that the TCP clients share.
+- `http`, `redis`, `postgresql` and `kafka` are minimal clients for these protocols.
+"""

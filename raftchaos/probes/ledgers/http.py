@@ -1,4 +1,4 @@
-"""A service that takes records over HTTP, and shows them."""
+"""The write audit's client for a service that stores and returns records over HTTP."""
 
 from __future__ import annotations
 
@@ -17,93 +17,119 @@ from raftchaos.model.probe_failures import ErrorStatus
 from raftchaos.probes.asking import Means
 from raftchaos.probes.ledgers.store import CONNECTIONS, Refusal, Store, StoreOperationError
 
-_LEDGER_ANSWER: Final = 64 * 1024 * 1024  # bytes of an answer that has records
+_LEDGER_ANSWER: Final = 64 * 1024 * 1024
 _GOOD: Final = range(200, 300)
 _MISSING: Final = (404, 410)
 
 
 class Http(Store):
-    """Nothing is known of the format of its answers: a record is there if its name is in one. An answer may name each
-    record several times, as an id and in a link, so a record is there twice if it is named twice as often as usual."""
+    """A store behind an HTTP API whose response format is unknown.
 
-    def __init__(self, url: str, load: LoadParameters, book: str, means: Means) -> None:
-        super().__init__(url, load, book, means)
+    A record counts as present if its name occurs in a response. A response may mention each record several times, for
+    example as an ID and in a link. A record therefore counts as duplicated only if it is mentioned twice as often as
+    usual.
+
+    If the URL contains the placeholder `RECORD`, each record is read with its own request. Otherwise, one request lists
+    all records.
+    """
+
+    def __init__(self, url: str, load: LoadParameters, audit_id: str, access: Means) -> None:
+        super().__init__(url, load, audit_id, access)
         self.ordered = load.ledger is not None and load.ledger.ordered
         self.whole = RECORD in url
-        self._names = re.compile(rb"%s-(\d{1,9})-r" % book.encode())
+        self._names = re.compile(rb"%s-(\d{1,9})-r" % audit_id.encode())
         self._session: aiohttp.ClientSession | None = None
 
     def _filled(self, text: str, number: int) -> str:
-        """The last letter keeps one name from being the beginning of another, which a search would find too."""
+        """Replace the placeholder in `text` with the name of a record.
+
+        The suffix ensures that no name is a prefix of another, which a search would also match.
+        """
         return text.replace(RECORD, f"{self.book}-{number}-r")
 
-    async def _request(self, number: int, *, writes: bool) -> aiohttp.ClientResponse:
-        method, body = (self.load.method, self.load.body) if writes else ("GET", None)
+    async def _request(self, number: int, *, is_write: bool) -> aiohttp.ClientResponse:
+        if is_write:
+            method = self.load.method
+            body = self.load.body
+        else:
+            method = "GET"
+            body = None
         tls = await self.trust() if self.url.startswith("https:") else True
         if self._session is None:
             self._session = self.way.session(tls, limit=0, ttl_dns_cache=1)
         headers = {"User-Agent": "raftchaos", "Accept-Encoding": "identity"}
         for name, value in (self.load.headers or {}).items():
-            if writes or RECORD not in value:
+            if is_write or RECORD not in value:
                 headers[name] = self._filled(value, number)
         headers["X-Request-ID"] = f"{self.book}-{method}-{number}"
-        url, data = self._filled(self.url, number), body and self._filled(body, number)
+        url = self._filled(self.url, number)
+        data = body and self._filled(body, number)
         return await self._session.request(method, url, headers=headers, data=data, allow_redirects=False)
 
     async def write(self, number: int) -> int:
-        async with await self._request(number, writes=True) as answer:
-            async for _ in answer.content.iter_any():
+        async with await self._request(number, is_write=True) as response:
+            async for _ in response.content.iter_any():
                 pass
-        if answer.status not in _GOOD:
-            raise StoreOperationError(ErrorStatus(answer.status))
-        return answer.status
+        if response.status not in _GOOD:
+            raise StoreOperationError(ErrorStatus(response.status))
+        return response.status
 
-    async def read(self, last: int) -> list[int]:
+    async def read(self, last_number: int) -> list[int]:
         if RECORD not in self.url:
             return _copies(await self._named(0, range(1, limits.LEDGER_WRITES + 1)))
-        echo = (await self._named(0, [0]))[0]  # no record has this number
+        # No record has the number 0, so any mention of it is an echo of the request.
+        echo_count = (await self._named(0, [0]))[0]
         counts: Counter[int] = Counter()
-        numbers = iter(range(1, last + 1))
+        numbers = iter(range(1, last_number + 1))
         try:
             async with asyncio.TaskGroup() as group:
                 for _ in range(CONNECTIONS):
-                    group.create_task(self._count(numbers, counts, echo))
+                    group.create_task(self._count(numbers, counts, echo_count))
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
         return _copies(+counts)
 
-    async def _count(self, numbers: Iterator[int], counts: Counter[int], echo: int) -> None:
-        """`echo`: how often an answer repeats the name that it was asked for."""
-        for number in numbers:
-            counts[number] = (await self._named(number, [number]))[number] - echo
+    async def _count(self, numbers: Iterator[int], counts: Counter[int], echo_count: int) -> None:
+        """Read the records in `numbers` one by one, and store in `counts` how often each is mentioned.
 
-    async def _named(self, number: int, wanted: Container[int]) -> Counter[int]:
-        """How often the answer for a record names each of the `wanted` ones, in its order. The answer is not held."""
-        named: Counter[int] = Counter()
+        Args:
+            echo_count: How often a response repeats the requested name even if the record does not exist.
+        """
+        for number in numbers:
+            counts[number] = (await self._named(number, [number]))[number] - echo_count
+
+    async def _named(self, number: int, counted_numbers: Container[int]) -> Counter[int]:
+        """Send the read request for a record, and count how often the response mentions each of `counted_numbers`.
+
+        The counter is ordered by first mention. The response is streamed, not held in memory.
+        """
+        mentions: Counter[int] = Counter()
         async with (
             asyncio.timeout(self.load.timeout_seconds if RECORD in self.url else None),
-            await self._request(number, writes=False) as answer,
+            await self._request(number, is_write=False) as response,
         ):
-            if answer.status in _MISSING and RECORD in self.url:
-                return named
-            if answer.status not in _GOOD:
-                raise StoreOperationError(ErrorStatus(answer.status))
-            rest, longest = b"", len(self._filled(RECORD, 10**9))
-            async for data in answer.content.iter_any():
-                if answer.content.total_bytes > _LEDGER_ANSWER:
+            if response.status in _MISSING and RECORD in self.url:
+                return mentions
+            if response.status not in _GOOD:
+                raise StoreOperationError(ErrorStatus(response.status))
+            tail = b""
+            max_name_length = len(self._filled(RECORD, 10**9))
+            async for data in response.content.iter_any():
+                if response.content.total_bytes > _LEDGER_ANSWER:
                     raise Refusal(f"its answer has more than {_LEDGER_ANSWER} bytes")
-                *parts, rest = self._names.split(rest + data)
-                named.update(one for one in map(int, parts[1::2]) if one in wanted)
-                rest = rest[-longest:]  # a name may begin in it
-        return named
+                *parts, tail = self._names.split(tail + data)
+                mentions.update(mentioned for mentioned in map(int, parts[1::2]) if mentioned in counted_numbers)
+                tail = tail[-max_name_length:]  # A name may continue in the next chunk.
+        return mentions
 
     async def close(self) -> None:
         if self._session is not None:
-            session, self._session = self._session, None
+            session = self._session
+            self._session = None
             await session.close()
 
 
-def _copies(named: Counter[int]) -> list[int]:
-    """Each number as often as its record is there, twice at most, from how often it is named."""
-    usual = min(named.values(), default=1)
-    return [number for number, count in named.items() for _ in range(min(count // usual, 2))]
+def _copies(mentions: Counter[int]) -> list[int]:
+    """Convert mention counts to a list of record numbers, in which a duplicated record appears twice."""
+    mentions_per_copy = min(mentions.values(), default=1)
+    return [number for number, count in mentions.items() for _ in range(min(count // mentions_per_copy, 2))]

@@ -1,6 +1,7 @@
-"""PostgreSQL: the records of all books are rows of the table `raftchaos_ledger`, which is created if it is missing.
+"""The write audit's minimal PostgreSQL client.
 
-The process that sends loads can open no socket by itself, so it speaks the little of the protocol that this takes:
+The records of all audits are rows of the table `raftchaos_ledger`, which is created if it is missing. The load process
+cannot open sockets itself, as a driver would, so this module implements the necessary part of the protocol:
 https://www.postgresql.org/docs/current/protocol-flow.html
 """
 
@@ -20,7 +21,16 @@ from raftchaos.probes.ledgers.store import KEPT, Line, Refusal, Spoken, number_i
 
 _PORT: Final = 5432
 _TLS: Final = b"\0\0\0\x08\x04\xd2\x16\x2f"
-_OK, _CLEAR, _MD5, _SASL, _SASL_MORE, _SASL_END = 0, 3, 5, 10, 11, 12  # what a server asks of a login
+_PROTOCOL_VERSION_3: Final = b"\0\3\0\0"
+_MAX_ERROR_BYTES: Final = 4096
+_FIRST_COLUMN_OFFSET: Final = 6  # A DataRow begins with its number of columns and the length of the first one.
+# The codes of the server's authentication requests.
+_OK = 0
+_CLEAR = 3
+_MD5 = 5
+_SASL = 10
+_SASL_MORE = 11
+_SASL_END = 12
 _SCRAM_MECHANISM: Final = "SCRAM-SHA-256"
 _SCRAM_USER: Final = "raftchaos"  # PostgreSQL ignores it in favor of the user in the startup message.
 _MAX_SCRAM_ITERATIONS: Final = 100_000  # Key derivation blocks the event loop. Servers ask for 4,096 by default.
@@ -36,123 +46,129 @@ END $$"""
 
 
 class PostgreSql(Spoken):
-    """Each write is a transaction of its own."""
+    """A PostgreSQL database. Each write is a separate transaction."""
 
-    def __init__(self, url: str, load: LoadParameters, book: str, means: Means) -> None:
-        super().__init__(url, load, book, means)
-        self._prepared, self._preparing = False, asyncio.Lock()
+    def __init__(self, url: str, load: LoadParameters, audit_id: str, access: Means) -> None:
+        super().__init__(url, load, audit_id, access)
+        self._prepared = False
+        self._preparing = asyncio.Lock()
 
     async def write(self, number: int) -> int:
-        async with self.kept() as line:
+        async with self.kept() as connection:
             async with self._preparing:
                 if not self._prepared:
-                    await _query(line, _PREPARE)
+                    await _query(connection, _PREPARE)
                     self._prepared = True
-            await _query(line, f"INSERT INTO raftchaos_ledger (book, number) VALUES ('{self.book}', {number})")
+            await _query(connection, f"INSERT INTO raftchaos_ledger (book, number) VALUES ('{self.book}', {number})")
         return 0
 
-    async def read(self, last: int) -> list[int]:
-        async with self.kept() as line:
-            text = f"SELECT number FROM raftchaos_ledger WHERE book = '{self.book}' AND number <= {last}"
-            return await _query(line, f"{text} ORDER BY position")
+    async def read(self, last_number: int) -> list[int]:
+        async with self.kept() as connection:
+            sql = f"SELECT number FROM raftchaos_ledger WHERE book = '{self.book}' AND number <= {last_number}"
+            return await _query(connection, f"{sql} ORDER BY position")
 
-    async def begin(self, lines: contextlib.ExitStack) -> Line:
+    async def begin(self, cleanup: contextlib.ExitStack) -> Line:
         host = self.parts.hostname or ""
-        line = await self.connect(host, self.parts.port or _PORT, lines)
+        connection = await self.connect(host, self.parts.port or _PORT, cleanup)
         if self.parts.query not in ("", "sslmode=disable"):
-            line.writer.write(_TLS)
-            if await line.take(1) != b"S":
+            connection.writer.write(_TLS)
+            if await connection.take(1) != b"S":
                 raise Refusal("it refuses TLS")
-            await line.writer.start_tls(await self.trust(), server_hostname=host)
-        names = f"user\0{self.user or 'postgres'}\0database\0{self.path}\0application_name\0raftchaos\0\0"
-        _send(line, b"", b"\0\3\0\0" + names.encode())
-        await self._log_in(line)
-        await _rows(line)
-        return line
+            await connection.writer.start_tls(await self.trust(), server_hostname=host)
+        startup_parameters = f"user\0{self.user or 'postgres'}\0database\0{self.path}\0application_name\0raftchaos\0\0"
+        _send(connection, b"", _PROTOCOL_VERSION_3 + startup_parameters.encode())
+        await self._log_in(connection)
+        await _rows(connection)
+        return connection
 
-    async def _log_in(self, line: Line) -> None:
+    async def _log_in(self, connection: Line) -> None:
         password = self.password.encode()
-        asked, data = await _asked(line)
-        if asked == _CLEAR:
-            _send(line, b"p", password + b"\0")
-        elif asked == _MD5:
-            stored = hashlib.md5(password + self.user.encode(), usedforsecurity=False).hexdigest().encode()
-            _send(line, b"p", b"md5%s\0" % hashlib.md5(stored + data, usedforsecurity=False).hexdigest().encode())
-        elif asked == _SASL and _SCRAM_MECHANISM.encode() in data.split(b"\0"):
-            await _authenticate_with_scram(line, self.password)
-        elif asked != _OK:
+        auth_code, data = await _asked(connection)
+        if auth_code == _CLEAR:
+            _send(connection, b"p", password + b"\0")
+        elif auth_code == _MD5:
+            password_hash = hashlib.md5(password + self.user.encode(), usedforsecurity=False).hexdigest().encode()
+            _send(
+                connection,
+                b"p",
+                b"md5%s\0" % hashlib.md5(password_hash + data, usedforsecurity=False).hexdigest().encode(),
+            )
+        elif auth_code == _SASL and _SCRAM_MECHANISM.encode() in data.split(b"\0"):
+            await _authenticate_with_scram(connection, self.password)
+        elif auth_code != _OK:
             raise Refusal("it asks for another login than a password")
 
 
-async def _authenticate_with_scram(line: Line, password: str) -> None:
+async def _authenticate_with_scram(connection: Line, password: str) -> None:
     """Log in with SCRAM-SHA-256 (RFC 5802 and RFC 7677), without channel binding.
 
     Raises:
-        Refusal: The server rejects the password, sends an invalid challenge, or cannot prove that it knows the
-            password.
+        StoreResponseError: The server rejects the password, sends an invalid challenge, or cannot prove that it knows
+            the password.
     """
     try:
         client = ScramClient([_SCRAM_MECHANISM], _SCRAM_USER, password)
     except ScramException as error:
         raise Refusal("the password contains a character that SCRAM does not allow") from error
     client_first = client.get_client_first().encode()
-    _send(line, b"p", _SCRAM_MECHANISM.encode() + b"\0" + len(client_first).to_bytes(4) + client_first)
+    _send(connection, b"p", _SCRAM_MECHANISM.encode() + b"\0" + len(client_first).to_bytes(4) + client_first)
 
     try:
-        client.set_server_first(await _read_scram_message(line, _SASL_MORE))
+        client.set_server_first(await _read_scram_message(connection, _SASL_MORE))
     except ScramException as error:
         raise Refusal(f"its SCRAM challenge is not valid: {error}") from error
     if int(client.iterations) > _MAX_SCRAM_ITERATIONS:
         raise Refusal(f"its SCRAM challenge is not valid: it asks for more than {_MAX_SCRAM_ITERATIONS} iterations")
-    _send(line, b"p", client.get_client_final().encode())
+    _send(connection, b"p", client.get_client_final().encode())
 
     try:
-        client.set_server_final(await _read_scram_message(line, _SASL_END))
+        client.set_server_final(await _read_scram_message(connection, _SASL_END))
     except ScramException as error:
         raise Refusal("it does not know the password") from error
 
 
-async def _read_scram_message(line: Line, expected_code: int) -> str:
+async def _read_scram_message(connection: Line, expected_code: int) -> str:
     """Return the server's next SCRAM message. Raise ScramException if the server skips this step of the exchange."""
-    code, payload = await _asked(line)
+    code, payload = await _asked(connection)
     if code != expected_code:
         raise ScramException(f"expected the authentication code {expected_code}, got {code}")
     return payload.decode(errors="replace")
 
 
-def _send(line: Line, kind: bytes, body: bytes) -> None:
-    line.writer.write(kind + (4 + len(body)).to_bytes(4) + body)
+def _send(connection: Line, message_type: bytes, body: bytes) -> None:
+    connection.writer.write(message_type + (4 + len(body)).to_bytes(4) + body)
 
 
-async def _message(line: Line) -> tuple[bytes, bytes]:
-    """Raises Refusal for an error."""
-    head = await line.take(5)
-    body = await line.take(int.from_bytes(head[1:]) - 4)
-    if head[:1] == b"E":
-        fields = {part[:1]: part[1:].decode(errors="replace") for part in body[:4096].split(b"\0")}
+async def _message(connection: Line) -> tuple[bytes, bytes]:
+    """Return the type and the body of the next message. Raise StoreResponseError if it is an ErrorResponse."""
+    header = await connection.take(5)
+    body = await connection.take(int.from_bytes(header[1:]) - 4)
+    if header[:1] == b"E":
+        fields = {field[:1]: field[1:].decode(errors="replace") for field in body[:_MAX_ERROR_BYTES].split(b"\0")}
         raise Refusal(f"{fields.get(b'C', '')} {fields.get(b'M', '')}")
-    return head[:1], body
+    return header[:1], body
 
 
-async def _asked(line: Line) -> tuple[int, bytes]:
-    kind, body = await _message(line)
-    if kind != b"R":
+async def _asked(connection: Line) -> tuple[int, bytes]:
+    """Return the code and the payload of the server's next authentication request."""
+    message_type, body = await _message(connection)
+    if message_type != b"R":
         raise Refusal("it does not answer as PostgreSQL does")
     return int.from_bytes(body[:4]), body[4:]
 
 
-async def _query(line: Line, text: str) -> list[int]:
-    _send(line, b"Q", text.encode() + b"\0")
-    return await _rows(line)
+async def _query(connection: Line, sql: str) -> list[int]:
+    _send(connection, b"Q", sql.encode() + b"\0")
+    return await _rows(connection)
 
 
-async def _rows(line: Line) -> list[int]:
-    """The numbers in the rows that come until the server is ready."""
+async def _rows(connection: Line) -> list[int]:
+    """Read messages until the server is ready for a query, and return the record number in each row."""
     rows: list[int] = []
     while len(rows) <= 2 * limits.LEDGER_WRITES:
-        kind, body = await _message(line)
-        if kind == b"Z":
+        message_type, body = await _message(connection)
+        if message_type == b"Z":  # ReadyForQuery
             return rows
-        if kind == b"D":
-            rows.append(number_in(body[6:]))
+        if message_type == b"D":  # DataRow
+            rows.append(number_in(body[_FIRST_COLUMN_OFFSET:]))
     raise Refusal(f"its answer has more than {2 * limits.LEDGER_WRITES} rows")

@@ -1,4 +1,7 @@
-"""Redis, alone, in a cluster or behind sentinels: the records of a book are a list, whose key is its name."""
+"""The write audit's minimal Redis client, for a single server, a cluster, or servers behind sentinels.
+
+The records of an audit are the elements of a list whose key is the audit ID.
+"""
 
 from __future__ import annotations
 
@@ -8,12 +11,14 @@ from typing import Any, Final
 from raftchaos import limits
 from raftchaos.probes.ledgers.store import KEPT, Line, Refusal, Spoken, number_in
 
-_PORT, _SENTINEL_PORT = 6379, 26379
-_PAGE: Final = 10_000  # records that are read at once
+_PORT = 6379
+_SENTINEL_PORT = 26379
+_PAGE: Final = 10_000
+_MAX_LENGTH_DIGITS: Final = 3  # Only short bulk strings are expected, so longer ones are rejected.
 
 
 class Redis(Spoken):
-    """As usual clients do, it asks a sentinel only when it connects, and follows MOVED."""
+    """A Redis deployment. Like common clients, this one asks a sentinel only when it connects, and follows MOVED."""
 
     _moved: tuple[str, int] | None = None
 
@@ -21,89 +26,99 @@ class Redis(Spoken):
         await self._do(("RPUSH", self.book, number), ("EXPIRE", self.book, KEPT))
         return 0
 
-    async def read(self, last: int) -> list[int]:
-        found: list[int] = []
-        while len(found) <= 2 * limits.LEDGER_WRITES:
-            page = await self._do(("LRANGE", self.book, len(found), len(found) + _PAGE - 1))
+    async def read(self, last_number: int) -> list[int]:
+        numbers: list[int] = []
+        while len(numbers) <= 2 * limits.LEDGER_WRITES:
+            page = await self._do(("LRANGE", self.book, len(numbers), len(numbers) + _PAGE - 1))
             if not isinstance(page, list):
                 raise Refusal("it answers LRANGE with no list")
-            found += (number_in(one or b"0") for one in page)
+            numbers += (number_in(element or b"0") for element in page)
             if len(page) < _PAGE:
-                return found
+                return numbers
         raise Refusal(f"its list has more than {2 * limits.LEDGER_WRITES} records")
 
-    async def _do(self, command: tuple[Any, ...], *more: tuple[Any, ...]) -> Any:
+    async def _do(self, command: tuple[Any, ...], *more_commands: tuple[Any, ...]) -> Any:
+        """Send commands and return the reply to the first. After a MOVED error, retry once at the new address."""
         try:
-            async with self.kept() as line:
-                return await _ask(line, command, *more)
+            async with self.kept() as connection:
+                return await _ask(connection, command, *more_commands)
         except Refusal as error:
             if not str(error).startswith("MOVED "):
                 raise
             host, _, port = str(error).split()[-1].rpartition(":")
             self._moved = host or self.parts.hostname or "", int(port)
-        async with self.kept() as line:
-            return await _ask(line, command, *more)
+        async with self.kept() as connection:
+            return await _ask(connection, command, *more_commands)
 
-    async def begin(self, lines: contextlib.ExitStack) -> Line:
-        host, port = self.parts.hostname or "", self.parts.port or _PORT
+    async def begin(self, cleanup: contextlib.ExitStack) -> Line:
+        host = self.parts.hostname or ""
+        port = self.parts.port or _PORT
         if self.parts.scheme == "redis+sentinel":
             host, port = await self._primary(host, self.parts.port or _SENTINEL_PORT)
-        moved, self._moved = self._moved, None  # if that one is gone, the first one tells its successor
-        line = await self.connect(*(moved or (host, port)), lines)
-        self._moved = self._moved or moved
+        # The redirect is forgotten if its server is unreachable. The server in the URL then names the successor.
+        redirect_address = self._moved
+        self._moved = None
+        connection = await self.connect(*(redirect_address or (host, port)), cleanup)
+        self._moved = self._moved or redirect_address
         if self.parts.scheme == "rediss":
-            await line.writer.start_tls(await self.trust(), server_hostname=host)
+            await connection.writer.start_tls(await self.trust(), server_hostname=host)
         if self.password:
-            await self._log_in(line)
+            await self._log_in(connection)
         if self.parts.scheme != "redis+sentinel" and self.path.strip("0"):
-            await _ask(line, ("SELECT", self.path))
-        return line
+            await _ask(connection, ("SELECT", self.path))
+        return connection
 
-    async def _log_in(self, line: Line) -> None:
-        await _ask(line, ("AUTH", *filter(None, [self.user]), self.password))
+    async def _log_in(self, connection: Line) -> None:
+        await _ask(connection, ("AUTH", *filter(None, [self.user]), self.password))
 
     async def _primary(self, host: str, port: int) -> tuple[str, int]:
-        with contextlib.ExitStack() as lines:
-            sentinel = await self.connect(host, port, lines)
-            question = "SENTINEL", "get-master-addr-by-name", self.path
+        with contextlib.ExitStack() as cleanup:
+            sentinel = await self.connect(host, port, cleanup)
+            command = "SENTINEL", "get-master-addr-by-name", self.path
             try:
-                answer = await _ask(sentinel, question)
-            except Refusal as error:  # one that needs no password would refuse it
+                reply = await _ask(sentinel, command)
+            # AUTH is sent only on demand, because a sentinel without a password rejects it.
+            except Refusal as error:
                 if not (self.password and str(error).startswith("NOAUTH")):
                     raise
                 await self._log_in(sentinel)
-                answer = await _ask(sentinel, question)
-            match answer:
-                case [bytes(name), bytes(number)]:
-                    return name.decode(), int(number)
+                reply = await _ask(sentinel, command)
+            match reply:
+                case [bytes(primary_host), bytes(primary_port)]:
+                    return primary_host.decode(), int(primary_port)
         raise Refusal(f"the sentinel knows no primary of the name {self.path}")
 
 
-async def _ask(line: Line, *commands: tuple[Any, ...]) -> Any:
-    """Send these together; returns the answer to the first. Raises Refusal if that is an error."""
+async def _ask(connection: Line, *commands: tuple[Any, ...]) -> Any:
+    """Pipeline commands and return the reply to the first. Raise StoreResponseError if that is an error."""
     for command in commands:
-        words = [str(word).encode() for word in command]
-        line.writer.write(b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(one), one) for one in words))
-    first = await _answer(line)
+        arguments = [str(word).encode() for word in command]
+        connection.writer.write(
+            b"*%d\r\n" % len(arguments)
+            + b"".join(b"$%d\r\n%s\r\n" % (len(argument), argument) for argument in arguments)
+        )
+    first_reply = await _answer(connection)
     for _ in commands[1:]:
-        with contextlib.suppress(Refusal):  # the write is confirmed all the same
-            await _answer(line)
-    return first
+        with contextlib.suppress(Refusal):  # The write is confirmed even if a later command fails.
+            await _answer(connection)
+    return first_reply
 
 
-async def _answer(line: Line, *, inner: bool = False) -> Any:
-    head = await line.reader.readline()
-    if not head.endswith(b"\r\n"):
+async def _answer(connection: Line, *, in_array: bool = False) -> Any:
+    """Read one reply in the Redis protocol (RESP). `in_array` is true for the elements of an array."""
+    header = await connection.reader.readline()
+    if not header.endswith(b"\r\n"):
         raise ConnectionError("the connection ended without an answer")
-    kind, text = head[:1], head[1:-2]
-    if kind in b"+:" and not inner:
+    type_byte = header[:1]
+    text = header[1:-2]
+    if type_byte in b"+:" and not in_array:
         return text
-    if kind == b"-":
+    if type_byte == b"-":
         raise Refusal(text.decode(errors="replace"))
-    if kind in b"$*" and text == b"-1":
+    if type_byte in b"$*" and text == b"-1":
         return None
-    if kind == b"$" and text.isdigit() and len(text) < 4:
-        return (await line.take(int(text) + 2))[:-2]
-    if kind == b"*" and text.isdigit() and int(text) <= _PAGE and not inner:
-        return [await _answer(line, inner=True) for _ in range(int(text))]
+    if type_byte == b"$" and text.isdigit() and len(text) <= _MAX_LENGTH_DIGITS:
+        return (await connection.take(int(text) + 2))[:-2]
+    if type_byte == b"*" and text.isdigit() and int(text) <= _PAGE and not in_array:
+        return [await _answer(connection, in_array=True) for _ in range(int(text))]
     raise Refusal("it does not answer as Redis does")

@@ -1,4 +1,4 @@
-"""What the stores of ledgers have in common."""
+"""The interface of the data stores that a write audit can use, and a connection pool for their clients."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from raftchaos.probes.asking import CannotAsk, Means
 from raftchaos.probes.reaching import Way
 
 KEPT: Final = 86_400
-"""Seconds for which records stay in a store that can forget them."""
+"""The time for which records remain in a store that can expire them."""
 CONNECTIONS: Final = 10
-"""That a load has to a store at most, as a usual pool."""
-_MESSAGE: Final = 64 * 1024  # bytes: the loads of all experiments share the memory of one process
+"""The maximum number of connections from one load to a store. This is a typical pool size."""
+_MESSAGE: Final = 64 * 1024  # The loads of all experiments share the memory of one process.
 _DIGITS: Final = 9
 
 
@@ -39,40 +39,51 @@ class StoreOperationError(Exception):
 
 
 def number_in(digits: bytes) -> int:
-    """The number of a record. Raises Refusal for a longer one, of which a million would fill the memory."""
+    """Parse the number of a record, or raise StoreResponseError.
+
+    The length is limited because a million very long numbers would exhaust the memory.
+    """
     if len(digits) > _DIGITS or not digits.isdigit():
         raise Refusal("it has a record that no load has written")
     return int(digits)
 
 
 class Store(ABC):
-    """Where the records of one book are written, or read. The callers limit the time of everything; all methods may
-    raise Refusal, StoreOperationError, OSError, ValueError and aiohttp.ClientError."""
+    """A client that writes or reads the numbered records of one write audit.
+
+    The methods have no timeouts; callers apply their own. Every method may raise StoreResponseError,
+    StoreOperationError, OSError, ValueError or aiohttp.ClientError.
+    """
 
     ordered = True
-    """Whether `read` tells the order of the writes."""
+    """Whether `read` returns the records in the order in which they were written."""
     whole = True
-    """Whether `read` is sure to be told all records, and not one page of them."""
+    """Whether `read` is guaranteed to see all records, not just one page of them."""
 
-    def __init__(self, url: str, load: LoadParameters, book: str, means: Means) -> None:
-        self.url, self.load, self.book, self.way = url, load, book, Way(means)
+    def __init__(self, url: str, load: LoadParameters, audit_id: str, access: Means) -> None:
+        self.url = url
+        self.load = load
+        self.book = audit_id
+        self.way = Way(access)
         self._trusting = asyncio.Lock()
 
     @abstractmethod
     async def write(self, number: int) -> int:
-        """Write a record, once; returns when that is confirmed, with the status of an answer over HTTP, or 0."""
+        """Write a record without retrying, and wait for the confirmation. Return the HTTP status, or 0."""
 
     @abstractmethod
-    async def read(self, last: int) -> list[int]:
-        """The numbers of the records that are there, at least those up to `last`, each as often as it is, or twice
-        for more."""
+    async def read(self, last_number: int) -> list[int]:
+        """Return the numbers of the stored records, including at least those up to `last_number`.
+
+        A number appears once for each copy of its record. More than two copies may be reported as two.
+        """
 
     @abstractmethod
     async def close(self) -> None:
-        """End its connections."""
+        """Close all connections."""
 
     async def trust(self) -> ssl.SSLContext:
-        """Which certificates the load trusts."""
+        """Return the TLS context with the certificates that the load trusts."""
         try:
             async with self._trusting:
                 return await self.way.trust(self.load)
@@ -88,10 +99,10 @@ class Line(NamedTuple):
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
 
-    async def take(self, count: int, more: int = 0) -> bytes:
-        """The next bytes: few, unless so many `more` were asked for."""
-        if not 0 <= count <= _MESSAGE + more:
-            raise Refusal(f"it announces {count} bytes, expected at most {_MESSAGE + more}")
+    async def take(self, count: int, extra_limit: int = 0) -> bytes:
+        """Read `count` bytes. Reject a count above the message size limit, which `extra_limit` raises."""
+        if not 0 <= count <= _MESSAGE + extra_limit:
+            raise Refusal(f"it announces {count} bytes, expected at most {_MESSAGE + extra_limit}")
         try:
             return await self.reader.readexactly(count)
         except asyncio.IncompleteReadError:
@@ -99,45 +110,46 @@ class Line(NamedTuple):
 
 
 class Spoken(Store):
-    """A store with a protocol of its own. Connections are kept, as in a pool, and all are given up when one fails."""
+    """A store with its own TCP protocol and a connection pool. If one connection fails, all idle ones are closed."""
 
-    def __init__(self, url: str, load: LoadParameters, book: str, means: Means) -> None:
-        super().__init__(url, load, book, means)
+    def __init__(self, url: str, load: LoadParameters, audit_id: str, access: Means) -> None:
+        super().__init__(url, load, audit_id, access)
         self.parts = urlsplit(url)
-        self.user, self.password = unquote(self.parts.username or ""), unquote(self.parts.password or "")
+        self.user = unquote(self.parts.username or "")
+        self.password = unquote(self.parts.password or "")
         self.path = unquote(self.parts.path[1:])
         self._idle: list[Line] = []
         self._free = asyncio.Semaphore(CONNECTIONS)
 
     @abstractmethod
-    async def begin(self, lines: contextlib.ExitStack) -> Line:
-        """A new connection that is ready for requests; see `connect`."""
+    async def begin(self, cleanup: contextlib.ExitStack) -> Line:
+        """Open a connection with `connect`, and perform the handshake that makes it ready for requests."""
 
-    async def connect(self, host: str, port: int, lines: contextlib.ExitStack) -> Line:
-        """A new connection, which ends with `lines`."""
-        line = Line(*await self.way.stream(host, port))
-        lines.callback(line.writer.transport.abort)
-        return line
+    async def connect(self, host: str, port: int, cleanup: contextlib.ExitStack) -> Line:
+        """Open a TCP connection, which is aborted when `cleanup` exits."""
+        connection = Line(*await self.way.stream(host, port))
+        cleanup.callback(connection.writer.transport.abort)
+        return connection
 
     @contextlib.asynccontextmanager
     async def kept(self) -> AsyncIterator[Line]:
-        """A connection of the pool."""
+        """Borrow a connection from the pool. It returns to the pool only if the block raises no error."""
         async with self._free:
-            with contextlib.ExitStack() as lines:
-                lines.callback(self._drop)
+            with contextlib.ExitStack() as cleanup:
+                cleanup.callback(self._drop)
                 if self._idle:
-                    line = self._idle.pop()
-                    lines.callback(line.writer.transport.abort)
+                    connection = self._idle.pop()
+                    cleanup.callback(connection.writer.transport.abort)
                 else:
-                    line = await self.begin(lines)
-                yield line
-                lines.pop_all()
-                self._idle.append(line)
+                    connection = await self.begin(cleanup)
+                yield connection
+                cleanup.pop_all()
+                self._idle.append(connection)
 
     async def close(self) -> None:
         self._drop()
 
     def _drop(self) -> None:
-        for line in self._idle:  # while it is still referred to: a writer that is dropped open warns
-            line.writer.transport.abort()
+        for connection in self._idle:  # Abort first, because a writer that is collected while open emits a warning.
+            connection.writer.transport.abort()
         self._idle.clear()

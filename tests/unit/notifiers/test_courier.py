@@ -41,7 +41,7 @@ class Peer:
         made = Courier(
             notifier,
             replicated=self.log,
-            acting=lambda: self.log.status().leader_ready,
+            is_active_leader=lambda: self.log.status().leader_ready,
             state=lambda: self.machine.state,
             request_ids=RequestIds(self.name, 1),
             clock=SystemClock(),

@@ -120,14 +120,14 @@ def test_who_vouches_for_the_host_of_a_secret(public: Path) -> None:
     """Not somebody who has an account on the node."""
     path, _ = write_certificate(public, "shop.example")
     Path(path).chmod(0o644)
-    assert "BEGIN" in certificates(path, secret=True, public=True)
+    assert "BEGIN" in certificates(path, protects_secret=True, public=True)
     Path(path).chmod(0o666)
-    assert "BEGIN" in certificates(path, secret=False, public=True)
+    assert "BEGIN" in certificates(path, protects_secret=False, public=True)
     with pytest.raises(PermissionError, match="others can change it"):
-        certificates(path, secret=True, public=True)
+        certificates(path, protects_secret=True, public=True)
     (public / "text").write_text("no certificate")
     with pytest.raises(OSError, match="it has none"):
-        certificates(str(public / "text"), secret=False)
+        certificates(str(public / "text"), protects_secret=False)
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.0.0.9", "0.0.0.0", "::ffff:127.0.0.1", "::ffff:127.0.0.9"])

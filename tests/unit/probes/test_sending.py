@@ -77,7 +77,7 @@ class Load:
     def __init__(self, *, rate: float = 100.0, may: Callable[[], bool] = lambda: True, **parameters: Any) -> None:
         self.ended: list[Ended] = []
         load = LoadParameters(requests_per_second=rate, **parameters)
-        self.sending = Sending(load, self.ended.append, means=Own(Allowed()), may=may)
+        self.sending = Sending(load, self.ended.append, access=Own(Allowed()), has_lease=may)
         self._stop = asyncio.Event()
         self._task = asyncio.create_task(self.sending.run(self._stop))
 
