@@ -27,8 +27,8 @@ from raftchaos.api.callers import Door
 from raftchaos.clock import SystemClock
 from raftchaos.core import commands
 from raftchaos.model.loading import parse_submission
+from tests.support.fakes.fake_peer import FakePeer, SharedLog, TaskDriver
 from tests.support.processes.browser_driver import Browser, chromium
-from tests.unit.api.fake_peer import FakePeer, SharedLog, TaskDriver
 
 EXPERIMENT = {
     "apiVersion": "raftchaos.io/v1",

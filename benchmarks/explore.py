@@ -30,9 +30,9 @@ from raftchaos.core.exploring.table import Table
 from raftchaos.core.exploring.traffic import hand_size, shares
 from raftchaos.core.tickets import Deal, Hand, Seen
 from raftchaos.model.weak_spots import HELD, Exploration, Faults, State
-from tests.unit.exploring.nothing import finds_falsely, holds_falsely
-from tests.unit.exploring.services import Shop, drawn_shop
-from tests.unit.exploring.stage import Stage
+from tests.support.exploration.null_scenarios import finds_falsely, holds_falsely
+from tests.support.exploration.search_driver import Stage
+from tests.support.exploration.simulated_services import Shop, drawn_shop
 
 Order = Callable[[Shop, Random], Iterator[Faults]]
 

@@ -19,7 +19,7 @@ from benchmarks.report import machine, quantiles, show, table
 from raftchaos.telemetry.catalogue import series_most
 from raftchaos.telemetry.counts import Counts
 from raftchaos.telemetry.exposition import Metrics
-from tests.unit.telemetry.peer_source import FixedClock, large
+from tests.support.fakes.fake_metrics_source import FixedClock, large
 
 KIB = 1024
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-pytest_plugins = ["tests.leaks"]
+pytest_plugins = ["tests.support.leaks"]
 pytest.register_assert_rewrite("tests.support")
 
 # A busy machine is no defect: no example is refused for the time that it takes.

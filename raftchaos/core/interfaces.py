@@ -2,7 +2,7 @@
 
 The components (api, agent, telemetry, faults, proxy, consensus) never import one another. Each depends on the protocols
 defined here instead. The replicated log and the data plane's control interface have in-memory fakes in
-`tests/in_memory`, which pass the same conformance suites as the real implementations.
+`tests/support/fakes`, which pass the same conformance suites as the real implementations.
 """
 
 from __future__ import annotations

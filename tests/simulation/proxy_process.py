@@ -12,8 +12,8 @@ from raftchaos.core.proxied import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.core.tickets import Deal, Seen
 from raftchaos.errors import ProxyUnavailable
 from raftchaos.model.proxy_statistics import ProxyStatistics
-from tests.in_memory.proxy import InMemoryProxy
 from tests.simulation.process_loop import watched
+from tests.support.fakes.fake_data_plane import InMemoryProxy
 
 if TYPE_CHECKING:
     from tests.simulation.machine import Machine

@@ -9,8 +9,8 @@ import pytest
 from raftchaos.api import ApiServer
 from raftchaos.api.callers import Door
 from raftchaos.clock import SystemClock
-from tests.unit.api.fake_peer import FakePeer, Served, SharedLog
-from tests.unit.api.plain_http import plain
+from tests.support.api.plain_http import plain
+from tests.support.fakes.fake_peer import FakePeer, Served, SharedLog
 
 
 @pytest.fixture

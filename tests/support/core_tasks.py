@@ -6,7 +6,7 @@ from typing import Any
 
 from raftchaos.core import commands as c
 from raftchaos.model.resolved import Pod, PodRule, ResolvedFault, ResolvedStep
-from tests.unit.core.core_world import World, orchestration, step
+from tests.support.core.state_machine_driver import World, orchestration, step
 
 
 def plan_first_run(world: World, mode: str = "parallel", task: str = "t", **changes: Any) -> str:

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable
 
 from raftchaos.subprocesses.starting import event_loop
-from tests.waiting import finish_closing_after
+from tests.support.waiting import finish_closing_after
 
 
 def run_in_proxy_loop(coroutine: Awaitable[None]) -> None:

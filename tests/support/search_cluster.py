@@ -14,7 +14,7 @@ from raftchaos.model.loading import parse_submission
 from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.runs import RunStatus
 from raftchaos.model.weak_spots import Cell, Ending, Findings, Passing, Reach, State
-from tests.unit.core.core_world import SimNode, World
+from tests.support.core.state_machine_driver import SimNode, World
 
 PROXIES_BY_NODE = {"n1": ["shop"], "n2": ["stock", "mail"], "n3": ["other"]}
 FAULT_SETS = [(0,), (1,), (2,), (3,), (0, 2), (0, 3), (1, 2), (1, 3)]

@@ -19,7 +19,7 @@ from raftchaos.faults.caller_faults import OwnFaults
 from raftchaos.faults.executor import FaultExecutor
 from raftchaos.http_client import http_session
 from raftchaos.peer.caller_proxies import PeerCallerProxies
-from tests.in_memory.proxy import InMemoryProxy
+from tests.support.fakes.fake_data_plane import InMemoryProxy
 
 UPSTREAM_ADDRESS = "127.0.0.1:9"
 _FAULT_TYPES = (

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.waiting import connections_finish_closing
+from tests.support.waiting import connections_finish_closing
 
 
 @pytest.fixture

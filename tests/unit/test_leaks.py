@@ -9,8 +9,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.unit.proxy.certificates import write_certificate
-from tests.waiting import connections_finish_closing
+from tests.support.tls.server_certificates import write_certificate
+from tests.support.waiting import connections_finish_closing
 
 LEAKY_TESTS = """
 import logging, socket
@@ -43,7 +43,16 @@ def test_innocent():
 def test_only_the_tests_that_leak_fail(tmp_path: Path) -> None:
     file = tmp_path / "test_leaky.py"
     file.write_text(LEAKY_TESTS)
-    options = ["-p", "tests.leaks", "--disable-plugin-autoload", "-p", "no:cacheprovider", "-W", "error", "-rfE"]
+    options = [
+        "-p",
+        "tests.support.leaks",
+        "--disable-plugin-autoload",
+        "-p",
+        "no:cacheprovider",
+        "-W",
+        "error",
+        "-rfE",
+    ]
     result = subprocess.run(
         [sys.executable, "-m", "pytest", *options, str(file)],
         cwd=Path(__file__).parents[2],

@@ -13,7 +13,7 @@ from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.undo_plan import UndoPass
 from raftchaos.faults.undo_records import UndoRecord
-from tests.in_memory.proxy import InMemoryProxy
+from tests.support.fakes.fake_data_plane import InMemoryProxy
 
 NODE = NodeContext("here", ())
 _PATIENCE = 10.0

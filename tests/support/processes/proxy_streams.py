@@ -8,8 +8,8 @@ import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from tests.unit.proxy.engine_driver import complete
-from tests.unit.proxy.proxy_world import World, read_response, request
+from tests.support.proxy.engine_driver import complete
+from tests.support.proxy.process_driver import World, read_response, request
 
 DATA = random.Random(5).randbytes(400_000)
 SLACK = 0.5  # seconds that a busy machine may add to what is measured

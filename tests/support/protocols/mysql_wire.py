@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.unit.proxy.engine_driver import Driver, fault
+from tests.support.proxy.engine_driver import Driver, fault
 
 MYSQL_GREETING = b"\x0a10.11.19-MariaDB\0" + bytes(40)
 

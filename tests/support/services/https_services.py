@@ -11,7 +11,7 @@ from pathlib import Path
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from tests.unit.proxy.certificates import write_certificate
+from tests.support.tls.server_certificates import write_certificate
 
 RequestHandler = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 

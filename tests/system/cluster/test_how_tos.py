@@ -23,12 +23,12 @@ from redis.retry import Retry
 
 from tests.support.doc_pages import fenced_block, read_page, shell_commands
 from tests.support.processes.cluster_driver import wait_until
+from tests.support.proxy.process_driver import spare_ports
 from tests.support.services.containerd import Containerd, container
 from tests.support.services.kafka_cluster import KAFKA_CLIENT_OPTIONS, MockKafkaCluster, brokers
 from tests.support.services.real_servers import Postgres, Redis, nginx, postgres, redis
 from tests.support.services.redis_cluster import nodes, redis_port
 from tests.support.terminal import LONG_RUNNING_COMMANDS, UserTerminal, start_and_wait
-from tests.unit.proxy.proxy_world import spare_ports
 
 __all__ = ["brokers", "container", "nodes"]  # fixtures
 

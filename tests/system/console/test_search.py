@@ -15,7 +15,7 @@ from raftchaos.model.weak_spots import Cell, State
 from tests.support.console import ConsoleLinkFactory
 from tests.support.processes.browser_driver import Browser
 from tests.support.processes.cluster_driver import Shop, orchestration, outage
-from tests.unit.report.searches import FINDINGS, SEARCH, searched
+from tests.support.report.exploration_reports import FINDINGS, SEARCH, searched
 
 STATES = (*[State.HELD] * 6, State.OPEN, State.NEVER_TOGETHER, State.HELD, State.HELD, State.UNDECIDED)
 

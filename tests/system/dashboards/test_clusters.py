@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from grafana.source.__main__ import built
-from tests.unit.dashboards import lint
+from tests.support.dashboards import lint
 
 PANELS = {
     (name.removeprefix("raftchaos-").removesuffix(".json"), panel["title"]): panel["targets"][0]["expr"]

@@ -12,11 +12,11 @@ import pytest
 from grafana.source import kubernetes
 from grafana.source.__main__ import FOLDER
 from raftchaos.telemetry.catalogue import METRICS
+from tests.support.dashboards import lint
 from tests.support.prometheus_rules import prometheus_rules
 from tests.system.dashboards.answers import answer_of
 from tests.system.dashboards.facts import DECOMPOSITIONS, FACTS
 from tests.system.dashboards.watched import Seen, watched
-from tests.unit.dashboards import lint
 
 pytestmark = pytest.mark.timeout(600)
 """The first test plays the story, which takes one to two minutes on a machine that has nothing else to do."""

@@ -25,7 +25,7 @@ from raftchaos.subprocesses.launch import free_port
 from raftchaos.testing.chaos import Chaos, UntouchedFault
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.services import real_servers
-from tests.unit.proxy.certificates import write_certificate
+from tests.support.tls.server_certificates import write_certificate
 
 
 def outcome(do: Callable[..., Any], *arguments: Any) -> Any:

@@ -25,10 +25,10 @@ from raftchaos.core.tickets import Deal, Result, Seen
 from raftchaos.errors import ProxyUnavailable
 from raftchaos.http_client import http_session
 from raftchaos.proxy.process import ProxyProcess
+from tests.support.proxy.exploration_driver import SEED, candidate, deal, member, parameters
+from tests.support.proxy.process_driver import boot, echo, listener
 from tests.support.services.grpc_service import GrpcCartService
-from tests.unit.proxy.certificates import write_certificate
-from tests.unit.proxy.explored import SEED, candidate, deal, member, parameters
-from tests.unit.proxy.proxy_world import boot, echo, listener
+from tests.support.tls.server_certificates import write_certificate
 
 RUN = "task/0/0/node#0"
 DOWN, SLOW, CACHE = range(3)

@@ -19,10 +19,10 @@ from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.proxy.process import ProxyProcess
+from tests.support.proxy.engine_driver import complete
+from tests.support.proxy.process_driver import boot
 from tests.support.services.grpc_service import GrpcCartService
-from tests.unit.proxy.certificates import write_certificate
-from tests.unit.proxy.engine_driver import complete
-from tests.unit.proxy.proxy_world import boot
+from tests.support.tls.server_certificates import write_certificate
 
 SLACK = 1.0  # seconds that a busy machine may add to what is measured
 LARGE = 1024 * 1024

@@ -20,7 +20,7 @@ from raftchaos.identity.certificates import self_signed
 from raftchaos.identity.local import socket_of
 from raftchaos.subprocesses.launch import free_port
 from tests.support.processes.cluster_driver import Cluster, orchestration, wait_until
-from tests.unit.proxy.certificates import write_certificate
+from tests.support.tls.server_certificates import write_certificate
 
 SERVICE = """
 const read = file => require("fs").readFileSync(file), [own, client] = process.argv.slice(1).map(read)

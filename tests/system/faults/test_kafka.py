@@ -16,6 +16,8 @@ from aiokafka.errors import KafkaError
 
 from raftchaos.testing.chaos import Chaos, Proxy
 from tests.support.processes.cluster_driver import wait_until
+from tests.support.proxy.engine_driver import fault
+from tests.support.proxy.process_driver import spare_ports
 from tests.support.services.kafka_cluster import (
     KAFKA_CLIENT_OPTIONS,
     MockKafkaCluster,
@@ -23,8 +25,6 @@ from tests.support.services.kafka_cluster import (
     consume_values,
     kafka_consumer,
 )
-from tests.unit.proxy.engine_driver import fault
-from tests.unit.proxy.proxy_world import spare_ports
 
 __all__ = ["brokers"]  # a fixture
 

@@ -17,7 +17,7 @@ from tests.support.host.fault_driver import KEY, OneFault
 from tests.support.host.network_namespaces import TwoHosts, lacking
 from tests.support.host.target_processes import Stage
 from tests.support.processes.proxy_streams import inject
-from tests.unit.proxy.proxy_world import World
+from tests.support.proxy.process_driver import World
 
 FOUR = TwoHosts.THERE[0]
 ON_THE_WAY: dict[str, dict[str, Any]] = {

@@ -19,8 +19,8 @@ from raftchaos.model.proxy_faults import PROXY_FAULTS
 from raftchaos.proxy import http2
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, free_port, orchestration, wait_until
 from tests.support.processes.peer_failures import HARMS, HELPERS, kill_helper
-from tests.unit.proxy import kafka_world
-from tests.unit.proxy.engine_driver import complete
+from tests.support.protocols import kafka_wire
+from tests.support.proxy.engine_driver import complete
 
 BOUND = limits.LEASE + limits.REVERT
 AT_ONCE = 1.2  # seconds, also on a busy machine
@@ -63,7 +63,7 @@ COUNTED = (b"*2\r\n$4\r\nINCR\r\n$1\r\na\r\n", b":1\r\n")
 LOGGED_IN = (b"\0\0\0\x13\0\3\0\0user\0shop\0\0", b"Z\0\0\0\5I")
 GREETING = b"\x48\0\0\0\x0a10.11.19-MariaDB\0" + bytes(54)
 INSERTED = (b"\6\0\0\1" + bytes(6) + b"\7\0\0\0\3insert", b"\7\0\0\1" + bytes(7))
-PRODUCED = (kafka_world.request("Produce", 9), kafka_world.answer("Produce", 9))
+PRODUCED = (kafka_wire.request("Produce", 9), kafka_wire.answer("Produce", 9))
 SPECIAL = {
     "websocket": (UPGRADE, SWITCHED),
     "grpc": (CALLED, CALL_ANSWERED),

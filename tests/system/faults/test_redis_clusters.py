@@ -19,8 +19,8 @@ from raftchaos.first_steps.clusters import clusters_among
 from raftchaos.first_steps.experiments import proxies
 from raftchaos.testing.chaos import Chaos
 from tests.support.processes.cluster_driver import wait_until
+from tests.support.proxy.process_driver import spare_ports
 from tests.support.services.redis_cluster import LOOPBACK, nodes, redis_port, start_redis
-from tests.unit.proxy.proxy_world import spare_ports
 
 __all__ = ["nodes"]  # a fixture
 

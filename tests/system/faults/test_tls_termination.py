@@ -25,9 +25,9 @@ from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.errors import RaftchaosError
 from raftchaos.identity.tls_termination import check_certificate
 from raftchaos.proxy.process import ProxyProcess
-from tests.unit.proxy.certificates import write_certificate
-from tests.unit.proxy.engine_driver import complete
-from tests.unit.proxy.proxy_world import Service, boot, read_response, request
+from tests.support.proxy.engine_driver import complete
+from tests.support.proxy.process_driver import Service, boot, read_response, request
+from tests.support.tls.server_certificates import write_certificate
 
 LARGE = os.urandom(1) * 3_000_000
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]

@@ -19,11 +19,11 @@ from raftchaos.subprocesses.launch import free_port
 from raftchaos.testing.chaos import Chaos
 from tests.support.ledgers import anomaly_ranges, write_and_verify
 from tests.support.processes.cluster_driver import Cluster, orchestration, wait_until
+from tests.support.proxy.process_driver import spare_ports
 from tests.support.services import real_servers
 from tests.support.services.kafka_cluster import MockKafkaCluster, consume_values, kafka_consumer
 from tests.support.services.redis_cluster import redis_port, start_redis
-from tests.unit.proxy.certificates import write_certificate
-from tests.unit.proxy.proxy_world import spare_ports
+from tests.support.tls.server_certificates import write_certificate
 
 LOGINS = ("scram-sha-256", "md5", "password")
 

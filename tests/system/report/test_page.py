@@ -8,7 +8,7 @@ from pathlib import Path
 
 from raftchaos.report import rendered
 from tests.support.processes.browser_driver import chromium
-from tests.unit.report import reports
+from tests.support.report import experiment_reports
 
 CHARTS = "[...document.querySelectorAll('svg.chart')].map((one) => Math.round(one.getBoundingClientRect().width))"
 CURVES = "[...document.querySelectorAll('svg.chart')].map((one) => one.querySelectorAll('path.curve').length)"
@@ -18,7 +18,7 @@ VERDICT = "document.getElementById('verdict').innerText"
 async def test_a_person_reads_verdict_and_charts(tmp_path: Path, require: Callable[[bool, str], None]) -> None:
     require(shutil.which("chromium") is not None, "chromium (install the package chromium)")
     page = tmp_path / "report.html"
-    page.write_text(rendered(reports.failed(), form="html"))
+    page.write_text(rendered(experiment_reports.failed(), form="html"))
     async with chromium(tmp_path / "profile") as browser:
         await browser.open(page.as_uri())
         for pixels in (1280, 400):

@@ -28,7 +28,7 @@ from raftchaos.model.resolved import (
     TargetRule,
 )
 from raftchaos.model.statuses import CoordinationMode
-from tests.in_memory.replica import InMemoryNetwork, InMemoryReplica
+from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 
 DOES = Word(deeds="fills 1 GiB")
 

@@ -18,8 +18,8 @@ from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.model.api.faults import ActiveFault
 from raftchaos.model.runs import RunStatus
 from raftchaos.model.statuses import CoordinationMode
-from tests.unit.agent.agent_world import Cluster, status_is
-from tests.waiting import until
+from tests.support.agent.agent_driver import Cluster, status_is
+from tests.support.waiting import until
 
 ACTIVE = RunStatus.ACTIVE
 INTERRUPTED = RunStatus.INTERRUPTED

@@ -16,8 +16,8 @@ from raftchaos.errors import DataCorrupt, UsageError
 from raftchaos.model.runs import RunStatus
 from raftchaos.records.files import read_record, write_record
 from raftchaos.records.formats import HALTS, Format
-from tests.unit.agent.agent_world import PATIENCE, Cluster, status_is
-from tests.waiting import until
+from tests.support.agent.agent_driver import PATIENCE, Cluster, status_is
+from tests.support.waiting import until
 
 OPERATOR = {"name": "ci", "role": "operator", "address": "", "way": "socket"}
 

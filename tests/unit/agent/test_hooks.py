@@ -8,11 +8,11 @@ from collections.abc import Mapping
 from raftchaos.agent.hooks import Hooks
 from raftchaos.core.commands import CallHooks, SubmitTask, encode
 from raftchaos.model.resolved import HookAt, ResolvedHook, ResolvedProbe
+from tests.support.agent.lease_cluster import Cluster, Peer
+from tests.support.core.state_machine_driver import orchestration, probe
 from tests.support.probe_results import STATUS_503
-from tests.unit.agent.lease_cluster import Cluster, Peer
-from tests.unit.agent.virtual_time import run_virtually
-from tests.unit.core.core_world import orchestration, probe
-from tests.waiting import until
+from tests.support.virtual_time import run_virtually
+from tests.support.waiting import until
 
 
 def test_a_hook_that_has_worked_is_not_called_again_while_the_log_cannot_say_so() -> None:

@@ -12,9 +12,9 @@ from raftchaos.agent import leader
 from raftchaos.core.commands import Command, LeaderStarted, NodeDegraded, NodeFailed, WindDownTask
 from raftchaos.core.judging.steady_state import Judge
 from raftchaos.core.state import ClusterState
-from tests.unit.agent.lease_cluster import Cluster, Peer
-from tests.unit.agent.virtual_time import run_virtually
-from tests.waiting import until
+from tests.support.agent.lease_cluster import Cluster, Peer
+from tests.support.virtual_time import run_virtually
+from tests.support.waiting import until
 
 
 @pytest.fixture(autouse=True)

@@ -11,9 +11,9 @@ import pytest
 from raftchaos import limits
 from raftchaos.core.commands import LeaderStarted, NodeActive, NodeDegraded, NodeFailed
 from raftchaos.model.nodes import NodeStatus
-from tests.unit.agent.lease_cluster import Cluster, Peer
-from tests.unit.agent.virtual_time import run_virtually
-from tests.waiting import until
+from tests.support.agent.lease_cluster import Cluster, Peer
+from tests.support.virtual_time import run_virtually
+from tests.support.waiting import until
 
 Scenario = Callable[[Cluster, dict[str, Peer]], Awaitable[None]]
 

@@ -15,10 +15,10 @@ from raftchaos.core.machine import ReplicatedState
 from raftchaos.errors import Conflict, NotFound, Refused, UsageError
 from raftchaos.model.api.cluster import JoinBody
 from raftchaos.model.roles import Role
-from tests.in_memory.replica import InMemoryReplica
-from tests.unit.agent.lease_cluster import Cluster, this_peer
-from tests.unit.agent.virtual_time import run_virtually
-from tests.waiting import until
+from tests.support.agent.lease_cluster import Cluster, this_peer
+from tests.support.fakes.fake_replica import InMemoryReplica
+from tests.support.virtual_time import run_virtually
+from tests.support.waiting import until
 
 
 class Members:

@@ -31,11 +31,11 @@ from raftchaos.core.measures.health_spans import HealthReading
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.probe_failures import HealthScoreTooLow, UnexplainedAnomaly
 from raftchaos.model.resolved import Askers, Claim, ResolvedAssertion, ResolvedLoad, ResolvedProbe, TargetRule
+from tests.support.agent.lease_cluster import Cluster, Peer
+from tests.support.core.state_machine_driver import BAD, GOOD, UNKNOWN, orchestration, probe
 from tests.support.probe_results import FAILURE_BY_OUTCOME, STATUS_503
-from tests.unit.agent.lease_cluster import Cluster, Peer
-from tests.unit.agent.virtual_time import run_virtually
-from tests.unit.core.core_world import BAD, GOOD, UNKNOWN, orchestration, probe
-from tests.waiting import until
+from tests.support.virtual_time import run_virtually
+from tests.support.waiting import until
 
 TRAFFIC = ResolvedProbe("clients", "traffic", {}, {"errorShareBelow": 0.01})
 HEALTH = ResolvedProbe("health", "health", {}, {"above": 60.0}, asked_by=Askers.TARGETS)

@@ -15,11 +15,11 @@ from raftchaos.core.reasons import REPLACED
 from raftchaos.errors import Refused
 from raftchaos.model.resolved import Pod, ResolvedOrchestration
 from raftchaos.model.runs import RunStatus
+from tests.support.agent.lease_cluster import Cluster, Peer
+from tests.support.core.state_machine_driver import orchestration
 from tests.support.core_tasks import pod_step
-from tests.unit.agent.lease_cluster import Cluster, Peer
-from tests.unit.agent.virtual_time import run_virtually
-from tests.unit.core.core_world import orchestration
-from tests.waiting import until
+from tests.support.virtual_time import run_virtually
+from tests.support.waiting import until
 
 
 class Kubernetes:

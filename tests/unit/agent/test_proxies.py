@@ -21,8 +21,8 @@ from raftchaos.errors import Conflict, DataCorrupt, MachineUnusable, NotFound, P
 from raftchaos.identity.certificates import split
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.subprocesses.launch import free_port
-from tests.in_memory.proxy import InMemoryProxy
-from tests.unit.proxy.certificates import write_certificate
+from tests.support.fakes.fake_data_plane import InMemoryProxy
+from tests.support.tls.server_certificates import write_certificate
 
 UP = "127.0.0.1:9"
 

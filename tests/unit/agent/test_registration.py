@@ -9,9 +9,9 @@ import pytest
 
 from raftchaos.core.commands import RegisterNode, RemoveNode, UpdateProxies, encode
 from raftchaos.errors import Conflict
-from tests.unit.agent.lease_cluster import Cluster, Peer
-from tests.unit.agent.virtual_time import run_virtually
-from tests.waiting import until
+from tests.support.agent.lease_cluster import Cluster, Peer
+from tests.support.virtual_time import run_virtually
+from tests.support.waiting import until
 
 
 def play(scenario: Callable[[Cluster, Peer], Awaitable[None]], **attributes: object) -> None:

@@ -13,10 +13,10 @@ from raftchaos.errors import ApiServerFailed, Refused
 from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.schedules import Schedule, When
 from raftchaos.model.timetable import following
-from tests.unit.agent.lease_cluster import Cluster, Peer
-from tests.unit.agent.virtual_time import run_virtually
-from tests.unit.core.core_world import orchestration
-from tests.waiting import until
+from tests.support.agent.lease_cluster import Cluster, Peer
+from tests.support.core.state_machine_driver import orchestration
+from tests.support.virtual_time import run_virtually
+from tests.support.waiting import until
 
 WHEN = When(cron="*/5 * * * *")
 

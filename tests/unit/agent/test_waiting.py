@@ -9,9 +9,9 @@ from raftchaos.agent.waiting import Waiting
 from raftchaos.core import commands as c
 from raftchaos.model.resolved import SafetyLimits, TargetRule
 from raftchaos.model.runs import RunId
+from tests.support.agent.agent_driver import ShiftedClock
+from tests.support.core.state_machine_driver import World
 from tests.support.core_tasks import plan_first_run, start_run
-from tests.unit.agent.agent_world import ShiftedClock
-from tests.unit.core.core_world import World
 
 
 def test_a_run_that_has_to_wait_is_asked_for_now_and_then_until_it_may_start() -> None:

@@ -32,9 +32,9 @@ from raftchaos.peer.health import NodeHealth
 from raftchaos.peer.recorder import Recorder
 from raftchaos.proxy.process import ProxyProcess
 from raftchaos.records.frames import listener
-from tests.in_memory.analyst import Analyst
-from tests.in_memory.clock import SteppedClock
-from tests.waiting import until
+from tests.support.fakes.fake_analyst import Analyst
+from tests.support.fakes.fake_clock import SteppedClock
+from tests.support.waiting import until
 
 START = 1_700_000_000.0 // 3600 * 3600
 

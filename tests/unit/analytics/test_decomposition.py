@@ -12,8 +12,8 @@ from raftchaos.analytics.forecasts.results import to_decomposition
 from raftchaos.analytics.forecasts.seasonality import find_periods
 from raftchaos.analytics.series import Series
 from raftchaos.errors import UsageError
-from tests.unit.analytics.autoregressive import ar1
-from tests.unit.analytics.seasonal import daily, hourly, wave
+from tests.support.analytics.autoregressive_series import ar1
+from tests.support.analytics.seasonal_series import daily, hourly, wave
 
 
 def test_periods_are_found_by_the_calendar_and_by_the_periodogram() -> None:

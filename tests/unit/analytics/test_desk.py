@@ -13,8 +13,8 @@ from raftchaos.analytics.analyst.protocol import Faults
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.core.foretold import FORETOLD, TOO_FEW
 from raftchaos.core.measures.histogram import LogHistogram
-from tests.in_memory.analyst import Analyst
-from tests.in_memory.clock import SteppedClock
+from tests.support.fakes.fake_analyst import Analyst
+from tests.support.fakes.fake_clock import SteppedClock
 
 START = 1_700_000_000 // 3600 * 3600
 

@@ -22,8 +22,8 @@ from raftchaos.analytics.recording.metrics import bounds
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.errors import UsageError
 from raftchaos.model.api.analytics import Insight
-from tests.unit.analytics.autoregressive import ar1
-from tests.unit.analytics.seasonal import HOUR, START, daily, hourly, wave
+from tests.support.analytics.autoregressive_series import ar1
+from tests.support.analytics.seasonal_series import HOUR, START, daily, hourly, wave
 
 ROOT = Path(__file__).parents[3]
 
@@ -175,7 +175,7 @@ def test_an_impossible_forecast_is_refused(count: int, horizon: int, message: st
 def test_the_first_fit_of_a_process_writes_no_warnings() -> None:
     """Importing statsmodels switches its warnings on, and an earlier test may already have imported it here."""
     code = (
-        "from tests.unit.analytics.autoregressive import ar1;"
+        "from tests.support.analytics.autoregressive_series import ar1;"
         "from raftchaos.analytics.forecasts.arima import select_arima;"
         "select_arima(50 + ar1(20, 0.0, 1))"
     )

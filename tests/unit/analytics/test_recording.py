@@ -22,7 +22,7 @@ from raftchaos.clock import SystemClock
 from raftchaos.core.measures.cells import Cell
 from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.errors import NotFound, RaftchaosError, UsageError
-from tests.in_memory.clock import SteppedClock
+from tests.support.fakes.fake_clock import SteppedClock
 
 T0 = 1_700_000_000
 KEPT = {1: 3600, 60: 2880, 300: 2016, 3600: 720, 86_400: 366}

@@ -10,7 +10,7 @@ from raftchaos.analytics.trends.changes import change_points, steady_rho
 from raftchaos.analytics.trends.dependence import dependence, whitened
 from raftchaos.analytics.trends.significance import least_squares, mann_kendall
 from raftchaos.analytics.trends.trend import MOST_POINTS, condensed, find_trend
-from tests.unit.analytics.autoregressive import ar1
+from tests.support.analytics.autoregressive_series import ar1
 
 
 def minutes(values: object) -> Series:

@@ -12,7 +12,7 @@ from raftchaos.analytics.anomalies.cascade import CascadeWatch
 from raftchaos.analytics.anomalies.counts import CountWatch
 from raftchaos.analytics.recording.analytics import ChaosAnalytics
 from raftchaos.analytics.watching import Watching
-from tests.in_memory.clock import SteppedClock
+from tests.support.fakes.fake_clock import SteppedClock
 
 START = 1_700_000_000 // 86_400 * 86_400
 

@@ -7,9 +7,9 @@ import aiohttp
 import pytest
 
 from raftchaos.http_client import http_session
+from tests.support.api.secured_peer import Secured, secured_peer
 from tests.support.api_servers import served
-from tests.unit.api.fake_peer import Served
-from tests.unit.api.secured import Secured, secured_peer
+from tests.support.fakes.fake_peer import Served
 
 __all__ = ["served"]  # a fixture
 

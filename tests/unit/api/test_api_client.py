@@ -22,8 +22,8 @@ from raftchaos.model.api.cluster import JoinBody, Quorum
 from raftchaos.model.api.tasks import BrokeIn, ReasonView
 from raftchaos.model.runs import Survival
 from raftchaos.operator.status import Status
-from tests.unit.api.fake_peer import TERM, Document, Served, TaskDriver
-from tests.unit.api.plain_http import plain
+from tests.support.api.plain_http import plain
+from tests.support.fakes.fake_peer import TERM, Document, Served, TaskDriver
 
 # ---- reads
 

@@ -20,8 +20,8 @@ from raftchaos.api.routes import ROUTES, Role
 from raftchaos.clock import SystemClock
 from raftchaos.errors import MachineUnusable, NoQuorum, all_errors, error_of_problem
 from raftchaos.http_server.port import http_log
-from tests.unit.api.fake_peer import Served, TaskDriver
-from tests.unit.api.plain_http import API, problem
+from tests.support.api.plain_http import API, problem
+from tests.support.fakes.fake_peer import Served, TaskDriver
 
 DEEP: list[Any] = []
 for _ in range(100):

@@ -14,9 +14,9 @@ import pytest
 from raftchaos import limits
 from raftchaos.model.event_stream import Decoder, Message
 from raftchaos.model.events import Event, EventType
-from tests.unit.api.fake_peer import Served, TaskDriver
-from tests.unit.api.plain_http import API, problem
-from tests.waiting import until
+from tests.support.api.plain_http import API, problem
+from tests.support.fakes.fake_peer import Served, TaskDriver
+from tests.support.waiting import until
 
 
 async def messages(response: aiohttp.ClientResponse, count: int) -> list[Message]:

@@ -9,7 +9,7 @@ from raftchaos.api.routes import ROUTES
 from raftchaos.core import commands
 from raftchaos.errors import UsageError
 from raftchaos.model.roles import Role
-from tests.unit.api.fake_peer import Served
+from tests.support.fakes.fake_peer import Served
 
 
 async def test_pages(served: Served) -> None:

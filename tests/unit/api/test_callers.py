@@ -30,9 +30,9 @@ from raftchaos.identity.subjects import PEER, Subject
 from raftchaos.identity.tls import client_context
 from raftchaos.identity.tokens import new_api_token, new_join_token
 from raftchaos.model.roles import GIVEN, Role
-from tests.unit.api.fake_peer import DIRECTORY
-from tests.unit.api.secured import Secured, bearer
-from tests.unit.identity.issuing import CLUSTER, peer_files
+from tests.support.api.secured_peer import Secured, bearer
+from tests.support.fakes.fake_peer import DIRECTORY
+from tests.support.tls.cluster_certificates import CLUSTER, peer_files
 
 API = "/api/v1"
 

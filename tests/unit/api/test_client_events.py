@@ -13,9 +13,9 @@ from raftchaos.core.commands import DrainNode
 from raftchaos.errors import (
     Unreachable,
 )
-from tests.unit.api.fake_peer import Document, Served, TaskDriver
-from tests.unit.api.plain_http import plain
-from tests.waiting import until
+from tests.support.api.plain_http import plain
+from tests.support.fakes.fake_peer import Document, Served, TaskDriver
+from tests.support.waiting import until
 
 
 async def test_watch_tells_everything_until_the_task_ends(served: Served, document: Document) -> None:

@@ -21,9 +21,9 @@ from raftchaos.errors import (
     UsageError,
 )
 from raftchaos.model.resolved import ResolvedOrchestration
-from tests.unit.api.fake_peer import Document, Served, TaskDriver
-from tests.unit.api.plain_http import plain
-from tests.waiting import until
+from tests.support.api.plain_http import plain
+from tests.support.fakes.fake_peer import Document, Served, TaskDriver
+from tests.support.waiting import until
 
 # ---- peers in turn
 

@@ -9,7 +9,7 @@ import pytest
 from raftchaos.api.compared import faults_on
 from raftchaos.errors import Refused
 from raftchaos.model.api.tasks import RunView, TaskView
-from tests.unit import task_views
+from tests.support.api import task_views
 
 
 def run(active: int, ended: int) -> RunView:

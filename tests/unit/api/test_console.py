@@ -12,7 +12,7 @@ from raftchaos.api.console import FILES
 from raftchaos.core import commands
 from raftchaos.http_client import http_session
 from raftchaos.identity.tls import client_context
-from tests.unit.api.secured import Secured, bearer
+from tests.support.api.secured_peer import Secured, bearer
 
 API = "/api/v1"
 

@@ -10,7 +10,7 @@ import yaml
 
 from raftchaos import limits
 from raftchaos.http_server.reading import checked
-from tests.unit.api.plain_http import problem
+from tests.support.api.plain_http import problem
 
 API = "/api/v1"
 

@@ -8,7 +8,7 @@ import aiohttp
 
 from raftchaos.api.routes import ROUTES
 from raftchaos.core.task_records import AskedFor, record
-from tests.unit.api.fake_peer import Served, TaskDriver
+from tests.support.fakes.fake_peer import Served, TaskDriver
 
 SECRET = "s3cret"
 HEADERS = {"Authorization": f"Bearer {SECRET}"}

@@ -17,8 +17,8 @@ from raftchaos.api.routes import PREFIX, ROUTES
 from raftchaos.clock import SystemClock
 from raftchaos.core import commands
 from raftchaos.model.api.faults import TOXIPROXY_RUN, SeenFault
-from tests.in_memory.analyst import Analyst
-from tests.unit.api.fake_peer import Served, TaskDriver
+from tests.support.fakes.fake_analyst import Analyst
+from tests.support.fakes.fake_peer import Served, TaskDriver
 
 JOINER = {"name": "node-4", "directory": "e" * 32, "raftAddress": "h:1", "apiAddress": "h:2"}
 PROXY = {"name": "orders", "listen": "127.0.0.1:9000", "upstream": "127.0.0.1:9001", "certificate": "/a", "key": "/b"}

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import aiohttp
 
-from tests.unit.api.fake_peer import Served
-from tests.unit.api.plain_http import API, problem
-from tests.unit.api.secured import Secured, bearer
+from tests.support.api.plain_http import API, problem
+from tests.support.api.secured_peer import Secured, bearer
+from tests.support.fakes.fake_peer import Served
 
 PROXY = {"name": "web", "listen": "127.0.0.1:0", "upstream": "127.0.0.1:1"}
 

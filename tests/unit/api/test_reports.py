@@ -11,8 +11,8 @@ from raftchaos.core.machine import ReplicatedState
 from raftchaos.core.task_records import AskedFor, TaskRecord, record
 from raftchaos.errors import NotFound, Refused
 from raftchaos.records.record import unpack
-from tests.unit.api.fake_peer import Served, TaskDriver
-from tests.unit.api.plain_http import plain
+from tests.support.api.plain_http import plain
+from tests.support.fakes.fake_peer import Served, TaskDriver
 
 
 async def _ended(served: Served, document: dict[str, object]) -> TaskRecord:

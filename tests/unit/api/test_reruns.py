@@ -8,7 +8,7 @@ import pytest
 
 from raftchaos.core.task_records import AskedFor, record
 from raftchaos.errors import NotFound, Refused
-from tests.unit.api.fake_peer import Served, TaskDriver
+from tests.support.fakes.fake_peer import Served, TaskDriver
 
 PROBE = {"name": "cart", "type": "http", "parameters": {"url": "http://shop/cart"}}
 

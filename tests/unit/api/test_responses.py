@@ -7,8 +7,8 @@ import json
 
 import pytest
 
-from tests.unit.api.fake_peer import Served
-from tests.unit.api.plain_http import API
+from tests.support.api.plain_http import API
+from tests.support.fakes.fake_peer import Served
 
 
 async def ask(address: str, *requests: str) -> list[tuple[bytes, bytes]]:

@@ -13,8 +13,8 @@ from raftchaos import limits
 from raftchaos.http_client import http_session
 from raftchaos.http_server.shares import Look, Times, leaving
 from raftchaos.identity.tls import client_context
-from tests.unit.api.secured import Secured, bearer
-from tests.waiting import until
+from tests.support.api.secured_peer import Secured, bearer
+from tests.support.waiting import until
 
 EVENTS = "/api/v1/events"
 

@@ -12,7 +12,7 @@ from raftchaos.cli.main import main
 from raftchaos.core.commands import UpdateProxies
 from tests.support.api_servers import served
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner, CliResult
-from tests.unit.api.fake_peer import Served
+from tests.support.fakes.fake_peer import Served
 
 __all__ = ["served"]  # a fixture
 

@@ -15,7 +15,7 @@ from raftchaos.cli.output import text_with_peer
 from raftchaos.core import commands
 from raftchaos.model.api.faults import SeenFault
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
-from tests.unit.api.fake_peer import TERM, Served, TaskDriver
+from tests.support.fakes.fake_peer import TERM, Served, TaskDriver
 
 
 async def test_a_hint_leads_to_the_peer_that_was_asked(served: Served, ask: AsyncCliRunner) -> None:

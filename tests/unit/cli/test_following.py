@@ -14,8 +14,8 @@ from junitparser import JUnitXml
 
 from raftchaos.client import Client
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
-from tests.unit.api.fake_peer import Served, TaskDriver
-from tests.waiting import until
+from tests.support.fakes.fake_peer import Served, TaskDriver
+from tests.support.waiting import until
 
 
 async def test_a_dry_run_submits_nothing(served: Served, ask: AsyncCliRunner, experiment: str) -> None:

@@ -10,7 +10,7 @@ from raftchaos.cli.names import by_id
 from raftchaos.client import Client
 from raftchaos.errors import NotFound, UsageError
 from raftchaos.model.api.tasks import Tasks as Page
-from tests.unit.task_views import task
+from tests.support.api.task_views import task
 
 
 class Tasks:

@@ -12,7 +12,7 @@ import pytest
 from raftchaos.faults import by_hand
 from raftchaos.faults.undo_journal import UndoJournal
 from tests.support.cli import CliResult
-from tests.unit.faults.proxy_stub import ProxyThread
+from tests.support.fakes.fake_proxy_process import ProxyThread
 
 RUN = "t/1/0/a/1"
 Command = Callable[..., CliResult]

@@ -25,7 +25,7 @@ from raftchaos.model.api.cluster import NodeCounts, Notices, Quorum, Status
 from raftchaos.model.api.tasks import PreviewAnswer
 from raftchaos.model.explained import explained
 from raftchaos.model.statuses import CoordinationMode
-from tests.unit.task_views import run, step, task
+from tests.support.api.task_views import run, step, task
 
 
 def test_a_task_with_its_runs(capsys: pytest.CaptureFixture[str]) -> None:

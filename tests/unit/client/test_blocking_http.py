@@ -18,7 +18,7 @@ from raftchaos.blocking_http import (
     ResponseTooLargeError,
     fetch,
 )
-from tests.unit.proxy.certificates import write_certificate
+from tests.support.tls.server_certificates import write_certificate
 
 TIMEOUT = 30
 MAX_BYTES = 5

@@ -14,7 +14,7 @@ from raftchaos.blocking_http import HttpEndpoint
 from raftchaos.client import Client
 from raftchaos.client.http import ConnectError, Connection, NoAnswer, Pool
 from raftchaos.errors import TooLarge
-from tests.unit.proxy.certificates import write_certificate
+from tests.support.tls.server_certificates import write_certificate
 
 
 def answer(text: str) -> bytes:

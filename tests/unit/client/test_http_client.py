@@ -15,7 +15,7 @@ from aiohttp import web
 
 from raftchaos.demo import shop
 from raftchaos.http_client import NoAnswer, http_session
-from tests.unit.api.plain_http import plain
+from tests.support.api.plain_http import plain
 
 ROOT = Path(__file__).parents[3]
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}"

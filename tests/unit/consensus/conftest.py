@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.consensus.consensus_support import RealCluster, TwinCluster
-from tests.unit.consensus.virtual_cluster import VirtualCluster, virtual_cluster
+from tests.support.consensus.replica_cluster import RealCluster, TwinCluster
+from tests.support.consensus.virtual_cluster import VirtualCluster, virtual_cluster
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from raftchaos.consensus.entries import OBSERVER_CHANGE, VOTER_CHANGE, MemberChange
 from raftchaos.consensus.pysyncobj_adapter import Message
-from tests.unit.consensus.virtual_cluster import VirtualCluster, VirtualPeer, virtual_cluster
+from tests.support.consensus.virtual_cluster import VirtualCluster, VirtualPeer, virtual_cluster
 
 SECONDS_OF_FAULTS = 8.0
 SECONDS_TO_CONVERGE = 10.0

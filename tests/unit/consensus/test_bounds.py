@@ -6,8 +6,8 @@ import contextlib
 import re
 from pathlib import Path
 
-from tests.unit.consensus.consensus_support import RealCluster, write
-from tests.waiting import until
+from tests.support.consensus.replica_cluster import RealCluster, write
+from tests.support.waiting import until
 
 KEPT = 128 * 1024  # bytes of entries after which a snapshot is due
 SIZE = 2_000

@@ -9,8 +9,8 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.errors import Busy, Conflict, NoQuorum, NotFound, Refused
-from tests.unit.consensus.consensus_support import RealCluster, TwinCluster
-from tests.waiting import until
+from tests.support.consensus.replica_cluster import RealCluster, TwinCluster
+from tests.support.waiting import until
 
 Cluster = RealCluster | TwinCluster
 

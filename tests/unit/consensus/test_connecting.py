@@ -21,8 +21,8 @@ from raftchaos.identity.certificates import Authority
 from raftchaos.identity.tls import Contexts
 from raftchaos.records import wire
 from raftchaos.subprocesses.launch import free_port
-from tests.unit.identity.issuing import CLUSTER, peer_files
-from tests.waiting import until
+from tests.support.tls.cluster_certificates import CLUSTER, peer_files
+from tests.support.waiting import until
 
 
 class LeaderlessReplica:

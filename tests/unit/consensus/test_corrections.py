@@ -14,7 +14,7 @@ from raftchaos.consensus.entries import NO_OP, VOTER_CHANGE, MemberChange
 from raftchaos.consensus.pysyncobj_adapter import Message, Role
 from raftchaos.consensus.storage.snapshot import Snapshot
 from raftchaos.errors import DataCorrupt, MachineUnusable, Refused
-from tests.unit.consensus.virtual_cluster import (
+from tests.support.consensus.virtual_cluster import (
     VirtualCluster,
     VirtualPeer,
     acknowledgment,

@@ -12,12 +12,7 @@ from raftchaos.consensus import status
 from raftchaos.consensus.raft.data_loss_recovery import CONTACT_TIMEOUT
 from raftchaos.core.services import no_quorum_hint, no_quorum_message
 from raftchaos.errors import MachineUnusable
-from tests.unit.consensus.virtual_cluster import (
-    Disk,
-    VirtualCluster,
-    VirtualPeer,
-    acknowledgment,
-)
+from tests.support.consensus.virtual_cluster import Disk, VirtualCluster, VirtualPeer, acknowledgment
 
 MakeCluster = Callable[..., VirtualCluster]
 

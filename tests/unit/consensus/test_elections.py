@@ -9,11 +9,7 @@ import pytest
 from raftchaos.consensus.entries import VOTER_CHANGE, MemberChange
 from raftchaos.consensus.pysyncobj_adapter import Message
 from raftchaos.consensus.raft import leader as leader_module
-from tests.unit.consensus.virtual_cluster import (
-    VirtualCluster,
-    acknowledgment,
-    append_entries,
-)
+from tests.support.consensus.virtual_cluster import VirtualCluster, acknowledgment, append_entries
 
 MakeCluster = Callable[..., VirtualCluster]
 

@@ -10,11 +10,7 @@ from raftchaos import limits
 from raftchaos.consensus.pysyncobj_adapter import BATCH_BYTES, SNAPSHOT_CHUNK_BYTES
 from raftchaos.consensus.raft import flow_control
 from raftchaos.consensus.raft import leader as leader_module
-from tests.unit.consensus.virtual_cluster import (
-    VirtualCluster,
-    acknowledgment,
-    command_entry,
-)
+from tests.support.consensus.virtual_cluster import VirtualCluster, acknowledgment, command_entry
 
 MakeCluster = Callable[..., VirtualCluster]
 

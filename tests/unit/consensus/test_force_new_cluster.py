@@ -12,8 +12,8 @@ from raftchaos.consensus.replica import Replica
 from raftchaos.consensus.storage import bootstrap
 from raftchaos.consensus.storage.force_new_cluster import force_new_cluster, summarize_log
 from raftchaos.errors import DataCorrupt, NoQuorum, Refused
-from tests.unit.consensus.consensus_support import Machine, RealCluster, write
-from tests.waiting import until
+from tests.support.consensus.replica_cluster import Machine, RealCluster, write
+from tests.support.waiting import until
 
 
 async def lost(tmp_path: Path, **options: object) -> tuple[RealCluster, list[str]]:

@@ -21,8 +21,8 @@ from raftchaos.consensus.transport.messages import SCHEMA, validate
 from raftchaos.core.measures.minutes import MinuteCounts
 from raftchaos.records import wire
 from raftchaos.records.record import pack
-from tests.unit.consensus.consensus_support import RealCluster
-from tests.waiting import until
+from tests.support.consensus.replica_cluster import RealCluster
+from tests.support.waiting import until
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 

@@ -12,8 +12,8 @@ import pytest
 from raftchaos.consensus.replica import Replica
 from raftchaos.errors import Conflict, NoQuorum, OutcomeUnknown, Refused
 from raftchaos.subprocesses.launch import free_port
-from tests.unit.consensus.consensus_support import Machine, RealCluster, write
-from tests.waiting import until
+from tests.support.consensus.replica_cluster import Machine, RealCluster, write
+from tests.support.waiting import until
 
 
 async def test_a_cluster_of_five_grows_one_by_one(cluster: RealCluster) -> None:

@@ -10,8 +10,8 @@ import pytest
 
 from raftchaos.consensus.storage.force_new_cluster import force_new_cluster, summarize_log
 from raftchaos.errors import Conflict, NoQuorum, NotFound, Refused
-from tests.unit.consensus.consensus_support import RealCluster, TwinCluster, write
-from tests.waiting import until
+from tests.support.consensus.replica_cluster import RealCluster, TwinCluster, write
+from tests.support.waiting import until
 
 Cluster = RealCluster | TwinCluster
 

@@ -20,7 +20,7 @@ from raftchaos.consensus.entries import APPLY_COMMAND, CONFIRM_RECOVERY, NO_OP, 
 from raftchaos.consensus.raft.state_machine import ReplicatedCommands
 from raftchaos.consensus.transport.messages import LIBRARY_MESSAGES
 from raftchaos.errors import UsageError
-from tests.unit.consensus.virtual_cluster import VirtualCluster
+from tests.support.consensus.virtual_cluster import VirtualCluster
 
 PACKAGE = Path(raftchaos.__file__).parent
 

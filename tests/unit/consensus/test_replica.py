@@ -20,8 +20,8 @@ from raftchaos.consensus.replica import Replica
 from raftchaos.consensus.storage import hard_state
 from raftchaos.core.interfaces import Entry
 from raftchaos.errors import Conflict, DataCorrupt, MachineUnusable, NoQuorum, OutcomeUnknown
-from tests.unit.consensus.consensus_support import Machine, RealCluster, write
-from tests.waiting import until
+from tests.support.consensus.replica_cluster import Machine, RealCluster, write
+from tests.support.waiting import until
 
 
 async def test_each_peer_and_all_at_once_restart_with_everything(cluster: RealCluster) -> None:
@@ -338,7 +338,7 @@ async def test_a_message_that_is_too_large_is_not_sent(cluster: RealCluster) -> 
 WRITER = """
 import asyncio, pathlib, sys
 sys.path.insert(0, sys.argv[2])
-from tests.unit.consensus.consensus_support import RealCluster
+from tests.support.consensus.replica_cluster import RealCluster
 
 async def main():
     cluster = RealCluster(pathlib.Path(sys.argv[1]), entries_before_snapshot=200)

@@ -24,9 +24,9 @@ from raftchaos.identity.tls import Contexts, peer_context, server_context
 from raftchaos.records import wire
 from raftchaos.records.record import pack
 from raftchaos.records.wire import SIZE
-from tests.unit.consensus.consensus_support import RealCluster
-from tests.unit.identity.issuing import peer_files
-from tests.waiting import until
+from tests.support.consensus.replica_cluster import RealCluster
+from tests.support.tls.cluster_certificates import peer_files
+from tests.support.waiting import until
 
 CLUSTER = "test-cluster"
 

@@ -18,7 +18,7 @@ from raftchaos.consensus.storage.snapshot import Snapshot
 from raftchaos.consensus.storage.wal import DurableJournal
 from raftchaos.errors import Conflict, DataCorrupt, MachineUnusable, UnsupportedFormat
 from raftchaos.records.formats import RAFT_LOG
-from tests.unit.consensus.virtual_cluster import command_entry
+from tests.support.consensus.virtual_cluster import command_entry
 
 
 class Peer:

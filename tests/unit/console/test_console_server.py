@@ -21,7 +21,7 @@ from raftchaos.console.sessions import LINK, Sessions, is_ours
 from raftchaos.core import commands
 from raftchaos.errors import MachineUnusable
 from raftchaos.http_client import http_session
-from tests.unit.api.secured import Secured, secured_peer
+from tests.support.api.secured_peer import Secured, secured_peer
 
 API = "/api/v1"
 

@@ -17,7 +17,7 @@ from raftchaos.model.reasons.explanation import AnyReason, Explanation
 from raftchaos.model.reasons.observations import TooFewBaselineRequests
 from raftchaos.model.resolved import Claim, Phase, ResolvedAssertion, ResolvedProbe
 from raftchaos.model.statuses import ReasonCategory
-from tests.unit.core.core_world import BAD, GOOD, START_MS, UNKNOWN, World, orchestration, probe, step
+from tests.support.core.state_machine_driver import BAD, GOOD, START_MS, UNKNOWN, World, orchestration, probe, step
 
 PAGER = probe("pager", during=(Phase.BEFORE,))
 

@@ -11,7 +11,7 @@ from raftchaos.core.interfaces import Entry
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.model.api.access import AuditBy, AuditLine, AuditOutcome
 from raftchaos.model.resolved import ResolvedFault
-from tests.unit.core.core_world import World, orchestration, step
+from tests.support.core.state_machine_driver import World, orchestration, step
 
 OPS = Caller("ops", "admin", "", "socket")
 

@@ -16,7 +16,7 @@ from raftchaos.errors import UnsupportedFormat
 from raftchaos.model.reasons.execution import RestoredFromBackup
 from raftchaos.model.resolved import TargetRule
 from raftchaos.model.statuses import TaskStatus
-from tests.unit.core.core_world import START_MS, World, orchestration, step
+from tests.support.core.state_machine_driver import START_MS, World, orchestration, step
 
 SAVED = Backup("cluster", "n1", "0.1.0", 7, START_MS, b"state")
 

@@ -19,10 +19,10 @@ from raftchaos.model.reasons.steady_state import (
     OtherTasksActive,
 )
 from raftchaos.model.resolved import Pod, ResolvedFault
+from tests.support.core.assertions import active_run
+from tests.support.core.state_machine_driver import START_MS, World, orchestration, step
 from tests.support.reasons import about_seconds
 from tests.support.search_cluster import SearchCluster, search_experiment
-from tests.unit.core.core_checks import active_run
-from tests.unit.core.core_world import START_MS, World, orchestration, step
 
 LOAD = ResolvedFault("cpu_load", {})
 

@@ -17,7 +17,7 @@ from raftchaos.model.reasons.execution import BreakingPoint, ConditionNotEvaluat
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.resolved import Condition, ResolvedOrchestration, ResolvedStep, Stage
 from raftchaos.model.statuses import ReasonCategory
-from tests.unit.core.core_world import BAD, GOOD, World, orchestration, probe, step
+from tests.support.core.state_machine_driver import BAD, GOOD, World, orchestration, probe, step
 
 MODES = ["parallel", "sequential", "leaderAssigned", "peerToPeer"]
 

@@ -19,7 +19,7 @@ from raftchaos.model.events import Event, EventType
 from raftchaos.model.reasons.execution import SubmitterTokenRevoked
 from raftchaos.model.schedules import Schedule, When
 from raftchaos.records.record import to_plain
-from tests.unit.core.core_world import World, orchestration, step
+from tests.support.core.state_machine_driver import World, orchestration, step
 
 ONE, TWO, THREE = ("1" * 16, "2" * 16, "3" * 16)
 OLD, NEW, NEWER = ("a" * 64, "b" * 64, "c" * 64)

@@ -21,8 +21,8 @@ from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.runs import RunStatus
 from raftchaos.model.schedules import Freeze
 from raftchaos.model.statuses import ReasonCategory
-from tests.unit.core.core_checks import active_run, refused
-from tests.unit.core.core_world import BAD, GOOD, World, orchestration, probe, step
+from tests.support.core.assertions import active_run, refused
+from tests.support.core.state_machine_driver import BAD, GOOD, World, orchestration, probe, step
 
 # ---- cancel, pause, halt
 

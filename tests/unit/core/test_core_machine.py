@@ -25,7 +25,7 @@ from raftchaos.core.request_window import RequestWindow
 from raftchaos.errors import MachineUnusable
 from raftchaos.model.events import Event, EventType
 from raftchaos.model.resolved import TargetRule
-from tests.unit.core.core_world import START_MS, World, orchestration, step
+from tests.support.core.state_machine_driver import START_MS, World, orchestration, step
 
 
 def busy_world() -> World:

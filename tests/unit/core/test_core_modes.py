@@ -9,8 +9,8 @@ from raftchaos.model.reasons.execution import StepFailed
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.resolved import SafetyLimits, TargetRule
 from raftchaos.model.statuses import NOT_REQUESTED, ReasonCategory
+from tests.support.core.state_machine_driver import World, orchestration, step
 from tests.support.reasons import assert_reason
-from tests.unit.core.core_world import World, orchestration, step
 
 
 def test_parallel_runs_each_step_everywhere_with_a_barrier() -> None:

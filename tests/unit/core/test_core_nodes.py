@@ -11,8 +11,8 @@ from raftchaos.core import commands as c
 from raftchaos.core.applying.apply import HANDLERS
 from raftchaos.model.nodes import NodeStatus
 from raftchaos.model.runs import RunStatus
-from tests.unit.core.core_checks import active_run, new_node, refused
-from tests.unit.core.core_world import World, orchestration
+from tests.support.core.assertions import active_run, new_node, refused
+from tests.support.core.state_machine_driver import World, orchestration
 
 
 def test_every_command_has_a_handler() -> None:

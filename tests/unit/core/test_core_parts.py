@@ -32,7 +32,7 @@ from raftchaos.model.resolved import ResolvedFault, ResolvedProbe, SafetyLimits,
 from raftchaos.model.runs import LIVE, Run, RunId, RunStatus
 from raftchaos.model.statuses import FINAL, ReasonCategory, TaskStatus, Verdict
 from raftchaos.model.tasks import Task
-from tests.unit.core.core_world import START_MS, World, orchestration, step
+from tests.support.core.state_machine_driver import START_MS, World, orchestration, step
 
 
 def _nodes(*names: str, **labels: str) -> dict[str, Node]:

@@ -40,8 +40,8 @@ from raftchaos.model.schedules import Freeze, Schedule
 from raftchaos.model.statuses import FINAL, TaskStatus
 from raftchaos.model.weak_spots import Candidate, Exploration, Findings
 from raftchaos.records.record import to_plain
+from tests.support.core.state_machine_driver import START_MS, World, orchestration, probe, step
 from tests.support.probe_results import STATUS_503
-from tests.unit.core.core_world import START_MS, World, orchestration, probe, step
 
 NODES = ("n1", "n2", "n3", "n4")
 MODES = ("parallel", "sequential", "leaderAssigned", "peerToPeer")

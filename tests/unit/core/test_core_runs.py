@@ -10,10 +10,10 @@ from raftchaos import limits
 from raftchaos.core import commands as c
 from raftchaos.model.reasons.execution import FaultNotReverted
 from raftchaos.model.resolved import ResolvedFault, SafetyLimits, TargetRule
+from tests.support.core.assertions import active_run, refused
+from tests.support.core.state_machine_driver import World, orchestration, step
 from tests.support.core_tasks import plan_first_run, start_run
 from tests.support.reasons import assert_reason
-from tests.unit.core.core_checks import active_run, refused
-from tests.unit.core.core_world import World, orchestration, step
 
 # ---- start
 

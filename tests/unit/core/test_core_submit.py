@@ -16,8 +16,8 @@ from raftchaos.model.resolved import Askers, OnNoTargets, ResolvedFault, SafetyL
 from raftchaos.model.schedules import Schedule, When
 from raftchaos.model.templates import template
 from raftchaos.records.record import to_plain
-from tests.unit.core.core_checks import active_run, new_node, refused
-from tests.unit.core.core_world import START_MS, World, orchestration, step
+from tests.support.core.assertions import active_run, new_node, refused
+from tests.support.core.state_machine_driver import START_MS, World, orchestration, step
 
 # ---- submit
 

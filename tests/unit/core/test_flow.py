@@ -13,8 +13,8 @@ from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import NotRecovered
 from raftchaos.model.resolved import ResolvedFault, ResolvedRollout, TargetRule
 from raftchaos.model.statuses import ReasonCategory
+from tests.support.core.state_machine_driver import BAD, World, orchestration, probe, step
 from tests.support.reasons import assert_reason, codes
-from tests.unit.core.core_world import BAD, World, orchestration, probe, step
 
 ERRORS = (ResolvedFault("http_error", {"proxy": ["web"]}),)
 

@@ -6,8 +6,8 @@ from raftchaos import limits
 from raftchaos.core import commands as c
 from raftchaos.core import reasons
 from raftchaos.model.reasons.execution import StepFailed
+from tests.support.core.state_machine_driver import World, orchestration, step
 from tests.support.reasons import assert_reason
-from tests.unit.core.core_world import World, orchestration, step
 
 
 def halted_on_its_node() -> World:

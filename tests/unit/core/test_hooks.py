@@ -11,9 +11,9 @@ from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.resolved import Condition, HookAt, Phase, ResolvedHook
 from raftchaos.model.runs import RunStatus
 from raftchaos.model.statuses import ReasonCategory
+from tests.support.core.assertions import refused
+from tests.support.core.state_machine_driver import BAD, World, orchestration, probe, step
 from tests.support.probe_results import STATUS_503
-from tests.unit.core.core_checks import refused
-from tests.unit.core.core_world import BAD, World, orchestration, probe, step
 
 BOTH = (ResolvedHook((HookAt.START, HookAt.END), probe("mark")), ResolvedHook((HookAt.START,), probe("warm")))
 

@@ -10,7 +10,7 @@ from raftchaos import limits
 from raftchaos.core.leases.leader_leases import LeaderLeases, WaitingPing
 from raftchaos.core.leases.node_lease import NodeLease
 from raftchaos.core.state import ClusterState
-from tests.unit.core.lease_world import Broken, troubled
+from tests.support.core.lease_simulation import Broken, troubled
 
 SEEDS = range(40)
 

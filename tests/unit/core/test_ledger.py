@@ -20,7 +20,7 @@ from raftchaos.model.reasons.assertions import DefectiveWrites, LedgerDoubt, Wri
 from raftchaos.model.reasons.explanation import AnyReason
 from raftchaos.model.reasons.observations import NoWriteConfirmed
 from raftchaos.model.resolved import Claim, ResolvedAssertion, ResolvedLoad
-from tests.unit.core.core_world import START_MS, World, orchestration
+from tests.support.core.state_machine_driver import START_MS, World, orchestration
 
 WHOLE = Findings(Writes(), Writes(), Writes(), Writes())
 LOST = Findings(Writes(4, ((7, 9),), 2300, 3200), Writes(), Writes(), Writes(1))

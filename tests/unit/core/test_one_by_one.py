@@ -29,8 +29,8 @@ from raftchaos.model.reasons.search import (
 from raftchaos.model.resolved import ResolvedOrchestration
 from raftchaos.model.runs import RunStatus
 from raftchaos.report.weak_spots import in_lines, summary_of
+from tests.support.core.state_machine_driver import SimNode, World
 from tests.support.reasons import assert_reason
-from tests.unit.core.core_world import SimNode, World
 
 NODES = {"n1": ["shop"], "n2": ["a", "b"], "n3": ["b", "c"]}
 DOWN = [{"name": "down", "type": "http_error"}]

@@ -14,7 +14,7 @@ from raftchaos.model.explained import CATEGORY_HEADINGS
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import NoAnswerInTime
 from raftchaos.model.statuses import ReasonCategory
-from tests.unit.core.core_world import START_MS, World, orchestration
+from tests.support.core.state_machine_driver import START_MS, World, orchestration
 
 
 def told_world(*names: str, nodes: int = 1) -> World:

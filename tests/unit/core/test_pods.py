@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from raftchaos.api.tasks_view import find_task
 from raftchaos.model.resolved import SafetyLimits
+from tests.support.core.assertions import refused
+from tests.support.core.state_machine_driver import World, orchestration
 from tests.support.core_tasks import pod_step
-from tests.unit.core.core_checks import refused
-from tests.unit.core.core_world import World, orchestration
 
 
 @pytest.mark.parametrize("mode", ["parallel", "sequential"])

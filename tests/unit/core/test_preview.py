@@ -10,7 +10,7 @@ from raftchaos.core.planning.preview import preview
 from raftchaos.model.api.tasks import Bounds, PlannedLoad, PlannedRun, SearchStage
 from raftchaos.model.load import LoadParameters
 from raftchaos.model.resolved import Askers, ResolvedLoad, SafetyLimits, Stage, TargetRule
-from tests.unit.core.core_world import World, orchestration, step
+from tests.support.core.state_machine_driver import World, orchestration, step
 
 
 def test_a_preview_tells_the_runs_of_each_step() -> None:

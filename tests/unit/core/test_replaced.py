@@ -11,10 +11,10 @@ from raftchaos.core.commands import ReplacePods, RunFinished
 from raftchaos.model.reasons.execution import BreakingPoint, StepFailed
 from raftchaos.model.resolved import SafetyLimits, Stage
 from raftchaos.model.runs import RunStatus
+from tests.support.core.assertions import refused
+from tests.support.core.state_machine_driver import BAD, GOOD, World, orchestration, probe, step
 from tests.support.core_tasks import pod_step
 from tests.support.reasons import assert_reason
-from tests.unit.core.core_checks import refused
-from tests.unit.core.core_world import BAD, GOOD, World, orchestration, probe, step
 
 
 def target_ends(world: World) -> None:

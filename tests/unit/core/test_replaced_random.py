@@ -13,8 +13,8 @@ from raftchaos.core.commands import ReplacePods, RunFinished
 from raftchaos.core.progress import Progress
 from raftchaos.model.resolved import Pod, ResolvedOrchestration
 from raftchaos.model.runs import RunStatus
+from tests.support.core.state_machine_driver import World, orchestration
 from tests.support.core_tasks import pod_step
-from tests.unit.core.core_world import World, orchestration
 
 NODES = ("n1", "n2", "n3", "n4")
 

@@ -9,7 +9,7 @@ from raftchaos.core.judging.watching import AskedWatch
 from raftchaos.core.measures.response_times import response_times
 from raftchaos.model.judged import Times
 from raftchaos.model.runs import Run, RunId, RunStatus
-from tests.unit.core.core_world import probe
+from tests.support.core.state_machine_driver import probe
 
 
 def test_each_answer_counts_where_it_was_asked_for() -> None:

@@ -9,8 +9,8 @@ from raftchaos.core import commands as c
 from raftchaos.core.snapshot import unpack
 from raftchaos.model.schedules import Freeze, Schedule, When
 from raftchaos.model.statuses import ConcurrencyPolicy, TaskStatus
-from tests.unit.core.core_checks import refused
-from tests.unit.core.core_world import START_MS, World, orchestration
+from tests.support.core.assertions import refused
+from tests.support.core.state_machine_driver import START_MS, World, orchestration
 
 DUE = START_MS + 60_000
 

@@ -10,7 +10,7 @@ from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import FaultsSurvived, MultiStepExposure
 from raftchaos.model.resolved import Stage
 from raftchaos.model.runs import RunStatus, Survival
-from tests.unit.core.core_world import BAD, GOOD, UNKNOWN, World, orchestration, probe, step
+from tests.support.core.state_machine_driver import BAD, GOOD, UNKNOWN, World, orchestration, probe, step
 
 VALUES = [50.0, 60.0, 70.0, 80.0, 100.0, 120.0, 140.0]
 

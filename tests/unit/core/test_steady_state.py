@@ -44,9 +44,9 @@ from raftchaos.model.resolved import (
 )
 from raftchaos.model.runs import RunStatus
 from raftchaos.model.statuses import ReasonCategory, TaskStatus
+from tests.support.core.state_machine_driver import BAD, GOOD, START_MS, UNKNOWN, World, orchestration, probe, step
 from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
 from tests.support.reasons import about_seconds, assert_reason, codes, reasons_of_type, slowed
-from tests.unit.core.core_world import BAD, GOOD, START_MS, UNKNOWN, World, orchestration, probe, step
 
 
 def watched(world: World, *probes: ResolvedProbe, **changes: object) -> None:

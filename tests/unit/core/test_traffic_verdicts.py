@@ -18,8 +18,8 @@ from raftchaos.model.reasons.observations import FailedRequests, NoGoodAnswer, O
 from raftchaos.model.reasons.steady_state import ClientsAllFailed, DuringFaults, FaultsSurvived
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.model.statuses import ReasonCategory, TaskStatus
+from tests.support.core.state_machine_driver import World, orchestration, step
 from tests.support.reasons import assert_reason, slowed
-from tests.unit.core.core_world import World, orchestration, step
 
 OF_LOAD = ResolvedProbe("served", "traffic", {"load": "shoppers"}, {"errorShareBelow": 0.01})
 LOAD = ResolvedLoad("shoppers", LoadParameters(url="http://shop/", requests_per_second=50.0))

@@ -11,7 +11,7 @@ import pytest
 
 from grafana.source.__main__ import FOLDER, built
 from grafana.source.layout import DASHBOARDS
-from tests.unit.dashboards import lint
+from tests.support.dashboards import lint
 
 DOCUMENTS: dict[str, Any] = {name: json.loads(text) for name, text in built().items()}
 

@@ -6,9 +6,9 @@ import json
 
 from grafana.source.__main__ import built
 from raftchaos.telemetry.catalogue import BY_NAME
+from tests.support.dashboards import lint
+from tests.support.dashboards.promql import selectors
 from tests.support.prometheus_rules import prometheus_rules
-from tests.unit.dashboards import lint
-from tests.unit.dashboards.promql import selectors
 
 PARTS = ("_bucket", "_count", "_sum")
 ITS_OWN = {"up"}

@@ -11,7 +11,7 @@ from raftchaos.cli.output import render
 from raftchaos.demo.demonstration import STEPS, Outcome, all_active, document
 from raftchaos.demo.failover import Failover
 from raftchaos.model.loading import parse_submission
-from tests.unit.task_views import run, step, task
+from tests.support.api.task_views import run, step, task
 
 NODES = ("node-1", "node-2", "node-3")
 

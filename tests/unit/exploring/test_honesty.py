@@ -12,8 +12,8 @@ from raftchaos.core.exploring.search import Search
 from raftchaos.core.exploring.table import Dealt, Purpose, Table
 from raftchaos.core.tickets import AtEndpoint, AtProxy, Ended, Result, Seen
 from raftchaos.model.weak_spots import Doubt, Ending, Faults, Findings, State
-from tests.unit.exploring.services import KINDS, Call, Shop
-from tests.unit.exploring.stage import Answer, Stage
+from tests.support.exploration.search_driver import Answer, Stage
+from tests.support.exploration.simulated_services import KINDS, Call, Shop
 
 CALLS = {"mail": Call(), "stock": Call(needed=True)}
 

@@ -12,9 +12,9 @@ from raftchaos.core.exploring.search import Search
 from raftchaos.core.tickets import AtEndpoint, Result, Seen
 from raftchaos.model.weak_spots import Doubt, Ending, Faults, Findings, Passing, State
 from raftchaos.records.record import pack, unpack
-from tests.unit.exploring.nothing import finds_falsely, holds_falsely
-from tests.unit.exploring.services import KINDS, Call, Guarded, Shop, drawn_shop
-from tests.unit.exploring.stage import Answer, Stage
+from tests.support.exploration.null_scenarios import finds_falsely, holds_falsely
+from tests.support.exploration.search_driver import Answer, Stage
+from tests.support.exploration.simulated_services import KINDS, Call, Guarded, Shop, drawn_shop
 
 CALLS = {
     "prices": Call(needed=True, fallbacks=("catalogue",)),

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.faults.proxy_stub import ProxyThread
+from tests.support.fakes.fake_proxy_process import ProxyThread
 
 
 @pytest.fixture

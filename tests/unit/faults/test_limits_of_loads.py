@@ -16,7 +16,7 @@ from raftchaos.faults.disk_throttle import DiskThrottle, _Place, inside, unified
 from raftchaos.faults.file_descriptors import limit_that_leaves
 from raftchaos.faults.resources import counts, io_limits, marks, undo
 from raftchaos.faults.resources.counts import Counts, CountsFile
-from tests.in_memory.proxy import InMemoryProxy
+from tests.support.fakes.fake_data_plane import InMemoryProxy
 
 
 @pytest.mark.parametrize(

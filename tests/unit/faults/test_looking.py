@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftchaos.faults.processes import looking
-from tests.waiting import until
+from tests.support.waiting import until
 
 MANY = 20
 

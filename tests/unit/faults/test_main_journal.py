@@ -15,8 +15,8 @@ from raftchaos import limits
 from raftchaos.errors import MachineUnusable
 from raftchaos.faults.main_journal import MainJournal
 from raftchaos.faults.undo_journal import UndoJournal
-from tests.in_memory.clock import SteppedClock
-from tests.waiting import until
+from tests.support.fakes.fake_clock import SteppedClock
+from tests.support.waiting import until
 
 PLAN = [{"do": "proxy.revert", "socket": "/x/proxy.sock", "key": "k", "fault": 0}]
 

@@ -19,8 +19,8 @@ from raftchaos.faults.undo_plan import UndoPass
 from raftchaos.faults.undo_records import UndoRecord
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.resolved import ResolvedFault, ResolvedStep
-from tests.in_memory.proxy import InMemoryProxy
-from tests.unit.faults.executor_bench import undo_open
+from tests.support.fakes.fake_data_plane import InMemoryProxy
+from tests.support.faults.executor_driver import undo_open
 
 
 class NoReaper:

@@ -21,9 +21,9 @@ from raftchaos.faults.caller_faults import OwnFaults
 from raftchaos.faults.executor import FaultExecutor
 from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.faults.watching import start_of
-from tests.in_memory.clock import SteppedClock
-from tests.in_memory.proxy import InMemoryProxy
-from tests.unit.faults.executor_bench import NoSocket, Reaper
+from tests.support.fakes.fake_clock import SteppedClock
+from tests.support.fakes.fake_data_plane import InMemoryProxy
+from tests.support.faults.executor_driver import NoSocket, Reaper
 
 SLOW = (WantedFault("latency", {"latencyMs": 100}),)
 STUCK = (WantedFault("blackhole", {}),)

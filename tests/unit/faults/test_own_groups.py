@@ -14,7 +14,7 @@ from raftchaos.faults import cpu_load, disk_fill
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.resources import host_memory, host_room, own_groups
 from raftchaos.model.safety import SELF_HARM
-from tests.in_memory.proxy import InMemoryProxy
+from tests.support.fakes.fake_data_plane import InMemoryProxy
 
 MEBI = 1024 * 1024
 PID = 7

@@ -44,10 +44,10 @@ from raftchaos.model.resolved import (
     ResolvedProbe,
     ResolvedStep,
 )
-from tests.in_memory.clock import SteppedClock
-from tests.in_memory.proxy import InMemoryProxy
-from tests.unit.core.core_world import orchestration
-from tests.unit.faults.executor_bench import Reaper
+from tests.support.core.state_machine_driver import orchestration
+from tests.support.fakes.fake_clock import SteppedClock
+from tests.support.fakes.fake_data_plane import InMemoryProxy
+from tests.support.faults.executor_driver import Reaper
 
 BANK, SHOP = "1c8a7f0e-2d4b-4f6a-9b3c-5e7d9f1a2b3c", "2c8a7f0e-2d4b-4f6a-9b3c-5e7d9f1a2b3c"
 CHOSEN = Pod("shop", "web-0", SHOP, "app", "here")

@@ -25,8 +25,8 @@ from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.faults.uses import Use, undo_plan_of
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.faults.custom import CustomParameters
-from tests.in_memory.proxy import InMemoryProxy
-from tests.unit.faults.executor_bench import undo_open
+from tests.support.fakes.fake_data_plane import InMemoryProxy
+from tests.support.faults.executor_driver import undo_open
 
 EXAMPLES = Path(__file__).parents[3] / "examples" / "plugins"
 NODE = NodeContext("a", ())

@@ -16,9 +16,9 @@ from raftchaos.faults.uses import Use
 from raftchaos.kubernetes import GONE, Json, Kubernetes
 from raftchaos.model.parameters import Parameters
 from raftchaos.model.resolved import Pod
-from tests.in_memory.clock import SteppedClock
-from tests.in_memory.proxy import InMemoryProxy
-from tests.waiting import until
+from tests.support.fakes.fake_clock import SteppedClock
+from tests.support.fakes.fake_data_plane import InMemoryProxy
+from tests.support.waiting import until
 
 WEB = Pod("shop", "web", "uid", "web", "a")
 

@@ -24,8 +24,8 @@ from raftchaos.model.faults import FAULTS
 from raftchaos.model.fitting import read
 from raftchaos.model.resolved import ResolvedFault, ResolvedStep
 from raftchaos.proxy.process import ProxyProcess
-from tests.unit.faults.executor_bench import undo_open
-from tests.waiting import until
+from tests.support.faults.executor_driver import undo_open
+from tests.support.waiting import until
 
 CLOCK = SystemClock()
 RUN = "t/1/0/a/1"

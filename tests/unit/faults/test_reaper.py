@@ -20,7 +20,7 @@ from raftchaos.faults.reaper import ANOTHER_RUNS, boot_clock
 from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.faults.watching import Watched, start_of
 from raftchaos.records import wire
-from tests.unit.faults.proxy_stub import ProxyThread
+from tests.support.fakes.fake_proxy_process import ProxyThread
 
 RUN = "t/1/0/a/1"
 KEY = RUN + "#0@web"

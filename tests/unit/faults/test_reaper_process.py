@@ -19,8 +19,8 @@ from raftchaos.faults.reaper import read_process
 from raftchaos.faults.reaper_process import ReaperProcess, reaper_command, reaper_lock_path, reaper_runs
 from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.faults.watching import start_of
-from tests.unit.faults.proxy_stub import ProxyThread
-from tests.waiting import until
+from tests.support.fakes.fake_proxy_process import ProxyThread
+from tests.support.waiting import until
 
 CLOCK = SystemClock()
 

@@ -19,10 +19,10 @@ from raftchaos.faults.replaced import Followed, followed
 from raftchaos.faults.uses import Use
 from raftchaos.model.parameters import Parameters
 from raftchaos.model.resolved import Pod, ResolvedFault, ResolvedStep
-from tests.in_memory.clock import SteppedClock
-from tests.in_memory.proxy import InMemoryProxy
-from tests.unit.faults.executor_bench import Reaper
-from tests.waiting import until
+from tests.support.fakes.fake_clock import SteppedClock
+from tests.support.fakes.fake_data_plane import InMemoryProxy
+from tests.support.faults.executor_driver import Reaper
+from tests.support.waiting import until
 
 FIRST, SECOND = "t/1/0/a/1", "t/1/1/a/1"
 

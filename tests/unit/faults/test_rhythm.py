@@ -26,9 +26,9 @@ from raftchaos.model.fitting import read
 from raftchaos.model.parameters import Every, FaultParameters, OneShotParameters, Parameters, Pulse
 from raftchaos.model.resolved import ResolvedFault, ResolvedStep
 from raftchaos.model.runs import AWAY
-from tests.in_memory.proxy import InMemoryProxy
-from tests.unit.faults.executor_bench import undo_open
-from tests.waiting import until
+from tests.support.fakes.fake_data_plane import InMemoryProxy
+from tests.support.faults.executor_driver import undo_open
+from tests.support.waiting import until
 
 RUN = "t/1/0/a/1"
 CLOCK = SystemClock()

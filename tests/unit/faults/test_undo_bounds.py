@@ -8,7 +8,7 @@ import pytest
 
 from raftchaos.core.proxied import ProxySpec
 from raftchaos.faults import undo_journal
-from tests.unit.faults.executor_bench import STEP, Bench, NoSocket
+from tests.support.faults.executor_driver import STEP, Bench, NoSocket
 
 
 async def test_it_is_compacted_while_runs_come_and_go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -23,9 +23,9 @@ from raftchaos.operator.port import serving
 from raftchaos.operator.registration import Registration
 from raftchaos.operator.rights import Rights
 from raftchaos.operator.troubles import Troubles
+from tests.support.api.secured_peer import secured_peer
 from tests.support.toxiproxy_api import ToxiproxyApiDriver
 from tests.support.webhook_registry import FakeWebhookRegistry
-from tests.unit.api.secured import secured_peer
 
 PROVING = {"POST /api/v1/join", "POST /api/v1/session"}
 OPEN = {"/healthz", "/readyz", "/metrics", "/", "/console/{file}"}

@@ -20,8 +20,8 @@ from raftchaos.http_server import port as api_port
 from raftchaos.http_server.port import HttpPort
 from raftchaos.identity.certificates import Authority
 from raftchaos.identity.tls import Contexts, client_context
-from tests.unit.identity.issuing import CLUSTER, peer_files
-from tests.waiting import connections_finish_closing
+from tests.support.tls.cluster_certificates import CLUSTER, peer_files
+from tests.support.waiting import connections_finish_closing
 
 MOST = 8
 MANY = 64  # a caller needs the time that so many others take to come

@@ -19,7 +19,7 @@ from raftchaos.errors import Busy, InvalidDocument, RaftchaosError, TooLarge
 from raftchaos.http_server.reading import Reader, checked
 from raftchaos.model.api.tasks import PreviewAnswer
 from raftchaos.model.faults import FAULTS
-from tests.unit.core.core_world import World, orchestration, step
+from tests.support.core.state_machine_driver import World, orchestration, step
 
 
 def experiment(probes: int, pattern: str) -> dict[str, Any]:

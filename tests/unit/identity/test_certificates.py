@@ -19,7 +19,7 @@ from raftchaos.identity.joining import authority_of
 from raftchaos.identity.key_folder import KeyFolder
 from raftchaos.identity.subjects import PEER, Subject, misnamed, parse, subject_of
 from raftchaos.identity.tls import Contexts, client_context, explain, peer_context
-from tests.unit.identity.issuing import CLUSTER, issue, peer_files
+from tests.support.tls.cluster_certificates import CLUSTER, issue, peer_files
 
 NOW = 1_800_000_000.0
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from raftchaos.identity.certificates import Authority
 from raftchaos.identity.tls import Contexts
 from raftchaos.identity.tls_listener import TlsListener
-from tests.unit.identity.issuing import CLUSTER, peer_files
+from tests.support.tls.cluster_certificates import CLUSTER, peer_files
 
 BURST, MOST = 60, 4
 

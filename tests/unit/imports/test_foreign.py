@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from raftchaos.errors import InvalidDocument
 from raftchaos.imports.importing import import_text
 from raftchaos.imports.units import cron, seconds, size
-from tests.unit.imports.importing import imported
+from tests.unit.imports.import_helpers import imported
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.unit.imports.importing import faults_of, imported, spec_of
+from tests.unit.imports.import_helpers import faults_of, imported, spec_of
 
 SHOP = {"namespaces": ["shop"], "labelSelectors": {"app": "web"}}
 WEB = {"namespace": "shop", "selector": {"app": "web"}}

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.imports.importing import imported
+from tests.unit.imports.import_helpers import imported
 
 _FOLDER = Path(__file__).with_name("published")
 

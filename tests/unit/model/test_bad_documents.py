@@ -15,7 +15,7 @@ from raftchaos.model import yaml_text
 from raftchaos.model.faults import FAULTS
 from raftchaos.model.loading import check_size, load_documents, load_files
 from raftchaos.model.problems import nearest
-from tests.unit.model.model_documents import one
+from tests.support.documents import one
 
 HEAD = "apiVersion: raftchaos.io/v1\nkind: ChaosOrchestration\nmetadata: {name: test}\n"
 STEP = "spec:\n  steps:\n    - name: one\n      scenario: latency\n"  # its further fields stand on line 8

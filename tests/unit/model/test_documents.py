@@ -23,7 +23,7 @@ from raftchaos.model.problems import Problems
 from raftchaos.model.resolved import OnNoTargets, ResolvedOrchestration, SafetyLimits, TargetRule, seed_of_name
 from raftchaos.model.statuses import CoordinationMode
 from raftchaos.records.record import from_plain, pack, to_plain, unpack
-from tests.unit.model.model_documents import SHORTEST, one
+from tests.support.documents import SHORTEST, one
 
 SCENARIO = """\
 apiVersion: raftchaos.io/v1

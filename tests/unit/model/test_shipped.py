@@ -21,7 +21,7 @@ from raftchaos.model.scenarios import BUILT_IN, SUMMARIES
 from raftchaos.model.schemas import schema_of
 from raftchaos.model.statuses import CoordinationMode
 from raftchaos.model.templates import TEMPLATES, template
-from tests.unit.model.model_documents import SHORTEST, one
+from tests.support.documents import SHORTEST, one
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 

@@ -18,7 +18,7 @@ from raftchaos.model.expressions import evaluate
 from raftchaos.model.loading import load_documents, load_files, parse_schedule, parse_submission, resolve
 from raftchaos.model.resolved import Condition
 from raftchaos.model.variables import Given, WrongExpression
-from tests.unit.model.model_documents import SHORTEST, one
+from tests.support.documents import SHORTEST, one
 
 HEAD = """\
 apiVersion: raftchaos.io/v1

@@ -20,9 +20,9 @@ from raftchaos.model.notifiers import WEBHOOK, NotifierSettings
 from raftchaos.notifiers.courier import Courier
 from raftchaos.notifiers.notifier import Notifier
 from raftchaos.telemetry.counts import Counts
-from tests.in_memory.replica import InMemoryNetwork, InMemoryReplica
-from tests.unit.notifiers.receiver import Receiver, ask, fine, secret_file
-from tests.waiting import until
+from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
+from tests.support.services.notification_receiver import Receiver, ask, fine, secret_file
+from tests.support.waiting import until
 
 CLUSTER = "c" * 32
 

@@ -23,8 +23,8 @@ from raftchaos.model.notifiers import SLACK, WEBHOOK, NotifierSettings
 from raftchaos.notifiers.notifier import Notifier, NotSent
 from raftchaos.subprocesses import apart
 from raftchaos.subprocesses.launch import free_port
-from tests.unit.notifiers.receiver import Receiver, ask, secret_file
-from tests.unit.proxy.certificates import write_certificate
+from tests.support.services.notification_receiver import Receiver, ask, secret_file
+from tests.support.tls.server_certificates import write_certificate
 
 KEY = "0123456789abcdef0123456789abcdef"
 CLUSTER = "c" * 32

@@ -26,7 +26,7 @@ from raftchaos.operator.operator import Operator
 from raftchaos.operator.schedules import Schedules
 from raftchaos.operator.troubles import Troubles
 from raftchaos.operator.watching import Experiments
-from tests.waiting import until
+from tests.support.waiting import until
 
 UID = "0d3b0f3a-6b0e-4f5e-9f5e-3a8d3f1c2b4a"
 

@@ -19,9 +19,9 @@ from raftchaos.core.state import ClusterState
 from raftchaos.identity.certificates import Authority, new_key, pem_of, request_for
 from raftchaos.peer.identity import PeerIdentity
 from raftchaos.peer.keeper import AskCertificate, Certificate, IdentityKeeper, Key
-from tests.in_memory.replica import InMemoryNetwork, InMemoryReplica
-from tests.unit.peer.identities import CLUSTER, Wall, certify, founder, let_in, peer
-from tests.waiting import until
+from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
+from tests.support.tls.peer_identities import CLUSTER, Wall, certify, founder, let_in, peer
+from tests.support.waiting import until
 
 DUE = 4 * 24 * 3600.0
 

@@ -9,7 +9,7 @@ import pytest
 from raftchaos.kubernetes import NODE_LABEL
 from raftchaos.model.nodes import Node, NodeStatus
 from raftchaos.peer import lost_nodes
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 async def test_a_peer_that_is_cut_off_takes_nobody_for_lost(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,7 +14,7 @@ from raftchaos.core.measures.histogram import LogHistogram
 from raftchaos.model.events import Event, EventType
 from raftchaos.model.runs import RunStatus
 from raftchaos.peer.health import NodeHealth
-from tests.in_memory.clock import SteppedClock
+from tests.support.fakes.fake_clock import SteppedClock
 
 
 async def test_a_machine_that_has_no_file_left_to_open_leaves_its_fullness_unknown(

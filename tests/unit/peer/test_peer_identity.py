@@ -19,7 +19,7 @@ from raftchaos.identity.tokens import new_join_token
 from raftchaos.model.api.cluster import JoinBody
 from raftchaos.peer.access import Access
 from raftchaos.peer.start import JOIN_TOKEN, run_peer
-from tests.unit.peer.identities import CLUSTER, Wall, authorities_of, certify, founder, let_in, peer, settings
+from tests.support.tls.peer_identities import CLUSTER, Wall, authorities_of, certify, founder, let_in, peer, settings
 
 AT_FIRST: Any = SimpleNamespace(state=ClusterState())
 """A peer before the first command."""

@@ -19,8 +19,8 @@ from raftchaos.errors import MachineUnusable
 from raftchaos.model.nodes import Node
 from raftchaos.peer.membership import PeerReplica, is_let_in, open_replica
 from raftchaos.subprocesses.launch import free_port
-from tests.unit.consensus.virtual_cluster import append_entries
-from tests.waiting import until
+from tests.support.consensus.virtual_cluster import append_entries
+from tests.support.waiting import until
 
 NEW = Identity("b", "cluster", member=True, voted=False, directory="new", incarnation=1)
 NODE = Node("b", 0, "new", "127.0.0.1:1", "127.0.0.1:2")

@@ -20,8 +20,8 @@ from raftchaos.model.load import LoadParameters
 from raftchaos.model.resolved import ResolvedLoad
 from raftchaos.peer import task_files
 from raftchaos.peer.task_files import TaskFiles
+from tests.support.core.state_machine_driver import World, orchestration, probe
 from tests.support.probe_results import STATUS_503
-from tests.unit.core.core_world import World, orchestration, probe
 
 
 class Kept:

@@ -60,7 +60,7 @@ from raftchaos.probes.messages import ProbeResult
 from raftchaos.probes.reaching import Way
 from raftchaos.probes.serving import QUESTIONS, Asker, question_of, reading
 from tests.support.services.https_services import https_server
-from tests.waiting import until
+from tests.support.waiting import until
 
 Answering = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 

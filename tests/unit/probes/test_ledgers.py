@@ -26,9 +26,9 @@ from raftchaos.probes.ledgers.store import Refusal
 from raftchaos.probes.loads import Loads
 from raftchaos.probes.means import Own
 from raftchaos.probes.messages import Wanted
+from tests.support.documents import one
 from tests.support.ledgers import anomaly_ranges, write_and_verify
-from tests.unit.model.model_documents import one
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 class Orders:

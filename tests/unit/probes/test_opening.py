@@ -16,7 +16,7 @@ import pytest
 from raftchaos.probes.asking import Allowed
 from raftchaos.probes.opening import Closed, certificates, connecting, public_file
 from raftchaos.subprocesses import starting
-from tests.unit.proxy.certificates import write_certificate
+from tests.support.tls.server_certificates import write_certificate
 
 EXCHANGE = 2  # RENAME_EXCHANGE
 

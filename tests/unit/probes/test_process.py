@@ -24,7 +24,7 @@ from raftchaos.probes.asking import Allowed
 from raftchaos.probes.messages import ProbeResult
 from raftchaos.probes.process import LoadProcess, ProbeProcess
 from tests.support.services.https_services import https_server
-from tests.waiting import until
+from tests.support.waiting import until
 
 ROOT = ResolvedProbe("root", "file", {"path": "/"}, {}, interval_seconds=0.1)
 

@@ -35,8 +35,8 @@ from raftchaos.probes.loads import Loads
 from raftchaos.probes.means import Own
 from raftchaos.probes.messages import Wanted
 from raftchaos.probes.sending import Ended, Sending
-from tests.unit.proxy.certificates import write_certificate
-from tests.waiting import until
+from tests.support.tls.server_certificates import write_certificate
+from tests.support.waiting import until
 
 
 class Service:

@@ -15,7 +15,7 @@ from raftchaos import limits
 from raftchaos.agent.listening import listen_on
 from raftchaos.proxy.__main__ import event_loop
 from raftchaos.proxy.acceptor import Acceptor
-from tests.waiting import until
+from tests.support.waiting import until
 
 Address = tuple[str, int]
 

@@ -15,9 +15,9 @@ from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.counts import endpoint_of
 from raftchaos.proxy.heads import parse_request
 from raftchaos.proxy.toxic import Fault
-from tests.unit.proxy.engine_driver import Driver, fault
-from tests.unit.proxy.proxy_world import World, hang_up
-from tests.waiting import until
+from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.proxy.process_driver import World, hang_up
+from tests.support.waiting import until
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 

@@ -21,9 +21,9 @@ from raftchaos.proxy.cluster import Cluster
 from raftchaos.proxy.process import ProxyProcess
 from raftchaos.records.files import read_record
 from raftchaos.records.formats import CLUSTER_SERVERS
-from tests.in_memory.proxy import InMemoryProxy
-from tests.unit.proxy.proxy_world import spare_ports
-from tests.waiting import until
+from tests.support.fakes.fake_data_plane import InMemoryProxy
+from tests.support.proxy.process_driver import spare_ports
+from tests.support.waiting import until
 
 
 async def redirects(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

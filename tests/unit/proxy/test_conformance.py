@@ -13,8 +13,8 @@ from raftchaos.core.interfaces import ProxyControl
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.errors import RaftchaosError
 from raftchaos.proxy.process import ProxyProcess
-from tests.in_memory.proxy import InMemoryProxy
-from tests.unit.proxy.proxy_world import World, boot, listener
+from tests.support.fakes.fake_data_plane import InMemoryProxy
+from tests.support.proxy.process_driver import World, boot, listener
 
 
 @dataclass

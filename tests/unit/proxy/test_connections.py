@@ -11,15 +11,7 @@ import pytest
 from raftchaos.agent.listening import listen_on
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.errors import UsageError
-from tests.unit.proxy.proxy_world import (
-    LEASE,
-    World,
-    boot,
-    hang_up,
-    listener,
-    read_response,
-    request,
-)
+from tests.support.proxy.process_driver import LEASE, World, boot, hang_up, listener, read_response, request
 
 
 async def test_a_connection_to_a_service_that_is_down_ends_in_order(world: World) -> None:

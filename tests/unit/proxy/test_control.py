@@ -27,14 +27,8 @@ from raftchaos.proxy.process import ProxyProcess
 from raftchaos.proxy.server import open_control_socket
 from raftchaos.records.record import to_plain
 from raftchaos.records.wire import encode
-from tests.unit.proxy.proxy_world import (
-    World,
-    boot,
-    connected,
-    listener,
-    revert,
-)
-from tests.waiting import until
+from tests.support.proxy.process_driver import World, boot, connected, listener, revert
+from tests.support.waiting import until
 
 
 async def test_a_call_that_is_given_up_does_no_harm_to_others(process: ProxyProcess, socket_path: Path) -> None:

@@ -14,8 +14,8 @@ import pytest
 
 from raftchaos.core.proxied import ProxySpec
 from raftchaos.proxy.process import ProxyProcess
-from tests.unit.proxy.proxy_world import listener, request
-from tests.waiting import until
+from tests.support.proxy.process_driver import listener, request
+from tests.support.waiting import until
 
 RESET = b"\1\0\0\0\0\0\0\0"  # struct linger: closing sends RST
 

@@ -14,8 +14,8 @@ from raftchaos.proxy.chance import draw
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.toxic import Fault
-from tests.unit.proxy.engine_driver import Driver, fault
-from tests.unit.proxy.proxy_world import request
+from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.proxy.process_driver import request
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 GET = request("GET", "/")

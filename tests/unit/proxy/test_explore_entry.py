@@ -18,8 +18,8 @@ from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.exploring.choosing import Choosing
 from raftchaos.proxy.exploring.member import REWRITTEN, Member
 from raftchaos.proxy.heads import parse_request
-from tests.unit.proxy.explored import NOW, OK, SEED, connection, deal, exchange, explore, get, member
-from tests.unit.proxy.grpc_wire import Wire, is_whole
+from tests.support.protocols.grpc_wire import Wire, is_whole
+from tests.support.proxy.exploration_driver import NOW, OK, SEED, connection, deal, exchange, explore, get, member
 
 
 def response(body: bytes, status: int = 200) -> bytes:

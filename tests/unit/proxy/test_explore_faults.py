@@ -15,9 +15,9 @@ from raftchaos.model.proxy_faults import DONE_BY_PROXIES, INTERNAL_FAULTS, PROXY
 from raftchaos.model.proxy_faults.explore import IN_TURNS, PER_REQUEST, validate_candidate
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from raftchaos.proxy.faults.explore import Explore
-from tests.unit.proxy.engine_driver import DATA, Driver
-from tests.unit.proxy.explored import NOW, OK, candidate, connection, exchange, explore, get, member
-from tests.unit.proxy.grpc_wire import Wire, is_whole
+from tests.support.protocols.grpc_wire import Wire, is_whole
+from tests.support.proxy.engine_driver import DATA, Driver
+from tests.support.proxy.exploration_driver import NOW, OK, candidate, connection, exchange, explore, get, member
 
 SET = b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\nb\r\n"
 HARMFUL: dict[str, dict[str, Any]] = {"http_abort": {"afterBytes": 1}, "http_modify": {"statusCode": 500}}

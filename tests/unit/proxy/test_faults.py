@@ -12,7 +12,7 @@ from raftchaos.core.proxied import FaultSpec
 from raftchaos.errors import FaultRefused
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.chance import draw
-from tests.unit.proxy.proxy_world import World, boot, read_response, request
+from tests.support.proxy.process_driver import World, boot, read_response, request
 
 
 async def test_without_faults_everything_passes(world: World) -> None:

@@ -10,7 +10,7 @@ from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from raftchaos.proxy.delayline import Budget
 from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.toxic import Fault
-from tests.unit.proxy.engine_driver import DATA, Driver, dropping, fault
+from tests.support.proxy.engine_driver import DATA, Driver, dropping, fault
 
 
 def test_a_timeout_that_another_replaces_closes_nothing_and_loses_nothing() -> None:

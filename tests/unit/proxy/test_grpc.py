@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 from raftchaos.core.measures.cells import Cell
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Reset
 from raftchaos.proxy.delayline import DelayLine
-from tests.unit.proxy.engine_driver import Driver, fault
-from tests.unit.proxy.grpc_wire import Call, Wire, is_whole, message
+from tests.support.protocols.grpc_wire import Call, Wire, is_whole, message
+from tests.support.proxy.engine_driver import Driver, fault
 
 
 def test_a_status_in_place_of_the_service() -> None:

@@ -13,7 +13,7 @@ from raftchaos import limits
 from raftchaos.clock import SystemClock
 from raftchaos.proxy.guard import reaper_runs
 from raftchaos.proxy.process import ProxyProcess
-from tests.unit.proxy.proxy_world import World, boot
+from tests.support.proxy.process_driver import World, boot
 
 
 async def test_a_missing_reaper_is_started_once_faults_are_on(tmp_path: Path) -> None:

@@ -26,8 +26,8 @@ from raftchaos.proxy.dataplane import DataPlane
 from raftchaos.proxy.pinned import Pinned
 from tests.support.proxy_loop import run_in_proxy_loop
 from tests.support.services.https_services import HostEchoService
-from tests.unit.proxy.certificates import write_certificate
-from tests.waiting import until
+from tests.support.tls.server_certificates import write_certificate
+from tests.support.waiting import until
 
 PYTHON = """
 import socket, ssl, sys

@@ -6,10 +6,10 @@ import pytest
 
 from raftchaos.proxy.commands import Reset
 from raftchaos.proxy.toxic import Fault
-from tests.unit.proxy.engine_driver import Driver, fault
-from tests.unit.proxy.grpc_wire import Wire
-from tests.unit.proxy.http_exchange import GET, exchange
-from tests.unit.proxy.proxy_world import request
+from tests.support.protocols.grpc_wire import Wire
+from tests.support.protocols.http_wire import GET, exchange
+from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.proxy.process_driver import request
 
 
 def touched(kind: Fault, sent: bytes, address: str = "192.0.2.1") -> bool:

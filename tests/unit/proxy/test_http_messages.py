@@ -10,9 +10,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
-from tests.unit.proxy.engine_driver import Driver, fault
-from tests.unit.proxy.http_exchange import BODY, GET, chunked, cuts, exchange, read, response
-from tests.unit.proxy.proxy_world import request
+from tests.support.protocols.http_wire import BODY, GET, chunked, cuts, exchange, read, response
+from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.proxy.process_driver import request
 
 # ---- messages that are changed
 

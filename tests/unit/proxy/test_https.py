@@ -19,8 +19,8 @@ from raftchaos.model.faults import FAULTS
 from raftchaos.proxy.dataplane import DataPlane
 from tests.support.proxy_loop import run_in_proxy_loop
 from tests.support.services.https_services import HostEchoService
-from tests.unit.proxy.certificates import write_certificate
-from tests.waiting import until
+from tests.support.tls.server_certificates import write_certificate
+from tests.support.waiting import until
 
 
 class World:

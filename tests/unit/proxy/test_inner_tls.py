@@ -13,8 +13,8 @@ from raftchaos.model.reasons.execution import ConnectionsUnreadable
 from raftchaos.proxy.inner_tls import InnerTls
 from tests.support.protocols.mysql_wire import mysql_packet
 from tests.support.protocols.postgresql_wire import READY_FOR_QUERY, STARTUP_MESSAGE, postgresql_message
-from tests.unit.proxy.certificates import write_certificate
-from tests.unit.proxy.engine_driver import Driver, fault
+from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.tls.server_certificates import write_certificate
 
 ASKS = b"\0\0\0\x08\x04\xd2\x16\x2f"
 

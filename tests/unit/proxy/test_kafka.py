@@ -15,8 +15,8 @@ from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.counts import STATUS
 from raftchaos.proxy.faults.kafka_error import KafkaError
 from tests.support.protocols.chunking import random_chunks
-from tests.unit.proxy.engine_driver import Driver, fault
-from tests.unit.proxy.kafka_world import KINDS, answer, by_topic, decoded, errors, frames, request, versions
+from tests.support.protocols.kafka_wire import KINDS, answer, by_topic, decoded, errors, frames, request, versions
+from tests.support.proxy.engine_driver import Driver, fault
 
 BY_TOPIC = ("Produce", "Fetch", "ListOffsets", "OffsetCommit", "Metadata")
 OF_GROUPS = ("FindCoordinator", "JoinGroup", "SyncGroup", "Heartbeat", "OffsetFetch")

@@ -11,7 +11,7 @@ from raftchaos.proxy.kafka_messages import APIS, FETCH
 from raftchaos.proxy.rewriter import Place
 from tests.support.protocols.address_rewriting import proxied_address
 from tests.support.protocols.chunking import random_chunks
-from tests.unit.proxy.kafka_world import BROKERS, KINDS, answer, decoded, request, versions
+from tests.support.protocols.kafka_wire import BROKERS, KINDS, answer, decoded, request, versions
 
 
 def through(asked: bytes, said: bytes, seed: int = 0) -> bytes:

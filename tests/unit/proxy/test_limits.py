@@ -16,8 +16,8 @@ from raftchaos.agent.listening import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.proxied import ProxySpec
 from raftchaos.proxy.dataplane import DataPlane
-from tests.unit.proxy.certificates import write_certificate
-from tests.unit.proxy.proxy_world import echo
+from tests.support.proxy.process_driver import echo
+from tests.support.tls.server_certificates import write_certificate
 
 Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 

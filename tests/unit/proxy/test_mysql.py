@@ -8,9 +8,9 @@ import pytest
 
 from raftchaos.errors import InvalidDocument
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
+from tests.support.documents import one
 from tests.support.protocols.mysql_wire import mysql_connection, mysql_packet
-from tests.unit.model.model_documents import one
-from tests.unit.proxy.engine_driver import fault
+from tests.support.proxy.engine_driver import fault
 
 READ_ONLY = b"The MariaDB server is running with the --read-only option"
 

@@ -21,7 +21,7 @@ from tests.support.protocols.postgresql_wire import (
     split_postgresql_messages,
 )
 from tests.support.protocols.redis_wire import FakeRedisServer, redis_command, split_redis_replies
-from tests.unit.proxy.engine_driver import Driver, fault
+from tests.support.proxy.engine_driver import Driver, fault
 
 
 def counted(cell: Cell) -> dict[str, tuple[int, int]]:

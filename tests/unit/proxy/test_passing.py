@@ -10,7 +10,7 @@ from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.heads import whole_request, whole_response
 from raftchaos.proxy.passing import MANY
 from raftchaos.proxy.toxic import Fault
-from tests.unit.proxy.engine_driver import Driver, fault
+from tests.support.proxy.engine_driver import Driver, fault
 
 GET = b"GET /a HTTP/1.1\r\nHost: x\r\n\r\n"
 POST = b"POST /b HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\nUser-Agent: me\r\n\r\nabc"

@@ -15,7 +15,7 @@ from tests.support.protocols.postgresql_wire import (
     postgresql_message,
     split_postgresql_messages,
 )
-from tests.unit.proxy.engine_driver import Driver, fault
+from tests.support.proxy.engine_driver import Driver, fault
 
 
 @pytest.mark.parametrize("seed", range(60))

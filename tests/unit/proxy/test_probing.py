@@ -10,7 +10,7 @@ from raftchaos.model.proxy_faults import PROXY_FAULTS
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Reset
 from raftchaos.proxy.http2 import PREFACE, SETTINGS, frame, headers_frame
 from raftchaos.proxy.toxic import Fault
-from tests.unit.proxy.engine_driver import DATA, Driver, fault
+from tests.support.proxy.engine_driver import DATA, Driver, fault
 
 PROBES = (PodProbe(80, "/ready?full=1"), PodProbe(80, "/own", "Sentinel/2"), PodProbe(80, GRPC), PodProbe(80))
 IN_PODS = [name for name in PROXY_FAULTS if FAULTS[name].parameters.in_pods]

@@ -19,15 +19,8 @@ from raftchaos.errors import ProxyUnavailable
 from raftchaos.proxy.child import Child
 from raftchaos.proxy.client import ProxyClient
 from raftchaos.proxy.process import ProxyProcess
-from tests.unit.proxy.proxy_world import (
-    World,
-    boot,
-    connected,
-    read_response,
-    request,
-    revert,
-)
-from tests.waiting import until
+from tests.support.proxy.process_driver import World, boot, connected, read_response, request, revert
+from tests.support.waiting import until
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])

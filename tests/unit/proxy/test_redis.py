@@ -8,7 +8,7 @@ import pytest
 
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Reset
 from tests.support.protocols.redis_wire import FakeRedisServer, redis_command, split_redis_replies
-from tests.unit.proxy.engine_driver import Driver, fault
+from tests.support.proxy.engine_driver import Driver, fault
 
 READONLY = b"-READONLY You can't write against a read only replica.\r\n"
 

@@ -20,8 +20,8 @@ from raftchaos.proxy.dataplane import DataPlane
 from raftchaos.proxy.relay import Relay
 from raftchaos.proxy.toxic import Fault
 from raftchaos.subprocesses.starting import event_loop
-from tests.unit.proxy.proxy_world import echo
-from tests.waiting import finish_closing_after, until
+from tests.support.proxy.process_driver import echo
+from tests.support.waiting import finish_closing_after, until
 
 
 async def _open_connections(clients: int) -> int:

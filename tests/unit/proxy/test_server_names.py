@@ -8,7 +8,7 @@ import pytest
 
 from raftchaos.proxy.commands import UPSTREAM, Reset
 from raftchaos.proxy.server_name import server_name
-from tests.unit.proxy.engine_driver import DATA, Driver, fault
+from tests.support.proxy.engine_driver import DATA, Driver, fault
 
 ANSWER = b"\x16\x03\x03\x00\x04\x02\x00\x00\x00"
 """The beginning of what a service says."""

@@ -18,9 +18,9 @@ from raftchaos import limits
 from raftchaos.core.proxied import FaultSpec, ProxySpec
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.process import ProxyProcess
-from tests.unit.proxy.engine_driver import Driver, fault
-from tests.unit.proxy.proxy_world import boot, listener, request
-from tests.waiting import until
+from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.proxy.process_driver import boot, listener, request
+from tests.support.waiting import until
 
 BLOCK = random.Random(1).randbytes(1 << 20)
 LONG = 200  # MiB

@@ -15,8 +15,8 @@ from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.heads import TooLong, Unclear, UnclearLines
 from raftchaos.proxy.http1_messages import OTHER
 from raftchaos.proxy.process import ProxyProcess
-from tests.unit.proxy.engine_driver import Driver, fault
-from tests.unit.proxy.proxy_world import World, listener
+from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.proxy.process_driver import World, listener
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 ORDERS = b"GET /orders HTTP/1.1\r\nHost: shop\r\n\r\n"

@@ -8,7 +8,7 @@ from raftchaos import limits
 from raftchaos.core.measures.cells import Cell, Waiting, totals
 from raftchaos.core.measures.histogram import ACCURACY
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from tests.unit.proxy.engine_driver import Driver, fault
+from tests.support.proxy.engine_driver import Driver, fault
 
 GET = b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n"
 ANSWER = b"$1\r\nb\r\n"

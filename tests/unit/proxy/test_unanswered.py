@@ -12,10 +12,10 @@ from raftchaos import limits
 from raftchaos.core.measures.cells import Cell, Totals, Waiting, totals
 from raftchaos.core.proxied import ProxySpec
 from raftchaos.proxy.commands import UPSTREAM
-from tests.unit.proxy.engine_driver import Driver, fault
-from tests.unit.proxy.grpc_wire import Wire
-from tests.unit.proxy.proxy_world import World, listener
-from tests.waiting import until
+from tests.support.protocols.grpc_wire import Wire
+from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.proxy.process_driver import World, listener
+from tests.support.waiting import until
 
 ASK = b"GET /a HTTP/1.1\r\nHost: a\r\n\r\n"
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"

@@ -11,7 +11,7 @@ import pytest
 
 from raftchaos.proxy.upstream import connect
 from raftchaos.subprocesses.starting import event_loop
-from tests.waiting import finish_closing_after
+from tests.support.waiting import finish_closing_after
 
 
 class Reached(asyncio.Protocol):

@@ -12,9 +12,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close
-from tests.unit.proxy.engine_driver import Driver, fault
-from tests.unit.proxy.http_exchange import cuts
-from tests.unit.proxy.proxy_world import request
+from tests.support.protocols.http_wire import cuts
+from tests.support.proxy.engine_driver import Driver, fault
+from tests.support.proxy.process_driver import request
 
 UPGRADE = request(
     "GET", "/chat", Connection="Upgrade", Upgrade="websocket", Sec_WebSocket_Extensions="permessage-deflate"

@@ -17,11 +17,11 @@ from raftchaos.model.statuses import ReasonCategory
 from raftchaos.report import FORMATS, charts, form_of, rendered
 from raftchaos.report.advice import advice
 from tests.support.html import HOSTILE_TEXT, ParsedHtml
-from tests.unit.report import reports
+from tests.support.report import experiment_reports
 
 
 def test_the_page_needs_no_host_and_allows_none() -> None:
-    page = ParsedHtml(rendered(reports.failed(), form="html"))
+    page = ParsedHtml(rendered(experiment_reports.failed(), form="html"))
     policy = next(found["content"] for tag, found in page.tags if found.get("http-equiv") == "Content-Security-Policy")
     assert policy is not None
     assert policy.startswith("default-src 'none'; style-src 'sha256-")
@@ -34,7 +34,7 @@ def test_the_page_needs_no_host_and_allows_none() -> None:
 
 
 def test_a_picture_shows_half_as_much_calm_as_the_experiment_lasted() -> None:
-    report = reports.passed()
+    report = experiment_reports.passed()
     assert report.task.started_ms - report.start_ms == 60_000
     short = replace(report, task=replace(report.task, ended_ms=report.task.started_ms + 60_000))
     found = charts.shown(short)
@@ -43,15 +43,15 @@ def test_a_picture_shows_half_as_much_calm_as_the_experiment_lasted() -> None:
 
 
 def test_no_text_is_markup() -> None:
-    page = ParsedHtml(rendered(reports.passed(HOSTILE_TEXT), form="html"))
+    page = ParsedHtml(rendered(experiment_reports.passed(HOSTILE_TEXT), form="html"))
     assert sum(tag == "script" for tag, _ in page.tags) == 2
     assert HOSTILE_TEXT in page.text
-    assert "\\|\\`\\*\\&" in rendered(reports.passed(HOSTILE_TEXT), form="markdown")
+    assert "\\|\\`\\*\\&" in rendered(experiment_reports.passed(HOSTILE_TEXT), form="markdown")
 
 
 @pytest.mark.parametrize("form", ["html", "markdown"])
 def test_a_run_tells_how_long_its_target_was_away(form: str) -> None:
-    report = reports.passed()
+    report = experiment_reports.passed()
     first, *others = report.task.steps
     killed = replace(first, runs=(replace(first.runs[0], effects=({"touched": 1, "away_ms": 4200},)),))
     told = rendered(replace(report, task=replace(report.task, steps=(killed, *others))), form=form)
@@ -60,7 +60,7 @@ def test_a_run_tells_how_long_its_target_was_away(form: str) -> None:
 
 @pytest.mark.parametrize("form", ["html", "markdown"])
 def test_a_run_tells_its_iteration_after_the_first(form: str) -> None:
-    report = reports.passed()
+    report = experiment_reports.passed()
     first, *others = report.task.steps
     again = replace(first, runs=(*first.runs, replace(first.runs[0], iteration=2)))
     repeated = replace(report, task=replace(report.task, steps=(again, *others)))
@@ -69,7 +69,7 @@ def test_a_run_tells_its_iteration_after_the_first(form: str) -> None:
 
 
 def test_junit_has_a_case_for_the_verdict_each_probe_and_each_step() -> None:
-    (suite,) = JUnitXml.fromstring(rendered(reports.failed(), form="junit").encode())
+    (suite,) = JUnitXml.fromstring(rendered(experiment_reports.failed(), form="junit").encode())
     found = {case.name: [type(result) for result in case.result] for case in suite}
     assert found == {
         "verdict": [Failure],
@@ -82,14 +82,14 @@ def test_junit_has_a_case_for_the_verdict_each_probe_and_each_step() -> None:
     assert "144 of 1 200 requests" in next(iter(suite)).result[0].message
 
 
-@pytest.mark.parametrize(("made", "expected"), [(reports.passed, []), (reports.unasked, [Error])])
+@pytest.mark.parametrize(("made", "expected"), [(experiment_reports.passed, []), (experiment_reports.unasked, [Error])])
 def test_junit_is_red_unless_the_task_has_passed(made: Callable[[], TaskReport], expected: list[type]) -> None:
     (suite,) = JUnitXml.fromstring(rendered(made(), form="junit").encode())
     assert [type(result) for result in next(iter(suite)).result] == expected
 
 
 def test_each_form_says_what_became_of_each_assertion() -> None:
-    report = reports.asserted(good=True, unmet=False, unseen=None)
+    report = experiment_reports.asserted(good=True, unmet=False, unseen=None)
     good, unmet, unseen = (assertion.told for assertion in report.task.service.assertions)
     assert report.task.reason_category is ReasonCategory.ASSERTION
     assert report.sentence == f"an assertion does not hold: {unmet}"
@@ -106,19 +106,21 @@ def test_each_form_says_what_became_of_each_assertion() -> None:
 
 
 def test_junit_leaves_out_what_xml_cannot_say() -> None:
-    (suite,) = JUnitXml.fromstring(rendered(reports.passed(HOSTILE_TEXT), form="junit").encode())
+    (suite,) = JUnitXml.fromstring(rendered(experiment_reports.passed(HOSTILE_TEXT), form="junit").encode())
     assert suite.name == HOSTILE_TEXT.replace("\x00", "\ufffd")
 
 
 @pytest.mark.parametrize("form", FORMATS)
-@pytest.mark.parametrize("made", [reports.not_begun, reports.forgotten, reports.unasked])
+@pytest.mark.parametrize(
+    "made", [experiment_reports.not_begun, experiment_reports.forgotten, experiment_reports.unasked]
+)
 def test_there_is_a_report_of_whatever_happened(made: Callable[[], TaskReport], form: str) -> None:
     report = made()
     assert report.task.name in rendered(report, form=form)
 
 
 def test_nobody_who_has_searched_for_the_limit_is_told_to() -> None:
-    report = reports.passed()
+    report = experiment_reports.passed()
     assert report.experiment is not None
     steps = tuple(replace(step, stage=Stage("slow", "latencyMs", 100.0)) for step in report.experiment.steps)
     searched = replace(report, experiment=replace(report.experiment, steps=steps))
@@ -133,6 +135,6 @@ def test_the_name_of_a_file_says_the_format() -> None:
 
 def test_the_picture_can_be_read_without_the_styles_of_its_page() -> None:
     """CI servers, such as Jenkins, show a report without them: a shape without a colour of its own is black there."""
-    shapes = re.findall(r"<(?:rect|path|line)\b[^>]*>", rendered(reports.failed(), form="html"))
+    shapes = re.findall(r"<(?:rect|path|line)\b[^>]*>", rendered(experiment_reports.failed(), form="html"))
     assert shapes
     assert [shape for shape in shapes if "fill=" not in shape and "stroke=" not in shape] == []

@@ -12,19 +12,22 @@ from raftchaos.model.probe_failures import UnexpectedStatus
 from raftchaos.model.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.report.words import of_phase
 from tests.support.probe_results import RESOLVER_DOWN
-from tests.unit.report import reports
-from tests.unit.report.reports import START_MS
+from tests.support.report import experiment_reports
+from tests.support.report.experiment_reports import START_MS
 
 
 def test_the_requests_of_all_nodes_are_added_up() -> None:
-    one, two = reports.failed().traffic, reports.passed().traffic  # node-2 is missing in the first
+    one, two = (
+        experiment_reports.failed().traffic,
+        experiment_reports.passed().traffic,
+    )  # node-2 is missing in the first
     assert 40 < one.phases["before"].requests / one.phases["before"].seconds < 60
     assert 90 < two.phases["before"].requests / two.phases["before"].seconds < 110
     assert sum(count or 0 for count in two.requests) == sum(phase.requests for phase in two.phases.values())
 
 
 def test_faults_show_in_the_seconds_in_which_they_were_on() -> None:
-    report = reports.failed()
+    report = experiment_reports.failed()
     slow = [place for place, value in enumerate(report.traffic.p50) if value is not None and value > 200]
     seconds = [(report.start_ms + place * report.step_ms - START_MS) // 1000 for place in slow]
     assert seconds == list(range(30))
@@ -33,7 +36,7 @@ def test_faults_show_in_the_seconds_in_which_they_were_on() -> None:
 
 
 def test_a_probe_is_bad_unknown_or_as_expected() -> None:
-    report = reports.failed()
+    report = experiment_reports.failed()
     traffic, http = report.probes
     first = (START_MS - report.start_ms) // 1000
     assert ProbeState.BAD not in traffic.states[: first + 30]
@@ -48,18 +51,18 @@ def test_a_probe_is_bad_unknown_or_as_expected() -> None:
 
 
 def test_the_time_to_detect_begins_with_the_fault() -> None:
-    traffic, http = reports.failed().probes
+    traffic, http = experiment_reports.failed().probes
     assert (traffic.detected_ms, http.detected_ms) == (None, 34_980)
 
 
 def test_nodes_that_have_told_nothing_are_named() -> None:
-    report = reports.failed()
+    report = experiment_reports.failed()
     assert [node.name for node in report.nodes] == ["node-1", "node-3"]
     assert [(node.name, node.reason) for node in report.missing] == [("node-2", "it did not answer within 8 s")]
 
 
 def test_without_any_record_the_report_has_what_the_cluster_keeps() -> None:
-    report = reports.forgotten()
+    report = experiment_reports.forgotten()
     assert report.task.verdict == "passed"
     assert report.experiment is None
     assert {node.name for node in report.missing} == {"node-1", "node-2"}
@@ -72,7 +75,7 @@ def test_a_report_has_no_secrets() -> None:
         "body": "pin=1",
         "method": "POST",
     }
-    report = reports.passed_with(ResolvedProbe("secret", "http", said, {}))
+    report = experiment_reports.passed_with(ResolvedProbe("secret", "http", said, {}))
     assert report.experiment is not None
     assert report.experiment.steady_state[0].parameters == {
         "url": "http://(hidden)@shop:80/a@b?(hidden)",
@@ -86,7 +89,7 @@ def test_a_record_has_no_secrets_of_loads() -> None:
     sends = LoadParameters(
         url="http://me:pass@shop/", headers={"Cookie": "id=1"}, body="pin=1", requests_per_second=5.0
     )
-    task = reports.task("loaded")
+    task = experiment_reports.task("loaded")
     wanted = replace(task.orchestration, load=(ResolvedLoad("shoppers", sends),))
     asked = record("n", "1", AskedFor(replace(task, orchestration=wanted), ()), START_MS, (), ()).asked
     assert asked is not None
@@ -97,7 +100,7 @@ def test_a_record_has_no_secrets_of_loads() -> None:
 
 def _seen(*seconds: tuple[int, int, float], live: bool = False) -> ReportedTraffic:
     """What a report has of seconds with so many requests and failures, and the age of the oldest open request."""
-    task = reports.task("waits")
+    task = experiment_reports.task("waits")
     asked, ended_ms = AskedFor(task, ()), START_MS + 1000 * len(seconds)
     cells = [
         Cell(0, counts={"type": {REQUEST: (requests, failed)}}, waiting=Waiting(int(oldest >= 5), oldest)).encode()
@@ -131,7 +134,7 @@ def test_a_service_that_hangs_shows_though_no_request_ends() -> None:
 
 
 def test_a_long_task_has_longer_spans_and_its_last_hours() -> None:
-    task = reports.task("long")
+    task = experiment_reports.task("long")
     short = Spans.of(task, START_MS + 60_000)
     assert (short.step_ms, short.start_ms) == (1000, START_MS - BEFORE * 1000)
     day = Spans.of(task, START_MS + 24 * 3600 * 1000)
@@ -141,7 +144,7 @@ def test_a_long_task_has_longer_spans_and_its_last_hours() -> None:
 
 def test_a_load_begins_with_the_approval_of_its_task() -> None:
     load = ResolvedLoad("shoppers", LoadParameters(url="http://shop/", requests_per_second=5.0))
-    task, approved_ms = reports.task("careful"), START_MS + 3_600_000
+    task, approved_ms = experiment_reports.task("careful"), START_MS + 3_600_000
     wanted = replace(task.orchestration, load=(load,))
     spans = Spans.of(replace(task, orchestration=wanted, approved_ms=approved_ms), approved_ms + 60_000)
     assert (spans.step_ms, spans.start_ms) == (1000, approved_ms)

@@ -21,8 +21,8 @@ from raftchaos.report import rendered
 from raftchaos.report.regression import regression
 from raftchaos.report.weak_spots import in_lines
 from tests.support.html import HOSTILE_TEXT, ParsedHtml
-from tests.unit.report import reports
-from tests.unit.report.searches import CATALOGUE_DOWN, FINDINGS, PRICES_DOWN, SEARCH, STOCK_DOWN, searched
+from tests.support.report import experiment_reports
+from tests.support.report.exploration_reports import CATALOGUE_DOWN, FINDINGS, PRICES_DOWN, SEARCH, STOCK_DOWN, searched
 
 
 def said(report: TaskReport) -> str:
@@ -202,4 +202,4 @@ def test_only_what_was_found_has_an_experiment() -> None:
     with pytest.raises(NotFound, match="no weak spot 5: it has found 4"):
         regression(searched(), 5)
     with pytest.raises(UsageError, match="not a search"):
-        regression(reports.failed(), 1)
+        regression(experiment_reports.failed(), 1)

@@ -17,10 +17,10 @@ from raftchaos.model.weak_spots import Findings, Passing, Reach
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.toxic import FAULTS, Fault
 from raftchaos.report.regression import regression
-from tests.unit.proxy.engine_driver import Driver
-from tests.unit.proxy.explored import NOW, OK, explore, get, member
-from tests.unit.proxy.grpc_wire import Wire
-from tests.unit.report.searches import SEARCH, searched, spot
+from tests.support.protocols.grpc_wire import Wire
+from tests.support.proxy.engine_driver import Driver
+from tests.support.proxy.exploration_driver import NOW, OK, explore, get, member
+from tests.support.report.exploration_reports import SEARCH, searched, spot
 
 KINDS: list[tuple[str, dict[str, Any]]] = [
     ("blackhole", {}),

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from raftchaos.subprocesses import sandbox, starting
-from tests.unit import sandbox_breaker
-from tests.unit.sandbox_breaker import Told
+from tests.unit.subprocesses import sandbox_breaker
+from tests.unit.subprocesses.sandbox_breaker import Told
 
 NOBODY = 65_534
 USERS = [0, NOBODY] if os.geteuid() == 0 else [os.geteuid()]

@@ -32,7 +32,7 @@ from raftchaos.telemetry.catalogue.metric import Names
 from raftchaos.telemetry.counts import Counts
 from raftchaos.telemetry.exposition import Metrics
 from raftchaos.telemetry.live_events import LiveEvents
-from tests.unit.telemetry.peer_source import NOW_MS, TERM, FixedClock, Source, large
+from tests.support.fakes.fake_metrics_source import NOW_MS, TERM, FixedClock, Source, large
 
 Key = tuple[str, tuple[tuple[str, str], ...]]
 

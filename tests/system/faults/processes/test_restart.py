@@ -16,7 +16,7 @@ import pytest
 from raftchaos.errors import InjectionFailed, NotFound, Refused
 from tests.support.host.fault_driver import KEY, OneFault
 from tests.support.host.target_processes import SLEEPER, Stage
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 def command_of(folder: Path, name: str, text: str) -> None:

@@ -16,7 +16,7 @@ from raftchaos.errors import NotFound, Refused
 from tests.support.host.fault_driver import OneFault
 from tests.support.host.target_processes import Stage, state, target
 from tests.support.services.containerd import Containerd, container
-from tests.waiting import until
+from tests.support.waiting import until
 
 __all__ = ["container"]  # a fixture
 

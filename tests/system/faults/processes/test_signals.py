@@ -10,7 +10,7 @@ import pytest
 from raftchaos.errors import Refused
 from tests.support.host.fault_driver import OneFault
 from tests.support.host.target_processes import Stage, state, target
-from tests.waiting import until
+from tests.support.waiting import until
 
 # ---- kill
 

@@ -9,7 +9,7 @@ import pytest
 
 from raftchaos.clock import SystemClock
 from raftchaos.proxy.process import ProxyProcess
-from tests.unit.proxy.proxy_world import World
+from tests.support.proxy.process_driver import World
 
 
 @pytest.fixture

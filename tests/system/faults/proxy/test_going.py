@@ -13,7 +13,7 @@ import pytest
 
 from raftchaos.model.proxy_faults import PROXY_FAULTS
 from tests.support.processes.proxy_streams import DATA, echoed, eventually, get, inject, listening
-from tests.unit.proxy.proxy_world import World
+from tests.support.proxy.process_driver import World
 
 
 async def blocked(world: World) -> asyncio.Task[None] | None:

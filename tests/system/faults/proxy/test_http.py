@@ -16,7 +16,7 @@ from raftchaos.agent.listening import listen_on
 from raftchaos.core.proxied import ProxySpec
 from raftchaos.http_client import http_session
 from tests.support.processes.proxy_streams import SLACK, Streams, ended, get, inject
-from tests.unit.proxy.proxy_world import World, read_response, request
+from tests.support.proxy.process_driver import World, read_response, request
 
 # ---- HTTP
 

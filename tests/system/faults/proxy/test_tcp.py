@@ -11,7 +11,7 @@ import time
 import pytest
 
 from tests.support.processes.proxy_streams import DATA, SLACK, echoed, ended, eventually, inject, listening
-from tests.unit.proxy.proxy_world import World
+from tests.support.proxy.process_driver import World
 
 
 @pytest.mark.parametrize("milliseconds", [5, 50])

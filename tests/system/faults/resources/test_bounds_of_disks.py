@@ -19,7 +19,7 @@ from raftchaos.model.safety import SELF_HARM
 from tests.support.disk_space import free_bytes
 from tests.support.host.fault_driver import OneFault
 from tests.support.host.stressor_processes import MEBI, Make
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ from raftchaos.faults.processes import proc
 from raftchaos.faults.processes.looking import SharedLook
 from tests.support.host.fault_driver import KEY
 from tests.support.host.stressor_processes import Make, of, tree
-from tests.waiting import until
+from tests.support.waiting import until
 
 OPENER = """
 import sys

@@ -13,7 +13,7 @@ from tests.support.disk_space import free_bytes
 from tests.support.host.disk_writer import Writer
 from tests.support.host.fault_driver import OneFault
 from tests.support.host.stressor_processes import MEBI, Make, bearers, tree
-from tests.waiting import until
+from tests.support.waiting import until
 
 # ---- disks
 

@@ -21,7 +21,7 @@ from raftchaos.faults.resources import groups, undo
 from raftchaos.faults.resources.loads.cpu import CpuLoad
 from tests.support.host.fault_driver import KEY, OneFault
 from tests.support.host.stressor_processes import MEBI, Make, of, tree
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 def workers(fault: OneFault) -> list[psutil.Process]:

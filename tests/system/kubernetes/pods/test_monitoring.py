@@ -13,11 +13,11 @@ import yaml
 
 from grafana.source import kubernetes
 from grafana.source.__main__ import FOLDER
+from tests.support.dashboards import lint
 from tests.support.kubernetes_experiments import apply_partition
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.pod_cluster import Json, PodCluster
 from tests.system.dashboards.scraping import SHIPPED
-from tests.unit.dashboards import lint
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
 

@@ -21,8 +21,8 @@ from raftchaos.model.faults import FAULTS
 from raftchaos.model.names import is_proxy_name
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.peer.caller_proxies import PeerCallerProxies
+from tests.support.tls.server_certificates import write_certificate
 from tests.support.toxiproxy_api import UPSTREAM_ADDRESS, ToxiproxyApiDriver
-from tests.unit.proxy.certificates import write_certificate
 
 
 async def test_the_version_is_that_of_the_api_and_each_request_has_an_id(api: ToxiproxyApiDriver) -> None:

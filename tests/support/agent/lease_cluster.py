@@ -16,8 +16,8 @@ from raftchaos.core.log_clock import LogClock
 from raftchaos.core.machine import ReplicatedState
 from raftchaos.core.state import ClusterState
 from raftchaos.errors import NoQuorum, OutcomeUnknown
-from tests.in_memory.replica import InMemoryNetwork, InMemoryReplica
-from tests.unit.agent.virtual_time import VirtualClock
+from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
+from tests.support.virtual_time import VirtualClock
 
 
 class Replica(InMemoryReplica):

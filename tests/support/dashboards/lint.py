@@ -14,7 +14,7 @@ from typing import Any, Final
 import promql_parser
 
 from grafana.source.layout import DASHBOARDS
-from tests.unit.dashboards.promql import calls_of, expanded, parsed, selectors
+from tests.support.dashboards.promql import calls_of, expanded, parsed, selectors
 
 Document = dict[str, Any]
 Rule = Callable[[Document], Iterator[str]]

@@ -25,8 +25,8 @@ from raftchaos.faults.executor import FaultExecutor
 from raftchaos.model.resolved import ResolvedFault, ResolvedOrchestration, ResolvedStep, SafetyLimits, TargetRule
 from raftchaos.model.runs import Run, RunId, RunStatus
 from raftchaos.model.statuses import CoordinationMode
-from tests.in_memory.proxy import InMemoryProxy
-from tests.in_memory.replica import InMemoryNetwork, InMemoryReplica
+from tests.support.fakes.fake_data_plane import InMemoryProxy
+from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 
 PATIENCE = 20.0
 

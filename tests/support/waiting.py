@@ -28,7 +28,7 @@ async def connections_finish_closing() -> AsyncIterator[None]:
 
     `close()` on a transport only begins to close it: TLS still exchanges `close_notify`, and the other end has yet to
     read the end of the stream. If the loop stops first, both ends leak, which depends on the kernel's timing. A socket
-    that nobody closes at all is left for `tests.leaks` to report.
+    that nobody closes at all is left for `tests.support.leaks` to report.
     """
     before = _network_sockets()
     yield

@@ -6,7 +6,7 @@ from typing import Any
 
 from raftchaos.errors import all_errors
 from raftchaos.model.runs import RunStatus
-from tests.unit.core.core_world import World, orchestration, step
+from tests.support.core.state_machine_driver import World, orchestration, step
 
 
 def refused(result: dict[str, Any], code: str, *words: str) -> dict[str, Any]:

@@ -14,8 +14,8 @@ from h2.settings import SettingCodes, Settings
 
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.toxic import Fault
-from tests.unit.proxy.engine_driver import Driver
-from tests.unit.proxy.http_exchange import cuts
+from tests.support.protocols.http_wire import cuts
+from tests.support.proxy.engine_driver import Driver
 
 
 def message(data: bytes) -> bytes:

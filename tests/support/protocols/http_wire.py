@@ -6,8 +6,8 @@ import itertools
 from collections.abc import Sequence
 
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
-from tests.unit.proxy.engine_driver import Driver
-from tests.unit.proxy.proxy_world import request
+from tests.support.proxy.engine_driver import Driver
+from tests.support.proxy.process_driver import request
 
 GET = request("GET", "/")
 BODY = b"0123456789" * 30

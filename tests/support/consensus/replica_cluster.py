@@ -15,8 +15,8 @@ from raftchaos.consensus.replica import Replica, ReplicaConfig
 from raftchaos.core.interfaces import Entry, ReplicatedLog
 from raftchaos.errors import Conflict
 from raftchaos.subprocesses.launch import free_port
-from tests.in_memory.replica import InMemoryNetwork, InMemoryReplica
-from tests.waiting import until
+from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
+from tests.support.waiting import until
 
 QUICK = Timeouts(election_min=0.15, election_max=0.3, heartbeat=0.03)
 

@@ -15,8 +15,8 @@ from raftchaos.faults.executor import FaultExecutor
 from raftchaos.faults.undo_journal import UndoJournal
 from raftchaos.faults.undoer import Undoer
 from raftchaos.model.resolved import ResolvedFault, ResolvedStep
-from tests.in_memory.clock import SteppedClock
-from tests.in_memory.proxy import InMemoryProxy
+from tests.support.fakes.fake_clock import SteppedClock
+from tests.support.fakes.fake_data_plane import InMemoryProxy
 
 RUN = "t/1/0/a/1"
 STEP = ResolvedStep(

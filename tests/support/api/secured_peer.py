@@ -20,8 +20,8 @@ from raftchaos.http_client import http_session
 from raftchaos.identity.certificates import Authority
 from raftchaos.identity.tls import Contexts, client_context
 from raftchaos.identity.tokens import new_api_token
-from tests.unit.api.fake_peer import FakePeer, SharedLog
-from tests.unit.identity.issuing import CLUSTER, peer_files
+from tests.support.fakes.fake_peer import FakePeer, SharedLog
+from tests.support.tls.cluster_certificates import CLUSTER, peer_files
 
 DOOR = Door(hosts=frozenset({"peer.example"}), metrics_allow=("192.0.2.0/24",))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from raftchaos.analytics.series import Floats, Series
-from tests.unit.analytics.autoregressive import ar1
+from tests.support.analytics.autoregressive_series import ar1
 
 START = 1_700_000_000.0
 HOUR = 3_600.0

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 # System tests run on their own and check what their processes leave behind.
-SYSTEM_TESTS = Path(__file__).parent / "system"
+SYSTEM_TESTS = Path(__file__).parent.parent / "system"
 
 
 def collect_leaks() -> list[str]:

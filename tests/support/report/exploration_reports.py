@@ -11,7 +11,7 @@ from raftchaos.model.for_people import experiment_for_people
 from raftchaos.model.loading import load_documents, resolve
 from raftchaos.model.weak_spots import Arm, Cell, Doubt, Findings, Passing, Reach, State, Strain, WeakSpot
 from raftchaos.report.weak_spots import summary_of
-from tests.unit.report import reports
+from tests.support.report import experiment_reports
 
 SEARCH = """\
 apiVersion: raftchaos.io/v1
@@ -69,6 +69,6 @@ FINDINGS = Findings(
 def searched(findings: Findings = FINDINGS, document: str = SEARCH) -> TaskReport:
     """The report of the search in a document."""
     (wanted,) = resolve(load_documents(document, "search.yaml"))
-    report = reports.failed()
+    report = experiment_reports.failed()
     task = replace(report.task, exploration=wanted.explore, findings=findings)
     return replace(report, task=task, experiment=experiment_for_people(wanted), search=summary_of(task))

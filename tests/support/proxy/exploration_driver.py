@@ -11,7 +11,7 @@ from raftchaos.model.weak_spots import Candidate, Exploration
 from raftchaos.proxy.exploring.member import Member
 from raftchaos.proxy.faults.explore import Explore
 from raftchaos.records.record import to_plain
-from tests.unit.proxy.engine_driver import Driver, complete
+from tests.support.proxy.engine_driver import Driver, complete
 
 SEED = 7
 NOW = 1000.0

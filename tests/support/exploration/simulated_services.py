@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from raftchaos.core.tickets import Result
 from raftchaos.model.weak_spots import Candidate, Exploration, Faults
-from tests.unit.exploring.stage import Answer
+from tests.support.exploration.search_driver import Answer
 
 LATE_MS, SLOW_MS = 1000.0, 3000.0
 KINDS = ("down", "slow")

@@ -6,8 +6,8 @@ from random import Random
 
 from raftchaos.core.tickets import Result
 from raftchaos.model.weak_spots import HELD, Faults, Findings, State
-from tests.unit.exploring.services import Bursts, Call, Shop
-from tests.unit.exploring.stage import Answer, Stage
+from tests.support.exploration.search_driver import Answer, Stage
+from tests.support.exploration.simulated_services import Bursts, Call, Shop
 
 
 class _Failing(Shop):

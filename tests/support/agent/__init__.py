@@ -1,0 +1,1 @@
+"""Drivers for tests of the agent."""

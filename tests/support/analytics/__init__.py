@@ -1,0 +1,1 @@
+"""Generators of time series for tests of analytics."""

@@ -1,0 +1,1 @@
+"""Simulated services and drivers for tests of exploration."""

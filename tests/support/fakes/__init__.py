@@ -1,0 +1,1 @@
+"""In-memory replacements for components of a peer."""
