@@ -209,7 +209,7 @@ def _candidates(use: Use, said: Explore) -> tuple[Candidate, ...]:
         if kind.name in [other.name for other in kinds[:index]]:
             use.tell((*path, index, "name"), f"{shown(kind.name)} again", DuplicateName("each name of a fault once"))
         everybody = said.identity.lower() == NO_HEADER or set(kind.proxies or said.proxies) <= set(said.everybody)
-        if violation := validate_candidate(fault.type, fault.parameters, everybody=everybody):
+        if violation := validate_candidate(fault.type, fault.parameters, is_global=everybody):
             use.tell((*path, index), f"the fault {kind.name} of the type {fault.type}", violation)
     for index, proxy in enumerate(said.proxies):
         if all(kind.proxies and proxy not in kind.proxies for kind in kinds):

@@ -1,4 +1,11 @@
-"""What faults that touch whole connections have in common."""
+"""The base classes for the common kinds of proxy faults.
+
+Each fault is a `TrafficFault`, which selects traffic, and creates a `Toxic`, which holds its state on one connection. A
+*position* is the number of a connection since the fault was injected. Random decisions are hashes of the seed and the
+position, so they are reproducible.
+
+A `ConnectionFault` affects whole connections, regardless of their protocol.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +18,7 @@ F = TypeVar("F", bound=Fault)
 
 
 class ConnectionToxic(Toxic, Generic[F]):
-    """A fault on one connection."""
+    """The state of a `ConnectionFault` on one connection."""
 
     __slots__ = ("fault", "position")
 
@@ -19,15 +26,15 @@ class ConnectionToxic(Toxic, Generic[F]):
         super().__init__()
         self.fault = fault
         self.position = position
-        """Of the connection since the fault began."""
+        """The number of the connection since the fault was injected."""
 
 
 class ConnectionFault(Fault):
-    """A fault that decides about each connection once; `probability` is the part of them that are touched."""
+    """A fault that decides once for each connection. `probability` is the share of connections that it affects."""
 
     def toxic(self, position: int, client: Client, now: float) -> Toxic | None:
         return self.touch(position, client, now) if self.picks_connection(position, client) else None
 
     @abstractmethod
     def touch(self, position: int, client: Client, now: float) -> ConnectionToxic[Any] | None:
-        """The toxic for a connection that was picked."""
+        """Return the toxic for a selected connection, or None if the connection needs none."""

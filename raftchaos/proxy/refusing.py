@@ -1,4 +1,4 @@
-"""What faults have in common that refuse requests of a protocol, in the words of its server."""
+"""A `RefusingFault` answers the requests of a protocol such as Redis with the errors that a real server would send."""
 
 from __future__ import annotations
 
@@ -9,13 +9,15 @@ from raftchaos.proxy.toxic import Client, Fault, Toxic
 
 
 class RefusingToxic(Toxic):
-    """Refuses what one connection asks for."""
+    """Refuses the selected requests of one connection."""
 
     __slots__ = ("_count", "_fault", "_position", "protocol")
 
     def __init__(self, fault: RefusingFault, position: int) -> None:
         super().__init__()
-        self._fault, self._position, self._count = fault, position, -1
+        self._fault = fault
+        self._position = position
+        self._count = -1
         self.protocol = fault.protocol
 
     def not_http(self, kind: str, count: int = 1) -> None:
@@ -24,35 +26,36 @@ class RefusingToxic(Toxic):
 
     def refuse(self, request: Any) -> bytes | None:
         fault = self._fault
-        if (answer := fault.answer(request)) is None:
+        if (reply := fault.answer(request)) is None:
             return None
         self._count += 1
         if not fault.hits(self._position, self._count):
             fault.passed()
             return None
         fault.effect.touch(fault.kind(request))
-        return answer
+        return reply
 
     def amend(self, request: Any) -> Any:
-        return self._fault.amend(request) if self._fault.probability == 1 else None  # else it is in no such state
+        # A server that refuses only a random share of the requests has no state that it could report.
+        return self._fault.amend(request) if self._fault.probability == 1 else None
 
 
 class RefusingFault(Fault):
-    """Its `probability` is the part of the requests that are refused."""
+    """A fault that imitates a failing server. `probability` is the share of requests that it refuses."""
 
     protocol: ClassVar[str]
-    """As connections name it, such as redis."""
+    """The name by which the engine identifies the protocol, such as "redis"."""
 
     @abstractmethod
     def answer(self, request: Any) -> bytes | None:
-        """The error for this; None if such a server would do it."""
+        """Return the error reply for a request, or None if a server in the imitated state would accept it."""
 
     @abstractmethod
     def kind(self, request: Any) -> str:
-        """The count of its effect to which this belongs."""
+        """Return the name of the effect counter under which a refusal of this request is counted."""
 
     def amend(self, request: Any) -> Any:
-        """See `Toxic`."""
+        """Return the data that makes a query about the server's state report the imitated state; see `Toxic.amend`."""
         return None
 
     def toxic(self, position: int, client: Client, now: float) -> Toxic | None:

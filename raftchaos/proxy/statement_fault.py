@@ -1,4 +1,4 @@
-"""What faults that refuse statements of SQL have in common."""
+"""A `StatementFault` is a `RefusingFault` for SQL, which classifies statements with regular expressions."""
 
 from __future__ import annotations
 
@@ -10,35 +10,44 @@ from raftchaos.patterns import Glob
 from raftchaos.proxy.refusing import RefusingFault
 
 _COMMENT: Final = re.compile(r"/\*.*?(?:\*/|\Z)|--[^\n]*", re.DOTALL)
-"""One that does not end is the rest of the text: else the search would begin anew at each /*, and take long."""
+"""An SQL comment. An unterminated one takes the rest of the text, to avoid a slow new search at each `/*`."""
 _LITERAL: Final = re.compile(r"'[^']*+'?")
-_PARTS: Final = 16  # statements of one text that are looked at
+_PARTS: Final = 16  # A query text is split into statements at no more than this many semicolons.
 _WRITES: Final = re.compile(
     r"(?:with\b.*?\b)?"
     r"(insert|update|delete|merge|replace|truncate|copy(?= [^ (]+(?: ?\([^()]*\))? from\b)|load"
     r"|(?:create|alter|drop)(?: \w+)?|grant|revoke)\b"
     r"|select\b.*\b(for (?:no key )?(?:update|(?:key )?share))\b"
 )
+"""A statement that writes (group 1 is its command), or a SELECT that locks rows (group 2 is its locking clause)."""
 _CONTROLS: Final = re.compile(
     r"(abort|begin|close|commit|deallocate|discard|end|listen|release|reset|rollback|savepoint|set|show|start|unlisten)\b"
 )
-"""They are never refused, but a commit that a matcher names: pools send them to clean connections."""
+"""A statement that controls the session or a transaction.
+
+Connection pools send these to clean up connections, so they are never refused, except for a COMMIT that a matcher
+names.
+"""
 
 
 class StatementFault(RefusingFault):
-    """A fault that refuses statements."""
+    """A fault that refuses SQL statements: those that its matcher names, or by default those that write."""
 
     def __init__(self, parameters: StatementFaultParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        wanted = parameters.match and parameters.match.query
-        texts = [" ".join(text.lower().split()) for text in wanted or ()]
-        self._wanted = [Glob(text) for text in texts]
-        self._commits = any(text.startswith("commit") for text in texts)
-        self.chooses = bool(texts)
-        """A matcher chooses its statements, so the server as a whole is in no other state."""
+        queries = parameters.match and parameters.match.query
+        patterns = [" ".join(query.lower().split()) for query in queries or ()]
+        self._wanted = [Glob(pattern) for pattern in patterns]
+        self._commits = any(pattern.startswith("commit") for pattern in patterns)
+        self.chooses = bool(patterns)
+        """Whether a matcher selects the statements. If so, the server as a whole still reports its true state."""
 
-    def command(self, statement: str, *, reads: bool = False) -> str | None:
-        """What the statement does, such as UPDATE, if it is to be refused; else None. `reads`: also one that reads."""
+    def command(self, statement: str, *, include_reads: bool = False) -> str | None:
+        """Return the SQL command, such as "UPDATE", if the statement should be refused, and otherwise None.
+
+        Args:
+            include_reads: Whether to also refuse statements that only read.
+        """
         text = " ".join(_COMMENT.sub(" ", statement).lower().split())
         parts = [part.strip() for part in _LITERAL.sub("''", text).split(";", _PARTS)]
         if self._commits and parts[0] == "commit":
@@ -46,11 +55,17 @@ class StatementFault(RefusingFault):
         parts = [part for part in parts if part and not _CONTROLS.match(part)]
         if not parts:
             return None
-        found = next(filter(None, map(_WRITES.match, parts)), None)
-        if not (any(one.matches(text) for one in self._wanted) if self._wanted else found or reads):
+        write = next(filter(None, map(_WRITES.match, parts)), None)
+        if self._wanted:
+            is_selected = any(glob.matches(text) for glob in self._wanted)
+        else:
+            is_selected = write is not None or include_reads
+        if not is_selected:
             self.unmatched()
             return None
-        return (found[1] or f"select {found[2]}" if found else parts[0].split()[0]).upper()
+        if write is None:
+            return parts[0].split()[0].upper()
+        return (write[1] or f"select {write[2]}").upper()
 
     def kind(self, request: Any) -> str:
         return "statements"

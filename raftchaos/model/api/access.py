@@ -1,4 +1,4 @@
-"""Tokens, certificates and the audit trail, as the API takes and answers them."""
+"""The API's requests and responses for tokens, certificates and the audit trail."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _Role = Annotated[Role, Meta(description="one of viewer, operator, admin")]
 
 
 class LinkBody(Body, frozen=True):
-    """Sign in at `raftchaos console`."""
+    """A request to sign in to `raftchaos console` with a link."""
 
     link: Annotated[str, Meta(max_length=limits.CALLER_TEXT, description="the secret of a link")]
 
@@ -27,30 +27,30 @@ class LinkBody(Body, frozen=True):
 
 
 class Opened(Part, frozen=True):
-    """A link has opened `raftchaos console`."""
+    """The result of signing in to `raftchaos console` with a link."""
 
     secret: str
-    """What the page shows from now on, as it would a token."""
+    """The credential that the page sends with later requests, in the same way as a token."""
 
     def __repr__(self) -> str:
         return "Opened()"
 
 
 class SessionView(Answer, frozen=True):
-    """Who asks."""
+    """The identity of the caller."""
 
     name: str
     role: str
     node: str
-    """Of the peer that answers."""
+    """The name of the responding peer."""
     cluster: str
-    """Its id."""
+    """The ID of the cluster."""
     expires_ms: int
-    """When the token ends; 0 for a caller without one."""
+    """The time at which the caller's token expires, or 0 if the caller has no token."""
 
 
 class TokenBody(Body, frozen=True):
-    """Give a caller an API token."""
+    """A request to issue an API token."""
 
     name: Name
     role: _Role
@@ -58,7 +58,7 @@ class TokenBody(Body, frozen=True):
 
 
 class CertificateBody(Body, frozen=True):
-    """Give a caller a certificate."""
+    """A request to issue a client certificate."""
 
     name: Name
     role: _Role
@@ -67,19 +67,19 @@ class CertificateBody(Body, frozen=True):
 
 
 class JoinTokenBody(Body, frozen=True):
-    """Make a token with which peers join."""
+    """A request to issue a token with which peers can join the cluster."""
 
     seconds: _Seconds = None
     single: Flag = False
-    """Whether it is good for one peer only."""
+    """Whether only one peer can use the token."""
 
 
 class IssuedToken(Answer, frozen=True):
-    """A new token."""
+    """A newly issued token."""
 
     id: str
     token: str
-    """Its text, which is kept nowhere."""
+    """The secret token itself. The cluster does not store it."""
     expires_ms: int
 
     def __repr__(self) -> str:
@@ -87,19 +87,19 @@ class IssuedToken(Answer, frozen=True):
 
 
 class IssuedCertificate(Answer, frozen=True):
-    """A new certificate."""
+    """A newly issued certificate."""
 
     certificate: str
-    """With that of its CA, PEM."""
+    """The certificate followed by that of its CA, in PEM format."""
     authorities: str
-    """The CAs to trust, PEM."""
+    """The certificates of the CAs to trust, in PEM format."""
 
 
 class RevokedToken(Answer, frozen=True):
-    """A token is good for nothing any more."""
+    """The confirmation that a token was revoked."""
 
     revoked: str
-    """Its id."""
+    """The ID of the token."""
 
 
 class TokenView(Part, frozen=True):
@@ -123,7 +123,7 @@ class JoinTokenView(Part, frozen=True):
     expires_ms: int
     ended: bool
     used_by: str
-    """The peer that has joined with it, if it was good for one."""
+    """The peer that joined with this token, if it was for a single use."""
     created_by: str
 
 
@@ -135,31 +135,31 @@ class Tokens(Answer, frozen=True):
 
 
 class AuthorityView(Part, frozen=True):
-    """A CA that is trusted."""
+    """A trusted certificate authority (CA)."""
 
     fingerprint: str
     certificate: str
-    """PEM."""
+    """The certificate of the CA, in PEM format."""
     signs: bool
-    """Whether new certificates are of it."""
+    """Whether this CA signs new certificates."""
 
 
 class Authorities(Answer, frozen=True):
-    """The CAs that are trusted."""
+    """The trusted certificate authorities (CAs)."""
 
     authorities: tuple[AuthorityView, ...]
     behind: dict[str, str]
-    """The nodes that do not have the newest one yet, and what each lacks."""
+    """The nodes that have not yet switched to the newest CA, each with what it still lacks."""
 
 
 class RotatedAuthority(Answer, frozen=True):
-    """A new CA takes over."""
+    """The new certificate authority after a rotation."""
 
     fingerprint: str
 
 
 class AuditBy(Part, frozen=True):
-    """Who asked for a command."""
+    """The caller that requested a command."""
 
     name: str
     role: str
@@ -168,22 +168,22 @@ class AuditBy(Part, frozen=True):
 
 
 class AuditOutcome(Part, frozen=True):
-    """What came of a command."""
+    """The result of a command."""
 
     code: str
-    """`ok`, or that of the refusal."""
+    """`ok`, or the error code if the command was refused."""
     error: str
 
 
 class AuditGap(Part, frozen=True):
-    """The indexes between which the peer saw no command: it got a snapshot instead, or its disk refused them."""
+    """A range of log indexes that is missing from the trail, because the peer got a snapshot or could not write."""
 
     first: int = field(name="from")
     last: int = field(name="to")
 
 
 class AuditLine(Part, frozen=True, omit_defaults=True):
-    """A line of an audit trail: a decided command, or a gap."""
+    """A line of an audit trail: either a committed command or a gap."""
 
     index: int = 0
     wall_ms: int = 0

@@ -1,4 +1,4 @@
-"""What was recorded, and what it shows, as the API answers it. Times are seconds since the epoch."""
+"""The API's responses about recorded metrics and their analysis. Times are in seconds since the epoch."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from raftchaos.model.api.parts import Answer, Part
 
 
 class Recorded(Answer, frozen=True, kw_only=True):
-    """An answer from the recording of a peer."""
+    """A response that is based on the metrics that one peer has recorded."""
 
     node: str
-    """The peer that was asked."""
+    """The name of the responding peer."""
     now_ms: int
-    """Its clock."""
+    """The wall-clock time of that peer, in milliseconds since the epoch."""
 
 
 # ---- anomalies
@@ -34,7 +34,7 @@ class AnomalyType(StrEnum):
 
 
 class Anomaly(Part, frozen=True):
-    """One incident: it is opened, updated while it lasts, and closed."""
+    """An incident, which is opened, updated while it lasts, and then closed."""
 
     id: str
     type: AnomalyType
@@ -42,125 +42,128 @@ class Anomaly(Part, frozen=True):
     opened_at: float
     updated_at: float
     severity: float
-    """The worst so far: 0 as usual, 0.5 twice as bad, 1 nothing left."""
+    """The highest severity so far: 0 is normal, 0.5 is twice as bad as normal, and 1 is a total loss."""
     expected: bool
-    """Whether active faults explain all of it."""
+    """Whether active faults fully explain the anomaly."""
     closed_at: float | None = None
     node: str = ""
     nodes: tuple[str, ...] = ()
-    """In the report of a task: where, in order of onset."""
+    """The affected nodes in order of onset. Only the report of a task has them."""
     service: str = ""
     explained_by: tuple[str, ...] = ()
-    """The faults that were active where it was seen."""
+    """The faults that were active where the anomaly occurred."""
     affected: tuple[str, ...] = ()
-    """Metrics, or services of a cascade, in order."""
+    """The affected metrics, or the services of a cascade, in order."""
     evidence: dict[str, float | str] = field(default_factory=dict)
-    """The numbers at its worst."""
+    """The measurements at the worst moment."""
     actions: tuple[str, ...] = ()
-    """What to look at first."""
+    """Suggestions for what to investigate first."""
 
 
 class Anomalies(Recorded, frozen=True, kw_only=True):
-    """Incidents: those that no fault explains first, then the worst first."""
+    """A list of anomalies. Those that no fault explains come first; within each group, the most severe come first."""
 
     anomalies: tuple[Anomaly, ...]
     recorded_since: float | None = None
-    """For how long nothing was unusual, if there are none."""
+    """The start of the recording. If the list is empty, nothing unusual has happened since then."""
 
 
 # ---- metrics, trends, forecasts
 
 
 class Metrics(Recorded, frozen=True, kw_only=True):
-    """The names of what is recorded."""
+    """The names of the recorded metrics."""
 
     metrics: tuple[str, ...]
 
 
 class Readings(Part, frozen=True):
-    """A metric as it was recorded."""
+    """The values of a metric at regular intervals."""
 
     start: float
     step: float
-    """Seconds."""
+    """The interval between values, in seconds."""
     values: tuple[float | None, ...]
-    """Null where nothing is known."""
+    """The values, with null where none is known."""
 
 
 class SeriesAnswer(Recorded, frozen=True, kw_only=True):
-    """A metric as it was recorded."""
+    """The recorded values of a metric."""
 
     series: Readings
 
 
 class ChangePoint(Part, frozen=True):
-    """A moment from which the level or the slope was another."""
+    """A time at which the level or the slope of a metric changed."""
 
     at: float
     before: float
-    """Median of the part before it, at the time of day of the shorter part."""
+    """The median of the segment before the change, over the times of day that the shorter segment covers."""
     after: float
-    """Median of the part after it, at the same time of day."""
+    """The median of the segment after the change, over the same times of day."""
 
 
 Direction = Literal["increasing", "decreasing", "stable", "volatile", "unknown"]
 
 
 class Trend(Part, frozen=True):
-    """The direction of a metric over a window, how fast, and how sure that is."""
+    """The direction and rate of a metric's change over a window, with their uncertainty."""
 
     metric: str
     direction: Direction
     confidence: float
-    """Probability that the direction is right; 0 where it is unknown."""
+    """The probability that the direction is correct, or 0 if the direction is unknown."""
     rate_per_hour: float
-    """Median of the slopes between all pairs of readings (Theil–Sen)."""
+    """The median of the slopes between all pairs of values (the Theil–Sen estimator)."""
     rate_low: float
-    """Lower end of its 95 % interval."""
+    """The lower bound of the rate's 95% confidence interval."""
     rate_high: float
-    """Upper end of its 95 % interval."""
+    """The upper bound of the rate's 95% confidence interval."""
     p_value: float
-    """Of no trend, two-sided, by the test that decided."""
+    """The two-sided p-value of `test` for the null hypothesis that there is no trend."""
     test: Literal["generalisedLeastSquares", "mannKendall", "none"]
     swing: float
-    """Standard deviation about the trend as a share of the median."""
+    """The standard deviation around the trend, relative to the median."""
     readings: int
-    """That the test saw, after putting neighbours of a long series together."""
+    """The number of values that were tested, after adjacent values of a long series were merged."""
     independent: float
-    """This many independent readings say as much."""
+    """The effective sample size: the number of independent values that would carry the same information."""
     sentence: str
     change_points: tuple[ChangePoint, ...] = ()
 
 
 class TrendAnswer(Recorded, frozen=True, kw_only=True):
-    """Where a metric went."""
+    """The trend of a metric."""
 
     trend: Trend
 
 
 class Season(Part, frozen=True):
-    """A pattern that repeats."""
+    """A periodic component of a metric."""
 
     period_seconds: float
     strength: float
-    """From 0 (only noise) to 1 (no noise)."""
+    """The strength of the pattern, from 0 (only noise) to 1 (no noise)."""
     values: tuple[float, ...]
 
 
 class Decomposition(Part, frozen=True):
-    """A metric split so that observed = trend + seasons + remainder at every step, all in the unit of the metric."""
+    """A metric split into components, so that observed = trend + seasons + remainder at every step.
+
+    All components are in the unit of the metric.
+    """
 
     metric: str
     start: float
     """The start of the first step."""
     step_seconds: float
     observed: tuple[float | None, ...]
-    """Null where nothing was recorded."""
+    """The recorded values, with null where nothing was recorded."""
     trend: tuple[float, ...]
     seasons: tuple[Season, ...]
-    """Shortest period first; empty if none was detected."""
+    """The seasons, with the shortest period first. The list is empty if none was detected."""
     remainder: tuple[float | None, ...]
-    """Null where nothing was recorded."""
+    """The values that trend and seasons do not explain, with null where nothing was recorded."""
     notes: tuple[str, ...] = ()
 
 
@@ -171,70 +174,70 @@ class DecompositionAnswer(Recorded, frozen=True, kw_only=True):
 
 
 class Expected(Part, frozen=True):
-    """One reading to come."""
+    """The forecast for one future step."""
 
     at: float
-    """The start of its step."""
+    """The start of the step."""
     value: float
-    """As many readings are expected above it as below."""
+    """The median of the forecast."""
     low80: float
     high80: float
     low95: float
     high95: float
     naive: float
-    """The reading one season ago, or the last one: what the forecast is to beat."""
+    """The baseline that the forecast should beat: the value one season earlier, or else the last value."""
 
 
 class Forecast(Part, frozen=True):
-    """The next readings of a metric, each with the intervals that hold it with 80 and 95 %."""
+    """The predicted values of a metric, each with its 80% and 95% prediction intervals."""
 
     metric: str
     step_seconds: float
     periods: tuple[int, ...]
-    """Seasons that were found, in steps."""
+    """The periods of the detected seasons, in steps."""
     models: str
     """The name of the model, such as `STL(60) + ARIMA(1,0,1)`."""
     expected: tuple[Expected, ...]
     notes: tuple[str, ...] = ()
-    """What was done about gaps, and what else is to be known."""
+    """Remarks on the forecast, such as how gaps in the data were handled."""
     failures: dict[str, str] = field(default_factory=dict)
     """The reason for each candidate model that could not be fitted."""
 
 
 class ForecastAnswer(Recorded, frozen=True, kw_only=True):
-    """The next minutes of a metric."""
+    """The forecast of a metric."""
 
     forecast: Forecast
 
 
 class Insight(Part, frozen=True):
-    """A prediction that can be checked: it says what, until when, how sure, and what to do."""
+    """A verifiable prediction, with its due time, its uncertainty and a recommendation."""
 
     metric: str
     made_at: float
-    """The end of the last reading that it knows."""
+    """The end of the last step on which the prediction is based."""
     due_at: float
-    """The start of the reading that is predicted."""
+    """The start of the predicted step."""
     horizon_seconds: float
     predicted: float
     low: float
-    """Lower end of the 95 % interval."""
+    """The lower bound of the 95% prediction interval."""
     high: float
-    """Upper end of the 95 % interval."""
+    """The upper bound of the 95% prediction interval."""
     recommendation: str
     limit: float | None = None
     crossing_probability: float | None = None
-    """That any reading until then is above the limit."""
+    """The probability that the metric exceeds `limit` at any time until the prediction is due."""
     crossing_at: float | None = None
-    """When half of the paths that cross have crossed."""
+    """The median time of the first crossing, among the simulated paths that cross the limit."""
     actual: float | None = None
-    """What it was, once due."""
+    """The observed value, once the prediction is due."""
     error_ratio: float | None = None
-    """|actual − predicted| by the reach of the interval on that side; above 1 a miss."""
+    """The absolute error divided by the interval's extent on that side. Above 1, the prediction missed."""
 
 
 class Insights(Recorded, frozen=True, kw_only=True):
-    """Predictions, and how accurate earlier ones were, the newest first."""
+    """Current predictions and the accuracy of earlier ones, newest first."""
 
     insights: tuple[Insight, ...]
 
@@ -243,43 +246,43 @@ class Insights(Recorded, frozen=True, kw_only=True):
 
 
 class Factor(Part, frozen=True):
-    """What one component takes from the health score."""
+    """The contribution of one component to a health score."""
 
     component: str
     value: float
-    """The measurement, in the unit that `core.measures.health.Scale.meaning` says."""
+    """The measurement, in a unit that depends on the component."""
     points: float
-    """What it is worth, 0 to 100."""
+    """The score of this component, from 0 to 100."""
     weight: float
-    """Its share of the score, 0 to 1, after the unknown ones were left out."""
+    """The component's share of the health score, from 0 to 1, after unknown components are excluded."""
     impact: float
-    """Points it adds to 100, so 0 or less, in whole hundredths."""
+    """The amount that this component adds to 100. It is zero or negative, and rounded to hundredths."""
 
 
 class HealthScore(Part, frozen=True, omit_defaults=True):
-    """The health of a target, 0 to 100: exactly 100 plus the impacts of its factors, if it is known."""
+    """The health of a target, from 0 to 100. A known score is exactly 100 plus the impacts of its factors."""
 
     target: str
     score: float | None
-    """Null if it is unknown how it serves: the other components alone are not health."""
+    """The score, or null if it is unknown how well the target serves requests. Other components do not suffice."""
     factors: tuple[Factor, ...]
-    """By impact, the worst first."""
+    """The factors, with the most harmful first."""
     unknown: tuple[str, ...]
-    """Components that nobody could tell."""
+    """The components that could not be measured."""
 
 
 class HealthAnswer(Recorded, frozen=True, kw_only=True):
-    """The health of the last minute."""
+    """The health during the last minute."""
 
     health: HealthScore | None
-    """Null if nothing is known."""
+    """The score and its factors, or null if there is no data."""
 
 
 # ---- relations
 
 
 class Estimate(Part, frozen=True):
-    """A difference with its 95 % interval; no interval where there is too little independent data for one."""
+    """An estimated difference with its 95% confidence interval, unless there is too little independent data for one."""
 
     value: float
     low: float | None = None
@@ -287,19 +290,19 @@ class Estimate(Part, frozen=True):
 
 
 class Impact(Part, frozen=True):
-    """What the faults of a task did to a metric while they were active."""
+    """The effect of a task's faults on a metric."""
 
     metric: str
     unit: str
     effect: Estimate
-    """During against what it would have been."""
+    """The difference between the metric during the faults and its estimated value without them."""
     method: Literal["controlGroup", "interruptedTimeSeries"]
     sentence: str
     lasting: Estimate | None = None
-    """After against before; none beside a control group."""
+    """The difference between the metric after and before the faults. It is null with a control group."""
 
 
 class ImpactAnswer(Recorded, frozen=True, kw_only=True):
-    """What a task did to latency and errors."""
+    """The effect of a task on latency and errors."""
 
     impact: tuple[Impact, ...]

@@ -1,4 +1,4 @@
-"""The cluster, its nodes and its halts, as the API takes and answers them."""
+"""The API's requests and responses for the cluster, its nodes and its halts."""
 
 from __future__ import annotations
 
@@ -15,23 +15,22 @@ from raftchaos.model.nodes import NodeStatus
 
 
 class Quorum(Part, frozen=True, omit_defaults=True):
-    """Who votes and whom of them a peer can reach now."""
+    """The voters of the cluster, and which of them the responding peer can reach."""
 
     voters: tuple[str, ...]
-    """Names of all voting members, sorted."""
+    """The sorted names of all voters."""
     reachable: tuple[str, ...]
-    """Voters with a live connection, the peer itself included if it votes, sorted."""
+    """The sorted names of the voters with a live connection, including the peer itself if it is a voter."""
     has_quorum: bool
-    """A majority of the voters is reachable and not recovering."""
+    """Whether a majority of the voters is reachable and not recovering."""
     missing: int
-    """How many more voters must be reachable for a majority; 0 if there is one."""
+    """The number of additional voters that are needed for a majority, or 0 if there is one."""
     recovering: tuple[str, ...] = ()
-    """Reachable voters that do not count, because they were restored from a backup and have not caught up with a
-    leader yet."""
+    """The reachable voters that do not count yet, because they were restored from a backup and have not caught up."""
 
 
 class NodeCounts(Part, frozen=True):
-    """How many nodes there are, how many of them are drained, and how many are of each status."""
+    """The number of nodes in total, the number that are drained, and the number in each status."""
 
     total: int
     drained: int
@@ -41,68 +40,70 @@ class NodeCounts(Part, frozen=True):
 
 
 class HaltView(Part, frozen=True):
-    """A halt that is in force."""
+    """A halt (emergency stop) that is in force."""
 
     id: str
     reason: str
     origin: str
-    """Name of the peer that was told first."""
+    """The name of the peer that received the halt first."""
     wall_ms: int
 
 
 class Notices(Part, frozen=True):
-    """Notices for receivers outside."""
+    """The state of the queue of notifications to external receivers."""
 
     waiting: int
     dropped: int
-    """How many were never delivered, since newer ones needed their room."""
+    """The number of notices that were discarded undelivered because the queue was full."""
 
 
 class Status(Answer, frozen=True):
-    """A peer and the cluster at a glance."""
+    """A summary of the responding peer and its cluster."""
 
     name: str
     version: str
     cluster: str
     insecure: bool
-    """Whether it was started with --insecure."""
+    """Whether the peer was started with --insecure."""
     api_address: str
-    """Under which others reach its API; empty before it is registered."""
+    """The address at which others reach the peer's API. It is empty until the peer is registered."""
     role: str
     """`leader`, `follower`, `candidate` or `observer`."""
     leader: str
-    """Empty if it sees none."""
+    """The name of the leader, or empty if the peer knows of none."""
     term: int
     quorum: Quorum
     observers: tuple[str, ...]
     ready: bool
     reasons: tuple[str, ...]
-    """Why it is not ready or not healthy."""
+    """The reasons why the peer is not ready or not healthy."""
     confirmed_ms: int
-    """When a majority last confirmed that this peer is up to date: without a quorum all that it knows is from then. 0
-    if never since its start."""
+    """The last time at which a majority confirmed that this peer is up to date, or 0 if none has since it started.
+
+    Without a quorum, the peer's information dates from this time.
+    """
     halted: bool
     halts: tuple[HaltView, ...]
     unsafe: tuple[str, ...]
-    """Why no experiment should begin now, as far as this peer knows; empty if one may."""
+    """The reasons known to this peer why no experiment should start now. It is empty if one may start."""
     faulty: tuple[str, ...]
-    """Names of the nodes at which faults are, or may still be, active."""
+    """The names of the nodes on which faults are, or may still be, active."""
     nodes: NodeCounts
     tasks_unfinished: int
     tasks_finished: int
     notices: Notices
     active_faults: tuple[ActiveFault, ...]
-    """What is active at this peer."""
+    """The faults that are active on this peer."""
     commit_index: int
     last_term: int
-    """The term of the last entry. The most complete log has the highest one, and then the highest `lastIndex`."""
+    """The term of the last log entry. The most complete log has the highest term, and then the highest `lastIndex`."""
     last_index: int
     state_hash: str
-    """Equal on all peers at equal `index`."""
+    """A hash of the replicated state. It is the same on all peers at the same `index`."""
 
 
 class NodeView(Answer, frozen=True):
-    """A peer as the registry knows it, and its part in the cluster."""
+    """A node as the registry records it, with its role in the cluster."""
 
     name: str
     incarnation: int
@@ -115,37 +116,37 @@ class NodeView(Answer, frozen=True):
     capabilities: tuple[str, ...]
     proxies: tuple[str, ...]
     called: tuple[str, ...]
-    """Those of them that clients have called lately."""
+    """The proxies that clients have used recently."""
     version: str
     failed_index: int
     reasons: tuple[str, ...]
     notifiers: tuple[str, ...]
     environment: str
-    """It takes experiments for this environment only; empty: all."""
+    """The only environment whose experiments the node accepts, or empty if it accepts all."""
     role: str
-    """`voter`, `observer`, or empty for a node that is no member."""
+    """`voter`, `observer`, or empty if the node is not a member."""
     leader: bool
     voter: bool
     reachable: bool
     behind: int | None
-    """Committed entries that it is not known to have; only the leader knows it."""
+    """The number of committed entries that the node has not acknowledged. Only the leader knows it."""
     live_runs: tuple[str, ...]
 
 
 class Nodes(Answer, frozen=True):
-    """All nodes by name."""
+    """All nodes, sorted by name."""
 
     nodes: tuple[NodeView, ...]
 
 
 class Removed(Answer, frozen=True):
-    """What is there no more."""
+    """The confirmation that something was removed."""
 
     removed: str
 
 
 class JoinBody(Body, frozen=True):
-    """A new peer asks to become a member."""
+    """A new peer's request to join the cluster."""
 
     name: Name
     directory: Annotated[
@@ -156,13 +157,13 @@ class JoinBody(Body, frozen=True):
     version: Word = ""
     observer: Flag = False
     request: Request = ""
-    """For its certificate; empty if it needs none."""
+    """A certificate signing request, or empty if the peer needs no certificate."""
     hosts: Annotated[
         tuple[Annotated[str, Meta(min_length=1)], ...],
         Meta(max_length=8, description="a list of at most 8 names or addresses"),
     ] = ()
     token: Word = ""
-    """Id of a join token; empty if the caller may let peers in."""
+    """The ID of a join token, or empty if the caller itself is allowed to admit peers."""
     proof: Annotated[str, Meta(max_length=2 * limits.NAME, description="a signature with the join token, base64")] = ""
 
     def __post_init__(self) -> None:
@@ -170,46 +171,50 @@ class JoinBody(Body, frozen=True):
         parse_address(self.api_address, what="the field 'apiAddress'")
 
     def asked(self) -> dict[str, Any]:
-        """What the proof signs."""
-        told: dict[str, Any] = msgspec.to_builtins(msgspec.structs.replace(self, token="", proof=""))
-        return told
+        """Return the fields that `proof` signs, as plain data."""
+        fields: dict[str, Any] = msgspec.to_builtins(msgspec.structs.replace(self, token="", proof=""))
+        return fields
 
 
 class JoinAnswer(Answer, frozen=True):
-    """What a new peer needs to take part."""
+    """The information that a new peer needs to join the cluster."""
 
     cluster: str
-    """Id of the cluster."""
+    """The ID of the cluster."""
     members: dict[str, str]
-    """Raft address of every voter by name, and of the new peer: whom it has to be connected to."""
+    """The Raft addresses of the new peer and of all voters, to which it must connect, by name."""
     certificate: str = ""
-    """Its certificate and that of the CA, PEM."""
+    """The new peer's certificate followed by that of its CA, in PEM format."""
     authorities: str = ""
-    """The CAs to trust, PEM."""
+    """The certificates of the CAs to trust, in PEM format."""
 
 
 class HaltBody(Body, frozen=True):
-    """Stop everything."""
+    """A request for an emergency stop, which reverts all faults and prevents new ones."""
 
     reason: Reason = ""
     id: Annotated[str, Meta(max_length=limits.TASK_ID, description=f"an id of at most {limits.TASK_ID} characters")] = (
         ""
     )
-    """Chosen by a caller who may have to repeat the request."""
+    """An ID that the caller may choose, so that the request can be retried safely."""
 
 
 class HaltAnswer(Answer, frozen=True):
-    """A halt is in force."""
+    """The confirmation that a halt is in force."""
 
     id: str
     logged: bool
-    """Whether it is in the Raft log already. If not, every peer that knows it proposes it once there is a quorum."""
+    """Whether the halt is already in the Raft log. If not, every peer that has it proposes it once there is a quorum.
+    """
     told: tuple[str, ...]
-    """Names of the peers that it was sent to directly, the asked one included, sorted. A frozen one obeys later."""
+    """The sorted names of the peers to which the halt was sent directly, including the responding peer.
+
+    A peer that is frozen applies the halt when it resumes.
+    """
 
 
 class ResumeBody(Body, frozen=True):
-    """Lift halts."""
+    """A request to lift halts."""
 
     halts: Annotated[
         Annotated[tuple[Annotated[str, Meta(min_length=1)], ...], Meta(max_length=1000)] | None,
@@ -218,13 +223,13 @@ class ResumeBody(Body, frozen=True):
 
 
 class ResumeAnswer(Answer, frozen=True):
-    """These halts are not in force any more."""
+    """The halts that were lifted."""
 
     lifted: tuple[str, ...]
 
 
 class HealthCheck(Part, frozen=True, omit_defaults=True):
-    """Whether a peer works. Who has not said who he is learns only the first two."""
+    """The liveness and readiness of a peer. Unauthenticated callers get only `live` and `ready`."""
 
     live: bool
     ready: bool

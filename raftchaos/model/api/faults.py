@@ -1,4 +1,4 @@
-"""Faults and proxies, as the API takes and answers them."""
+"""The API's requests and responses for faults and proxies."""
 
 from __future__ import annotations
 
@@ -13,77 +13,78 @@ from raftchaos.model.api.parts import END, Address, Answer, Body, Part
 from raftchaos.model.proxy_statistics import ProxyStatistics
 
 TOXIPROXY_RUN: Final = "toxiproxy:"
-"""With which the undo journal names what callers of the toxiproxy API have set. No id of a task holds a colon."""
+"""The prefix of run IDs for faults that were set through the toxiproxy API. Task IDs never contain a colon."""
 
 
 class ActiveFault(Part, frozen=True):
-    """A fault that is active at a peer now."""
+    """A fault that is currently active on a peer."""
 
     run: str
-    """Id of its run."""
+    """The ID of the fault's run."""
     fault: str
-    """Its type."""
+    """The fault type."""
     target: str
-    """What it is done to, e.g. `proxy:payments`."""
+    """The target of the fault, such as `proxy:payments`."""
     problem: str = ""
-    """Why the last try to revert its run has failed; it is tried again."""
+    """The reason why the last attempt to revert the run failed, if it did. The revert is retried."""
 
 
 class SeenFault(Part, frozen=True):
-    """A fault that is active at a peer, as read back from the world, beside what the undo journal says of it."""
+    """A fault as it was observed on a peer's machine, compared with the undo journal."""
 
     DORMANT: ClassVar[str] = "dormant"
-    """It pulses or repeats, and is off at this moment."""
+    """The fault pulses or repeats, and is currently off."""
     MISSING: ClassVar[str] = "missing"
-    """The undo journal says that it is active, and it is not there."""
+    """The undo journal lists the fault as active, but it was not found."""
     LEFT_OVER: ClassVar[str] = "leftOver"
-    """It is there, and the undo journal does not say so."""
+    """The fault was found, but the undo journal does not list it."""
     UNREADABLE: ClassVar[str] = "unreadable"
-    """Nobody can tell whether it is there."""
+    """The peer cannot determine whether the fault is present."""
 
     run: str
-    """Id of its run, or what names it if it is of none."""
+    """The ID of the fault's run, or another identifier if it belongs to no run."""
     fault: str
     target: str
     journal: bool
-    """Whether the undo journal holds it."""
+    """Whether the undo journal lists the fault."""
     mark: str
-    """One of the words above; empty if world and journal agree that it is active."""
+    """`dormant`, `missing`, `leftOver` or `unreadable`; empty if the machine and the journal agree that it is active.
+    """
     effect: dict[str, int] = field(default_factory=dict)
-    """What it has done so far."""
+    """The counters of what the fault has done so far."""
     origin: str = ""
-    """By what it was set, as its run tells: `task`, or `toxiproxy`, the API that toxiproxy's clients speak."""
+    """The source of the fault, derived from `run`: `task`, or `toxiproxy` for the toxiproxy API."""
 
     def __post_init__(self) -> None:
         force_setattr(self, "origin", "toxiproxy" if self.run.startswith(TOXIPROXY_RUN) else "task")
 
 
 class SeenFaults(Answer, frozen=True):
-    """What is active at a peer."""
+    """The faults that were observed on a peer."""
 
     node: str
     faults: tuple[SeenFault, ...]
 
 
 class FaultTypeView(Part, frozen=True):
-    """A type of fault."""
+    """A fault type in the catalog."""
 
     type: str
     kind: str
     summary: str
     needs: tuple[str, ...]
-    """What a machine must be able to do for it."""
+    """The capabilities that a machine needs for this fault."""
     protocol: str | None
-    """What the proxied bytes must be: `tcp` or `http`; null if it is done by no proxy."""
+    """The protocol that the proxied traffic must use, `tcp` or `http`; null if the fault does not use a proxy."""
     revert_seconds: float
     parameters: dict[str, Any]
-    """JSON schema of its parameters."""
+    """The JSON schema of the fault's parameters."""
     why_not: str = ""
-    """Why the asked peer's machine cannot do it; empty if it can."""
+    """The reason why the responding peer's machine does not support the fault, or empty if it does."""
 
 
 class FaultTypes(Answer, frozen=True):
-    """The types of fault that a peer knows."""
+    """The fault types that a peer knows."""
 
     node: str
     faults: tuple[FaultTypeView, ...]
@@ -100,12 +101,20 @@ _FILE = Annotated[
 
 
 class ProxyBody(Body, frozen=True):
-    """Start a proxy. With a certificate and its key (files on the peer's machine) it ends TLS; the
-    certificate `auto` is made by the peer, for the host of an `https://` service. To an `https://` service
-    it speaks TLS, and verifies its name by the system's CAs, or those of the file `ca`; `clientCertificate` is a file
-    with a certificate to show and its key. `cluster` has ports for the servers that the service announces to its
-    clients: each gets a proxy, NAME-1, NAME-2 and so on. `tls` is for PostgreSQL and MySQL, which begin TLS within
-    their protocol: `starttls` ends it there, `refuse` says that there is none."""
+    """A request to start a proxy.
+
+    With `certificate` and `key`, which are files on the peer's machine, the proxy terminates TLS. If `certificate` is
+    `auto`, the peer issues one for the host of an `https://` upstream.
+
+    The proxy connects to an `https://` upstream with TLS, and verifies its name against the system's CAs or those in
+    the file `ca`. `clientCertificate` is a file with a certificate to present to the upstream, and its key.
+
+    `cluster` is a range of ports for the servers that the upstream announces to its clients. Each of those servers gets
+    its own proxy, named NAME-1, NAME-2 and so on.
+
+    `tls` is for PostgreSQL and MySQL, which negotiate TLS within their own protocol. With `starttls`, the proxy
+    terminates that TLS. With `refuse`, it answers that TLS is not available.
+    """
 
     name: Annotated[
         str,
@@ -132,48 +141,49 @@ class ProxyBody(Body, frozen=True):
 
 
 class OperationView(Part, frozen=True):
-    """The commands or queries of one name that clients sent through a proxy to a database or a broker."""
+    """Statistics of one kind of command or query that clients sent through a proxy to a database or broker."""
 
     proxy: str
-    """`other` for all that have no room of their own."""
+    """The name of the proxy, or `other` for the combined operations that exceed the limit of tracked ones."""
     name: str
-    """Without any value: `GET`, `update orders`."""
+    """The operation without its values, such as `GET` or `update orders`."""
     requests: int
     failed: int
-    """Those that were answered with an error, or not at all."""
+    """The number of requests that got an error or no response."""
     p50: float | None
-    """Median of the latency of those that were answered, ms; null if none was."""
+    """The median latency of the answered requests in milliseconds, or null if none was answered."""
     p95: float | None
     p99: float | None
 
 
 class ProxyView(Answer, frozen=True):
-    """A proxy of a node."""
+    """A proxy on a node."""
 
     node: str
     name: str
     listen: str
     upstream: str
     stats: ProxyStatistics | None
-    """Counters since its process started; null while that is down."""
+    """The counters since the proxy process started, or null while that process is down."""
     certificate: str = ""
-    """Path of the certificate with which it ends TLS, or `auto`; empty: it does not."""
+    """The path of the certificate with which the proxy terminates TLS, or `auto`; empty if it does not terminate TLS.
+    """
     own_certificate: str = ""
-    """The one that the peer has made for `auto`, in PEM."""
+    """The certificate that the peer has issued for `auto`, in PEM format."""
     cluster: str = ""
-    """The ports for the servers that its service announces; empty: addresses are not rewritten."""
+    """The ports for the servers that the upstream announces, or empty if announced addresses are not rewritten."""
     part_of: str = ""
-    """The proxy whose `cluster` has its port. Its `upstream` is empty until a server has got that."""
+    """The proxy whose `cluster` range contains this proxy's port. `upstream` is empty until a server is assigned."""
     problems: tuple[str, ...] = ()
-    """Why clients may bypass the proxies of its cluster."""
+    """The reasons why clients may be bypassing the proxies of the `cluster` range."""
     of_toxiproxy: bool = False
-    """Its addresses were set over toxiproxy's API, which has no authentication."""
+    """Whether the addresses were set through the toxiproxy API, which has no authentication."""
 
 
 class Proxies(Answer, frozen=True):
-    """The proxies of a node by name."""
+    """The proxies of a node, sorted by name."""
 
     node: str
     proxies: tuple[ProxyView, ...]
     operations: tuple[OperationView, ...] = ()
-    """Since the proxy process started, the busiest first."""
+    """The operations since the proxy process started, with the most frequent first."""

@@ -1,4 +1,4 @@
-"""What all bodies and answers have in common, and the values that several bodies take."""
+"""The base classes of all API requests and responses, and the field types that several requests share."""
 
 from __future__ import annotations
 
@@ -11,35 +11,39 @@ from raftchaos.model.names import NAME_LETTERS, NAME_RULE
 
 
 class Body(Struct, frozen=True, rename="camel", omit_defaults=True, forbid_unknown_fields=True):
-    """The body of a request. The description of a value ends the sentence "found X in the field Y, expected"."""
+    """The body of a request.
+
+    The description of a field completes the error message "found X in the field Y, expected ...".
+    """
 
 
 class Nothing(Body, frozen=True):
-    """The body of a request that takes none."""
+    """The body of a request that has no fields."""
 
 
 class Part(Struct, frozen=True, rename="camel"):
-    """A part of an answer."""
+    """An object that is nested in a response."""
 
 
 class MissingNode(Part, frozen=True):
-    """A node whose part of an answer is missing."""
+    """A node that did not contribute its part of a response."""
 
     name: str
     reason: str
 
 
 class Answer(Struct, frozen=True, kw_only=True, rename="camel", omit_defaults=True):
-    """An answer. One that is also in lists does not say there which state it shows."""
+    """The body of a response. When such an object is an element of a list, it omits the fields below."""
 
     index: int = 0
-    """Raft index of the state that it shows."""
+    """The Raft index of the state that the response shows."""
     stale: bool | UnsetType = UNSET
-    """Whether that may be older than what the cluster has decided by now; writes do not say it."""
+    """Whether that state may be older than the cluster's current state. Responses to writes omit this field."""
     stale_reason: str = ""
 
 
-END: Final = r"$(?!\n)"  # of a pattern: `$` alone lets a line break follow
+END: Final = r"$(?!\n)"
+"""The end of the text in a regular expression. `$` alone would allow a trailing line break."""
 
 Flag = Annotated[bool, Meta(description="true or false")]
 Reason = Annotated[str, Meta(max_length=limits.REASON, description=f"a text of at most {limits.REASON} characters")]

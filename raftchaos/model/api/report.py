@@ -1,4 +1,7 @@
-"""The report of a task that has ended, as the API answers it: what was done, and what was seen on all nodes."""
+"""The report of a task as the API returns it: the faults that were injected and what all nodes observed.
+
+Time series in a report have one value for each *interval* of `stepMs` milliseconds, starting at `startMs`.
+"""
 
 from __future__ import annotations
 
@@ -22,165 +25,175 @@ TrafficPeriod = Literal[TaskPeriod, "now"]
 
 
 class ProbeState(StrEnum):
-    """What a probe found in a span of time."""
+    """The result of a probe during one interval."""
 
     OK = "ok"
     BAD = "bad"
-    """At least one answer was not as expected; of traffic, more requests were bad than is promised."""
+    """At least one check failed. For a traffic probe, more requests were bad than its objective allows."""
     UNKNOWN = "unknown"
-    """It could not be asked."""
+    """The probe could not be run."""
 
 
 class Told(Part, frozen=True):
-    """What a probe said when something was not as expected."""
+    """A failed check of a probe."""
 
     at_ms: int
     node: str
     text: str
-    """The failure in words."""
+    """The failure as a sentence."""
     failure: ProbeFailure
 
 
 class ReportedProbe(Part, frozen=True):
-    """A probe of the steady state, with all that was seen of it."""
+    """A probe of the steady state, with all of its results."""
 
     name: str
     type: str
     asked: int
-    """How often it was asked; of traffic, the requests."""
+    """The number of checks. For a traffic probe, the number of requests."""
     bad: int
-    """How often the answer was not as expected; of traffic, the bad requests of the promise that had most."""
+    """The number of failed checks. For a traffic probe, the bad requests of the objective that had the most."""
     unknown: int
-    """How often it could not be asked."""
+    """The number of times that the probe could not be run."""
     detected_ms: int | None
-    """From the beginning of the first fault to the first answer that was not as expected. Null if there was none, and
-    for traffic, where single requests fail all the time."""
+    """The time from the start of the first fault to the first failed check.
+
+    It is null if no check failed. It is also null for traffic probes, because single requests fail all the time.
+    """
     states: tuple[ProbeState | None, ...]
-    """One for each span of `stepMs` from `startMs` on; null where it was not asked."""
+    """The state in each interval of `stepMs` from `startMs`, with null where the probe did not run."""
     told: tuple[Told, ...]
-    """The first ones of each node, oldest first."""
+    """The first failures on each node, oldest first."""
 
 
 class TrafficPhase(Part, frozen=True):
-    """All that clients saw in a part of the time."""
+    """The totals of the clients' traffic during one period."""
 
     seconds: float
     requests: int
     failed: int
     p50: float | None
-    """Median of the latency of answered requests, ms; null if nothing was answered."""
+    """The median latency of the answered requests in milliseconds, or null if none was answered."""
     p95: float | None
     p99: float | None
     hung_seconds: float = 0.0
-    """For how long nobody was answered, though somebody waited: stretches of five seconds or more."""
+    """The total time during which clients were waiting and none got a response. Only stalls of 5 s or more count."""
 
 
 class ReportedTraffic(Part, frozen=True):
-    """What the loads of the task saw, or if it has none, the clients of all proxies of the peers: one value for each
-    span of `stepMs` from `startMs` on, null where no peer was there to see it."""
+    """The traffic of the task's loads or, if it has none, of all proxies of the peers.
+
+    Each series has one value for each interval of `stepMs` from `startMs`, with null where no peer was observing.
+    """
 
     requests: tuple[int | None, ...]
     failed: tuple[int | None, ...]
-    """Those with a status of 500 or above, or without a whole response. A request counts when it ends."""
+    """The requests with a status of 500 or above or an incomplete response. A request is counted when it ends."""
     p50: tuple[float | None, ...]
-    """Median of the latency of answered requests, ms; null also where nothing was answered."""
+    """The median latency of the answered requests in milliseconds. It is also null where none was answered."""
     p95: tuple[float | None, ...]
     p99: tuple[float | None, ...]
     phases: dict[TrafficPeriod, TrafficPhase]
-    """`before` the first fault, while `faults` were active, and `after` the last one; empty if there was none. While
-    the task runs also `now`, the last seconds that all nodes have told."""
+    """The totals `before` the first fault, during the `faults`, and `after` the last one; empty without any fault.
+
+    A running task also has `now`, the most recent seconds that all nodes have reported.
+    """
     hung: tuple[int, ...] = ()
-    """The numbers of the spans, from 0, in which nobody was answered though somebody waited: stretches of five seconds
-    or more."""
+    """The zero-based indexes of the intervals in a stall: 5 s or more in which clients waited and none got a response.
+    """
 
 
 class ReportedNode(Part, frozen=True):
-    """A node that has told what it saw."""
+    """A node that contributed to the report."""
 
     name: str
     version: str
-    """Release of its raftchaos."""
+    """The raftchaos version that the node runs."""
 
 
 class ReportedWeakSpot(Part, frozen=True):
-    """A weak spot, for people."""
+    """A human-readable description of a weak spot."""
 
     number: int
-    """The first that was found is 1."""
+    """The position in the order of discovery, starting at 1."""
     name: str
-    """Its faults: `prices down + catalogue down`."""
+    """The faults that make up the weak spot, such as `prices down + catalogue down`."""
     effect: str
-    """What it does to which endpoints."""
+    """The affected endpoints, and how they are affected."""
     evidence: str
-    """How many requests failed with it, and with each set that lacks one of its faults."""
+    """The number of requests that failed with all of the faults, and with each subset that lacks one of them."""
 
 
 class NoteKind(StrEnum):
-    """What a note of a search is about."""
+    """The topic of a note from a search for weak spots."""
 
     RETRIES = "retries"
     WAITS = "waits"
     NOT_SEARCHED = "notSearched"
-    """A proxy at which the faults of single requests cannot be injected, or not always."""
+    """A proxy at which faults cannot, or cannot always, be injected into single requests."""
     HELD = "held"
     UNDECIDED = "undecided"
     OPEN = "open"
     NEVER_TOGETHER = "neverTogether"
     KNOWN = "known"
     OUTLOOK = "outlook"
-    """What a search would meet, from one that only looked."""
+    """A preview of what a search would encounter, from a search that only observed the traffic."""
 
 
 class SearchNote(Part, frozen=True):
-    """What a search has learned beside weak spots."""
+    """An observation from a search, other than a weak spot."""
 
     kind: NoteKind
     subject: str
     text: str
     advice: str = ""
-    """What to do about it."""
+    """The recommended action."""
 
 
 class SearchSummary(Part, frozen=True):
-    """The `findings` of a search for weak spots, for people."""
+    """A human-readable summary of the `findings` of a search for weak spots."""
 
     total: str
-    """How many weak spots it has found, in what time, at what cost."""
+    """The number of weak spots found, with the time and the cost of the search."""
     weak_spots: tuple[ReportedWeakSpot, ...]
     warnings: tuple[SearchNote, ...]
     others: tuple[SearchNote, ...]
-    """What is known of the faults and pairs that are no weak spots."""
+    """The observations about the faults and pairs of faults that are not weak spots."""
     risk: str
-    """How certain it is; empty if nothing was proved."""
+    """A statement of how certain the findings are, or empty if nothing was confirmed."""
     progress: str = ""
-    """How far it is; empty once it has ended."""
+    """The progress of the search, or empty once it has ended."""
     without_cell: tuple[tuple[int, ...], ...] = ()
-    """The faults and pairs that need an answer, and of which `findings.cells` says nothing."""
+    """The faults and pairs of faults that need a result but have no entry in `findings.cells`."""
 
 
 class TaskReport(Answer, frozen=True, kw_only=True):
     """The report of a task."""
 
     task: TaskView
-    """With every step, run and effect, also those that the cluster's own summary leaves out."""
+    """The task with every step, run and effect, including those that the cluster's own summary omits."""
     sentence: str
-    """The verdict, for people."""
+    """The verdict as a sentence."""
     experiment: ResolvedOrchestration | None
-    """All that was asked for, with every default filled in, and the seed; null if no node has it any more."""
+    """The experiment with its seed and all defaults filled in, or null if no node still has it."""
     start_ms: int
-    """When `traffic` and the states of the probes begin: a minute before the first fault."""
+    """The start of `traffic` and of the probes' states, one minute before the first fault."""
     step_ms: int
     off_ms: int
-    """When the last fault was off; 0 if there was none."""
+    """The time at which the last fault ended, or 0 if there was no fault."""
     traffic: ReportedTraffic
     probes: tuple[ReportedProbe, ...]
     anomalies: tuple[Anomaly, ...] | None
-    """Unexpected ones first. Null if unknown. A minute is analysed after its end, so a report that is made at
-    once may lack the last ones."""
+    """The anomalies, with unexpected ones first, or null if they are unknown.
+
+    Each minute is analyzed after it ends, so a report that is requested immediately may lack the latest anomalies.
+    """
     nodes: tuple[ReportedNode, ...]
     missing: tuple[MissingNode, ...]
     operations: dict[TaskPeriod, tuple[OperationView, ...]] = field(default_factory=dict)
-    """Commands and queries through the proxies of the peers, the busiest first: `before` the first fault, while
-    `faults` were active, and `after` the last one."""
+    """The commands and queries that passed through the proxies, with the most frequent first.
+
+    They are grouped by period: `before` the first fault, during the `faults`, and `after` the last one.
+    """
     search: SearchSummary | None = None
-    """Only of a search for weak spots that has begun."""
+    """The summary of the search for weak spots, if the task is one and has started."""

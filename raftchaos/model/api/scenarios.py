@@ -11,10 +11,10 @@ class Template(Part, frozen=True):
     name: str
     question: str
     text: str
-    """YAML with comments."""
+    """The experiment as YAML with comments."""
 
 
 class Templates(Answer, frozen=True, kw_only=True):
-    """All of them by name."""
+    """All built-in experiment templates, sorted by name."""
 
     templates: tuple[Template, ...]

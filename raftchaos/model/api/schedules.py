@@ -1,4 +1,4 @@
-"""Schedules and freezes, as the API takes and answers them."""
+"""The API's requests and responses for schedules and freezes."""
 
 from __future__ import annotations
 
@@ -15,61 +15,62 @@ Moment = Annotated[int, Meta(ge=0, le=INTEGER, description="milliseconds since 1
 
 
 class FiringView(Part, frozen=True, omit_defaults=True):
-    """One time at which a schedule was due."""
+    """An occasion on which a schedule was due."""
 
     at_ms: int
     task: str = ""
     reason: str = ""
-    """Why it started no task."""
+    """The reason why no task was started, if none was."""
     outcome: str = ""
     """The verdict of the task, or its status until it has ended; empty if the cluster no longer keeps it."""
 
 
 class ScheduleView(Answer, frozen=True, kw_only=True):
-    """A schedule."""
+    """A schedule that starts an experiment at set times."""
 
     name: str
     description: str
     when: str
-    """A cron line, `once`, or how long it is between two times on average."""
+    """A cron expression, `once`, or the average interval between firings."""
     time_zone: str
     policy: ConcurrencyPolicy
     suspended: bool
     upcoming_ms: tuple[int, ...]
-    """The next times, in milliseconds since 1970; none if it is suspended or over."""
+    """The next firing times in milliseconds since the epoch. There are none if the schedule is suspended or finished.
+    """
     firings: tuple[FiringView, ...]
-    """The last times, oldest first."""
+    """The most recent firings, oldest first."""
     digest: str
-    """Of what its document says, in hexadecimal."""
+    """The hexadecimal digest of the schedule's document."""
     saved_by: str
-    """Who saved or resumed it last. If that is an API token, nothing starts without it."""
+    """The caller that last saved or resumed the schedule. If it is an API token, tasks start only while it is valid."""
 
 
 class Schedules(Answer, frozen=True, kw_only=True):
-    """All schedules by name."""
+    """All schedules, sorted by name."""
 
     schedules: tuple[ScheduleView, ...]
 
 
 class TriggerBody(Body, frozen=True):
-    """Run the experiment of a schedule now."""
+    """A request to run the experiment of a schedule now."""
 
     id: TaskId = ""
-    """That of its task, chosen by a caller who may have to repeat the request."""
+    """The ID of the new task. The caller may choose it, so that the request can be retried safely."""
 
 
 class FreezeBody(Body, frozen=True, kw_only=True):
-    """Accept no task in a span of time."""
+    """A request for a freeze: a period during which the cluster accepts no tasks."""
 
     from_ms: Moment
     to_ms: Moment
     reason: Reason = ""
     id: Word = ""
-    """Chosen by a caller who may have to repeat the request."""
+    """An ID that the caller may choose, so that the request can be retried safely."""
 
 
 class FreezeView(Part, frozen=True):
-    """A time in which no task is accepted."""
+    """A period during which the cluster accepts no tasks."""
 
     id: str
     from_ms: int
@@ -78,6 +79,6 @@ class FreezeView(Part, frozen=True):
 
 
 class Freezes(Answer, frozen=True, kw_only=True):
-    """Those that are not over, by their beginning."""
+    """The current and future freezes, sorted by start time."""
 
     freezes: tuple[FreezeView, ...]

@@ -1,4 +1,4 @@
-"""Tasks, as the API takes and answers them."""
+"""The API's requests and responses for tasks: validating, previewing, submitting and inspecting them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _NAMED: Final = {"anyOf": [{"$ref": _DOCUMENTS + kind} for kind in ("ChaosScenar
 
 
 class PreviewBody(Body, frozen=True):
-    """What would an orchestration do now?"""
+    """A request to preview what an experiment would do if it were submitted now."""
 
     document: Annotated[
         Any,
@@ -30,39 +30,39 @@ class PreviewBody(Body, frozen=True):
         Meta(description="a list of the documents that its steps name: ChaosScenario and ChaosOrchestration"),
     ] = field(default_factory=list)
     mandate: Annotated[Mandate | None, Meta(description="a user of Kubernetes, and namespaces that are spared")] = None
-    """Whom it is for, if its submitter only passes it on. It gives no rights: theirs must be enough, too."""
+    """The user on whose behalf the caller submits the experiment. It grants no rights: both must be authorized."""
 
 
 class CheckBody(Body, frozen=True):
-    """Is this a valid experiment?"""
+    """A request to validate the text of an experiment."""
 
     text: Annotated[str, Meta(max_length=limits.CHECKED, description=f"YAML, at most {limits.CHECKED:,} characters")]
 
 
 class ProblemView(Part, frozen=True):
-    """Something that is wrong with a text."""
+    """A problem in the text of an experiment."""
 
     line: int
-    """The first is 1."""
+    """The line number, starting at 1."""
     path: str
-    """Where it is in the document: `spec.steps[1].durationSeconds`."""
+    """The location within the document, such as `spec.steps[1].durationSeconds`."""
     code: str
     """The stable name of this kind of problem, such as `unknown-field`."""
     found: str
     expected: str
     suggestion: str | None
-    """What was probably meant."""
+    """A guess at what the author meant."""
     message: str
-    """The last three as a sentence."""
+    """`found`, `expected` and `suggestion` combined into a sentence."""
 
 
 class CheckAnswer(Answer, frozen=True):
-    """What is wrong with a text, or what it says."""
+    """The result of validating a text: its problems, or the experiments that it contains."""
 
     problems: tuple[ProblemView, ...]
-    """The first ones, by line."""
+    """The first problems, sorted by line."""
     documents: tuple[PreviewBody, ...]
-    """Each experiment in it with the documents that its steps name; none while there is a problem."""
+    """Each experiment with the documents that its steps refer to. The list is empty if there are problems."""
 
 
 TaskId = Annotated[
@@ -76,44 +76,47 @@ TaskId = Annotated[
 
 
 class TaskBody(PreviewBody, frozen=True):
-    """Accept an orchestration as a task."""
+    """A request to submit an experiment as a task."""
 
     id: TaskId = ""
-    """Chosen by the caller, for ever; without one an id is made."""
+    """The permanent ID of the task. If the caller chooses none, one is generated."""
 
 
 class RerunBody(Body, frozen=True):
-    """Do again what a task did."""
+    """A request to repeat the experiment of an earlier task."""
 
     seed: Annotated[Literal["same", "new"], Meta(description="same or new")] = "same"
-    """With `new`, other targets and moments are drawn where the experiment leaves them to chance."""
+    """Whether to reuse the seed. With `new`, the experiment's random choices of targets and times are made again."""
     id: TaskId = ""
-    """Of the new task, chosen by the caller; without one an id is made."""
+    """The ID of the new task. If the caller chooses none, one is generated."""
 
 
 class CancelBody(Body, frozen=True):
-    """Revert what is active and end the task."""
+    """A request to revert a task's active faults and end the task."""
 
     reason: Reason = ""
 
 
 class FaultView(Part, frozen=True, omit_defaults=True):
-    """A fault of a step. Its parameters are complete. Once its task has ended, long texts in them are cut short, or
-    all are left out: see `shed`."""
+    """A fault of a step, with all parameters filled in.
+
+    After the task has ended, long texts in the parameters may be truncated, or the parameters omitted; see the task's
+    `shed`.
+    """
 
     type: str
     parameters: dict[str, Any]
     one_shot: bool = False
-    """It cannot be reverted."""
+    """Whether this is a one-shot fault, which cannot be reverted."""
 
     @property
     def common(self) -> CommonParameters:
-        """The parameters that can be read without the fault catalogue."""
+        """The parameters that can be read without the fault catalog."""
         return CommonParameters.decode(self.parameters)
 
 
 class RunView(Part, frozen=True):
-    """One step on one node. Times are milliseconds since 1970, 0 where nothing is known."""
+    """A run: one step on one node. Times are in milliseconds since the epoch, or 0 if unknown."""
 
     id: str
     iteration: int
@@ -128,13 +131,13 @@ class RunView(Part, frozen=True):
     duration_seconds: float
     reason: str
     effects: tuple[Effect, ...]
-    """What each fault of the step did; empty until the run has ended."""
+    """The effect of each fault of the step. The list is empty until the run has ended."""
     why: str = ""
     """The reason in plain words."""
 
 
 class StepPart(Part, frozen=True, omit_defaults=True):
-    """What a step does."""
+    """The faults and the timing of a step."""
 
     name: str
     scenario: str
@@ -149,18 +152,18 @@ class StepView(StepPart, frozen=True):
 
     index: int
     status: str
-    """`pending`, `running`, `notReached`, or the worst that came of its runs."""
+    """`pending`, `running`, `notReached`, or the worst outcome among the step's runs."""
     runs: tuple[RunView, ...]
     effects: tuple[Effect, ...] | None = None
-    """What its faults did on all nodes; only of a task that has ended."""
+    """The effects of the step's faults across all nodes. They are present only after the task has ended."""
     pods: tuple[str, ...] = ()
-    """The pods of Kubernetes that it is done to, as NAMESPACE/NAME."""
+    """The targeted Kubernetes pods, as NAMESPACE/NAME."""
     when: str = ""
-    """The condition on which it takes place; empty: always."""
+    """The condition under which the step runs, or empty if it always runs."""
 
 
 class NodeOutcome(Part, frozen=True):
-    """What came of a task at one node."""
+    """The outcome of a task on one node."""
 
     outcome: str
     reason: str
@@ -170,18 +173,18 @@ class NodeOutcome(Part, frozen=True):
 
 
 class UnderFaults(Part, frozen=True):
-    """What a probe has seen while faults were active."""
+    """The results of a probe while faults were active."""
 
     asked: int = 0
-    """How many answers there were; of traffic, requests."""
+    """The number of checks. For a traffic probe, the number of requests."""
     bad: int = 0
-    """How many of them were not as expected."""
+    """The number of those that did not meet the expectation."""
     outage_ms: int = 0
-    """How long nobody was served at a time, at most."""
+    """The longest continuous period during which no client was served."""
 
 
 class ResponseTimes(Part, frozen=True):
-    """Percentiles in milliseconds."""
+    """Percentiles of the response time, in milliseconds."""
 
     p50: int
     p95: int
@@ -189,31 +192,31 @@ class ResponseTimes(Part, frozen=True):
 
 
 class ProbeOutcome(Part, frozen=True):
-    """What a probe of the steady state has seen in the whole task."""
+    """The results of a steady-state probe over the whole task."""
 
     name: str
     asked: int
-    """How often it was asked; of traffic, the requests."""
+    """The number of checks. For a traffic probe, the number of requests."""
     bad: int
-    """How often the answer was not as expected; of traffic, the requests that failed or were too slow."""
+    """The number of failed checks. For a traffic probe, the number of requests that failed or were too slow."""
     unknown: int
-    """How often it could not be asked."""
+    """The number of times that the probe could not be run."""
     found: float | None = None
-    """The number that its last answer had, if it finds one."""
+    """The number that the last check measured, if this type of probe measures one."""
     under: UnderFaults = UnderFaults()
-    """What it has seen while faults were active."""
+    """The results while faults were active."""
     before: ResponseTimes | None = None
-    """How long answers took before the first fault, errors that came in time left out; null: there was none."""
+    """The response times before the first fault, excluding errors that arrived in time; null if there were none."""
     faults: ResponseTimes | None = None
-    """While faults were active."""
+    """The response times while faults were active."""
     after: ResponseTimes | None = None
-    """After the last one."""
+    """The response times after the last fault."""
     below_ms: int = 0
-    """How long an answer may take; 0: as long as it likes."""
+    """The limit for the response time, or 0 if there is none."""
 
 
 class ReasonView(Part, frozen=True):
-    """One reason for a verdict, as data and as a sentence. Later releases may add codes."""
+    """A reason for a verdict, as data and as a sentence. Later releases may add codes."""
 
     code: str
     """The stable identifier of this kind of reason, such as `outageTooLong`."""
@@ -226,14 +229,14 @@ class ReasonView(Part, frozen=True):
 
 
 class AssertionOutcome(Part, frozen=True):
-    """What became of an assertion."""
+    """The outcome of an assertion."""
 
     name: str
-    """In the words of the experiment."""
+    """The assertion as the experiment states it."""
     held: bool | None
-    """Null: unknown."""
+    """Whether the assertion held, or null if that is unknown."""
     told: str
-    """What was found, and what was expected."""
+    """A sentence that states what was found and what was expected."""
     claim: str = ""
     """The field of the document that makes the assertion, such as `holdsForShare`; or `ledger`."""
     reason: ReasonView | None = None
@@ -241,34 +244,34 @@ class AssertionOutcome(Part, frozen=True):
 
 
 class ServiceOutcome(Part, frozen=True):
-    """What came of the service."""
+    """The outcome of a task for the service under test."""
 
     clients: str
-    """What clients saw while the faults were active, as a sentence; empty if there were none."""
+    """A sentence about what clients experienced during the faults, or empty if there were no clients."""
     recovered_ms: int | None
-    """How long after the last fault the steady state held again; null if it did not, or nobody asked."""
+    """The time from the last fault until the steady state held again; null if it did not, or was not checked."""
     broken: str
-    """Why it has not recovered; empty if it has, or nobody asked."""
+    """The reason why the service did not recover; empty if it recovered, or was not checked."""
     unknown: str
-    """Why it is unknown."""
+    """The reason why the outcome is unknown, if it is."""
     probes: tuple[ProbeOutcome, ...]
     assertions: tuple[AssertionOutcome, ...] = ()
     survived: str = ""
-    """How long faults were active, and how many answers were wrong meanwhile, as a sentence."""
+    """A sentence that states how long faults were active and how many checks failed during that time."""
 
 
 class BrokeIn(Part, frozen=True):
-    """Where a service stopped keeping its steady state."""
+    """The point at which a service lost its steady state."""
 
     step: int
-    """The `index` of the step that it did not survive."""
+    """The `index` of the step that the service did not survive."""
     at_ms: int
     after_ms: int
-    """How long the faults of the step had been active then."""
+    """The time for which the faults of that step had been active."""
 
 
 class TaskRow(Answer, frozen=True):
-    """A task in a list."""
+    """The summary of a task, as it appears in lists."""
 
     id: str
     name: str
@@ -276,46 +279,48 @@ class TaskRow(Answer, frozen=True):
     mode: CoordinationMode
     status: TaskStatus
     final: TaskStatus | None
-    """What it ends as; known while it reverts."""
+    """The status with which the task will end. It is already known while the task reverts its faults."""
     verdict: Verdict | None
     reason: str
     """The category and the reasons in one line. Programs should use `reasonCategory` and `reasons`."""
     targets: tuple[str, ...]
-    """Names of the nodes that it may touch."""
+    """The names of the nodes that the task may affect."""
     max_nodes: int
     disarmed: tuple[str, ...]
-    """Safety nets that it does without."""
+    """The safety checks that the experiment has disabled."""
     submitted_ms: int
     started_ms: int
     recovering_ms: int
-    """When its last fault was off, if its service is watched after it; 0 otherwise."""
+    """The time at which the last fault ended, if the service's recovery is being observed; otherwise 0."""
     ended_ms: int
     deadline_ms: int
     step_count: int
-    """0 if nobody knows it any more."""
+    """The number of steps, or 0 if it is no longer known."""
     current_step: int
     progress: float
-    """How much of it is over, 0 to 1."""
+    """The completed fraction of the task, from 0 to 1."""
     failed_steps: tuple[str, ...] = ()
-    """Names of the steps that have failed at a node."""
+    """The names of the steps that failed on at least one node."""
     nodes: dict[str, NodeOutcome] | None = None
-    """What came of it at each node; this and what follows only of a task that has ended."""
+    """The outcome on each node. This field and the next four are present only after the task has ended."""
     outcomes: dict[str, int] | None = None
-    """How many nodes had which outcome."""
+    """The number of nodes with each outcome."""
     nodes_omitted: int | None = None
-    """How many are not among `nodes`."""
+    """The number of nodes that are omitted from `nodes`."""
     service: ServiceOutcome | None = None
     shed: tuple[str, ...] | None = None
-    """What was left out for its size."""
+    """The details that were omitted to limit the size of the stored task."""
     approved_by: str = ""
-    """Who let it begin, if it needed approval."""
+    """The caller that approved the task, if it needed approval."""
     broke_in: BrokeIn | None = None
-    """Known as soon as the service has broken: the task then ends as failed. Null if it survived every step, or nobody
-    can tell."""
+    """The point at which the service broke; null if it survived every step, or if that is unknown.
+
+    It is set as soon as the service breaks, and the task then ends as failed.
+    """
     reason_category: ReasonCategory | None = None
-    """The kind of problem with which it ends, if any."""
+    """The kind of problem with which the task ends, if any."""
     reasons: tuple[ReasonView, ...] = ()
-    """Why it has its verdict, or is ending early. The main reason comes first."""
+    """The reasons for the verdict, or for ending early. The main reason comes first."""
 
 
 class TaskView(TaskRow, frozen=True, kw_only=True):
@@ -323,19 +328,19 @@ class TaskView(TaskRow, frozen=True, kw_only=True):
 
     steps: tuple[StepView, ...]
     now_ms: int
-    """The wall clock of the peer."""
+    """The wall-clock time of the responding peer."""
     exploration: Exploration | None = None
-    """What it searches, if it is a search for weak spots."""
+    """The settings of the search, if the task is a search for weak spots."""
     findings: Findings | None = None
-    """What that has found so far. Of a task that has ended some may be left out: see `shed`."""
+    """The findings of the search so far. After the task has ended, some may be omitted; see `shed`."""
 
 
 class Tasks(Answer, frozen=True):
-    """A page of tasks: unfinished ones first, then the newest."""
+    """A page of tasks: the unfinished ones first, then the others from newest to oldest."""
 
     tasks: tuple[TaskRow, ...]
     next: str
-    """The id to continue after; empty at the end."""
+    """The ID after which the next page starts, or empty on the last page."""
 
 
 class PlannedRun(Part, frozen=True):
@@ -343,46 +348,46 @@ class PlannedRun(Part, frozen=True):
 
     run: str
     node: str
-    """`*` stands for whichever node asks first."""
+    """The name of the node, or `*` for whichever node claims the run first."""
     duration_seconds: float
 
 
 class SearchStage(Part, frozen=True):
-    """A step that is one strength of a search."""
+    """The place of a step in a bisection, which tries a fault at several strengths."""
 
     of: str
-    """Name of the search: all of its strengths have it, and follow each other."""
+    """The name of the bisection. All of its steps have the same name here, and are consecutive."""
     parameter: str
     value: float
 
 
 class PlannedStep(StepPart, frozen=True):
-    """A step of a preview."""
+    """A step in a preview."""
 
     runs: tuple[PlannedRun, ...]
     deeds: dict[str, str] = field(default_factory=dict)
-    """What it would do beyond what it says itself, by node: how much of which disk or memory, or which processes."""
+    """For each node, the details of what the step would do, such as which processes or how much of which disk."""
     pods: tuple[str, ...] = ()
-    """The pods of Kubernetes that it would be done to, as NAMESPACE/NAME."""
+    """The Kubernetes pods that would be targeted, as NAMESPACE/NAME."""
     when: str = ""
-    """The condition on which it takes place; empty: always."""
+    """The condition under which the step runs, or empty if it always runs."""
     stage: SearchStage | None = None
 
 
 class PlannedLoad(Part, frozen=True):
-    """A load of a preview."""
+    """A load in a preview."""
 
     name: str
     target: str
-    """What gets it, as POST http://shop.example/orders, or the address that gets connections."""
+    """The request, such as POST http://shop.example/orders, or the address to which connections are opened."""
     requests_per_second: float
-    """Of all nodes together."""
+    """The total rate of all nodes."""
     nodes: tuple[str, ...]
-    """Those that would send it now."""
+    """The nodes that would currently send the load."""
 
 
 class Refusal(Part, frozen=True, omit_defaults=True):
-    """Why something would be refused."""
+    """A reason why a request would be refused."""
 
     code: str
     error: str
@@ -390,7 +395,7 @@ class Refusal(Part, frozen=True, omit_defaults=True):
 
 
 class Bounds(Part, frozen=True):
-    """How many nodes may be under faults at once."""
+    """The limits on the number of nodes that may have active faults at the same time."""
 
     active_nodes: int
     max_nodes: int | None
@@ -399,7 +404,7 @@ class Bounds(Part, frozen=True):
 
 
 class PreviewAnswer(Answer, frozen=True):
-    """What an orchestration would do now."""
+    """A preview of what an experiment would do if it were submitted now."""
 
     accepted: bool
     refusals: tuple[Refusal, ...]
@@ -407,16 +412,16 @@ class PreviewAnswer(Answer, frozen=True):
     mode: CoordinationMode
     deadline_seconds: float
     disarmed: tuple[str, ...]
-    """Safety nets that it would do without."""
+    """The safety checks that the experiment disables."""
     targets: tuple[str, ...]
-    """Nodes that it may touch."""
+    """The nodes that the experiment may affect."""
     takers: int
-    """How many nodes each step is on at a time."""
+    """The number of nodes on which each step runs at a time."""
     limits: Bounds
     steps: tuple[PlannedStep, ...]
     load: tuple[PlannedLoad, ...] = ()
-    """What a service would get, from the acceptance until the end."""
+    """The loads that would be sent from the acceptance of the task until its end."""
     stages: tuple[tuple[str, ...], ...] = ()
     """The nodes of each stage of a rollout."""
     asked: bool = False
-    """Whether the nodes were asked if they can run it; only an operator's dry run does that."""
+    """Whether the nodes were asked if they can run the experiment. Only a dry run by an operator asks them."""

@@ -1,7 +1,10 @@
-"""The catalogue of faults, as documents know them. Each file of this folder declares one, and its name is the fault's;
-those that proxies do are in `model.proxy_faults`.
+"""The catalog of all built-in fault types, `FAULTS`.
 
-This says what may be written; what a fault does to the world is in `faults` and `proxy.faults`.
+Each fault is declared in a module that is named after it. The catalog lists those modules, and imports one only when
+its entry is needed.
+
+The entries describe what documents may contain. The implementations are in `raftchaos.faults` and
+`raftchaos.proxy.faults`.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ from raftchaos.model.proxy_faults import PROXY_FAULTS, declared
 
 
 class _Catalogue(UserDict[str, FaultType]):
-    """Each fault is loaded when it is asked for: a document names one or two, and each is a file."""
+    """A mapping that imports each fault's module on first access, because a document uses only a few faults."""
 
     def __getitem__(self, name: str) -> FaultType:
         fault: FaultType | None = self.data[name]
@@ -28,6 +31,6 @@ class _Catalogue(UserDict[str, FaultType]):
 
 _NAMES: Final = sorted([*PROXY_FAULTS, *(file.name for file in iter_modules(__path__))])
 FAULTS: Final = _Catalogue(dict.fromkeys(_NAMES))  # type: ignore[arg-type]
-"""Every fault by its type, in the order of their names."""
+"""Every fault by its type, in alphabetical order."""
 
 __all__ = ["FAULTS", "FaultParameters", "FaultType", "OneShotParameters", "Parameters"]

@@ -1,4 +1,4 @@
-"""clock_offset: a command is started under a clock that is wrong."""
+"""The `clock_offset` fault: a command runs with a clock that is ahead or behind."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from raftchaos.model.parameters import FaultParameters, FaultType
 from raftchaos.model.parameters.command import Command
 from raftchaos.model.part import Rule
 
-_FAULT_CLOCK_OFFSET: Final = 3.2e9  # a hundred years in seconds
+_FAULT_CLOCK_OFFSET: Final = 3.2e9  # About a hundred years.
 
 
 class ClockOffsetParameters(FaultParameters):

@@ -1,4 +1,4 @@
-"""cpu_load: processors of the node are kept busy."""
+"""The `cpu_load` fault: worker processes keep the node's CPUs busy."""
 
 from __future__ import annotations
 
@@ -9,12 +9,15 @@ from msgspec import Meta
 from raftchaos.model.parameters import FaultParameters, FaultType
 from raftchaos.model.values import SomePercent
 
-_FAULT_WORKERS: Final = 256  # processes that burn CPU time
+_FAULT_WORKERS: Final = 256
 
 
 class CpuLoadParameters(FaultParameters):
-    """Burns CPU time in processes of its own. Of the time that a control group allows the peer a fifth is left. In a
-    pod, it burns the time that the limits of the container allow."""
+    """Consumes CPU time in separate worker processes.
+
+    If a control group limits the peer's CPU time, a fifth of that time is left unused. In a pod, the workers consume
+    the time that the container's limits allow.
+    """
 
     in_pods = True
 

@@ -1,4 +1,4 @@
-"""custom: an executable pair of the operator injects a fault and reverts it."""
+"""The `custom` fault: two executables that the peer's operator provides inject and revert the fault."""
 
 from __future__ import annotations
 
@@ -11,15 +11,17 @@ from raftchaos.model.hiding import SECRET
 from raftchaos.model.parameters import FaultParameters, FaultType
 from raftchaos.model.values import Name
 
-_PLUGIN_ARGUMENTS: Final = 32  # of one use of a plug-in
-_PLUGIN_ARGUMENT: Final = 1024  # characters of one of them
+_PLUGIN_ARGUMENTS: Final = 32
+_PLUGIN_ARGUMENT: Final = 1024
 
 Argument = Annotated[str, Meta(max_length=_PLUGIN_ARGUMENT)] | bool | int | float
 
 
 class CustomParameters(FaultParameters):
-    """Runs `inject` and later `revert` of a plug-in that the operator of the peer allows. No text of the experiment is
-    ever run: it only names the plug-in and gives it values."""
+    """Runs the executables `inject` and later `revert` of a plug-in that the peer's operator has allowed.
+
+    No text from the experiment is ever executed. The experiment only names the plug-in and passes values to it.
+    """
 
     plugin: Annotated[Name, "Name of a folder in the peer's --plugins folder, with `inject` and `revert`."]
     arguments: Annotated[

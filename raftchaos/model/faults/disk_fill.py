@@ -1,4 +1,4 @@
-"""disk_fill: a file system of the node has little room left."""
+"""The `disk_fill` fault: a file system on the node runs low on space."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from raftchaos.model.parameters.selection import AbsolutePath, Room
 from raftchaos.model.values import SomePercent
 from raftchaos.model.violations import FieldConflict, Violation
 
-_FAULT_DISK_FLOOR: Final = 16 * 1024 * 1024  # the least that may be left free on a disk
-_FAULT_DISK_LEFT: Final = 64 * 1024 * 1024  # what is left free unless another number is said
+_FAULT_DISK_FLOOR: Final = 16 * 1024 * 1024
+_FAULT_DISK_LEFT: Final = 64 * 1024 * 1024
 
 
 class DiskFillParameters(FaultParameters):
-    """Takes space on a file system with one file that is removed afterwards."""
+    """Fills a file system with a single file, which is removed when the fault is reverted."""
 
     in_pods = True
 

@@ -1,4 +1,4 @@
-"""disk_io_load: the disk below a folder of the node is kept busy."""
+"""The `disk_io_load` fault: worker processes keep the disk that holds a folder busy."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _FAULT_IO_WORKERS: Final = 32
 
 
 class DiskIoLoadParameters(FaultParameters):
-    """Writes, syncs and reads files of its own in processes of its own; the files are removed afterwards."""
+    """Writes, syncs and reads temporary files in worker processes. The files are removed afterward."""
 
     in_pods = True
 

@@ -1,4 +1,4 @@
-"""disk_throttle: processes of the node read and write a disk more slowly."""
+"""The `disk_throttle` fault: the disk reads and writes of selected processes are rate-limited."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from raftchaos.model.parameters.selection import AbsolutePath, Bytes, SelectedPr
 from raftchaos.model.part import fields_of
 from raftchaos.model.violations import MissingField, Violation
 
-_FAULT_OPERATIONS: Final = 10_000_000  # a second
+_FAULT_OPERATIONS: Final = 10_000_000
 
 Operations = Annotated[int, Meta(ge=1, le=_FAULT_OPERATIONS)]
 
@@ -21,11 +21,11 @@ WORDS: Final = {
     "read_operations_per_second": "riops",
     "write_operations_per_second": "wiops",
 }
-"""What the kernel calls each limit, in `io.max` of cgroup v2."""
+"""The key of each limit in the cgroup v2 file `io.max`."""
 
 
 class DiskThrottleParameters(SelectedProcesses):
-    """Limits what the control groups of the selected processes read from and write to one disk."""
+    """Limits the rate at which the control groups of the selected processes read from and write to one disk."""
 
     in_pods = False
 
@@ -43,8 +43,8 @@ class DiskThrottleParameters(SelectedProcesses):
         return super().validate()
 
     def limits(self) -> dict[str, int]:
-        """The limits that are said, by the kernel's words."""
-        return {word: getattr(self, name) for name, word in WORDS.items() if getattr(self, name) is not None}
+        """Return the limits that are set, by their keys in `io.max`."""
+        return {key: getattr(self, name) for name, key in WORDS.items() if getattr(self, name) is not None}
 
 
 FAULT = FaultType(

@@ -1,4 +1,4 @@
-"""dns_failure: names cannot be looked up."""
+"""The `dns_failure` fault: DNS lookups time out or are refused."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from raftchaos.model.values import SomePercent
 
 
 class DnsFailureParameters(NamespaceParameters):
-    """Name servers do not answer, or cannot be reached. Names that are cached or in /etc/hosts are still found."""
+    """Makes name servers silent or unreachable. Names that are cached or listed in /etc/hosts still resolve."""
 
     mode: Annotated[
         Literal["timeout", "refused"],

@@ -1,4 +1,4 @@
-"""file_descriptors: processes of the node can open no more files, or many files of the host are open."""
+"""The `file_descriptors` fault: selected processes, or the whole host, run low on file descriptors."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _FAULT_DESCRIPTORS: Final = 1_000_000
 
 
 class FileDescriptorsParameters(ProcessSelection):
-    """Leaves the selected processes few or no free file descriptors, or holds many in a process of its own."""
+    """Leaves the selected processes few or no free file descriptors, or holds many open in a separate process."""
 
     leave: Annotated[
         int,

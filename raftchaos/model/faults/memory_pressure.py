@@ -1,4 +1,4 @@
-"""memory_pressure: memory of the node is held."""
+"""The `memory_pressure` fault: the node runs low on memory."""
 
 from __future__ import annotations
 
@@ -11,8 +11,11 @@ from raftchaos.model.violations import FieldConflict, Violation
 
 
 class MemoryPressureParameters(FaultParameters):
-    """Holds memory, down to a floor of 256 MiB or a twentieth that stays available, whichever is more. In a
-    pod, its limit counts, of which a twentieth stays available."""
+    """Allocates and holds memory.
+
+    At least 256 MiB or 5% of the memory stays available, whichever is more. In a pod, 5% of the pod's memory limit
+    stays available.
+    """
 
     in_pods = True
 

@@ -1,4 +1,4 @@
-"""network_bandwidth: the link between the node and other hosts is slow."""
+"""The `network_bandwidth` fault: the traffic between the node and other hosts is rate-limited."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from msgspec import Meta
 from raftchaos.model.parameters import FaultType
 from raftchaos.model.parameters.network import Direction, NetworkParameters
 
-_FAULT_RATE_KB: Final = 10_000_000.0  # kilobytes a second: 80 Gbit/s
+_FAULT_RATE_KB: Final = 10_000_000.0  # 80 Gbit/s
 
 
 class NetworkBandwidthParameters(NetworkParameters):
-    """Outgoing packets wait their turn in a queue; of incoming ones those beyond the rate are dropped."""
+    """Limits the rate of traffic. Outgoing packets are queued; incoming packets that exceed the rate are dropped."""
 
     kilobytes_per_second: Annotated[
         float,

@@ -1,4 +1,4 @@
-"""network_delay: what the node sends arrives later, twice, out of order or damaged."""
+"""The `network_delay` fault: the node's outgoing packets are delayed, duplicated, reordered or corrupted."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from raftchaos.model.violations import FieldConflict, MissingField, Violation
 
 
 class NetworkDelayParameters(NetworkParameters):
-    """Touches outgoing packets, by the kernel's netem."""
+    """Delays, duplicates, reorders or corrupts outgoing packets with the kernel's netem."""
 
     delay_ms: Annotated[Milliseconds, "Delay of the packets, in milliseconds, 0 to 600000; default 100."] = 100.0
     jitter_ms: Annotated[

@@ -1,4 +1,4 @@
-"""node_cordon: a node of Kubernetes gets no new pods."""
+"""The `node_cordon` fault: no new pods are scheduled on a Kubernetes node."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from raftchaos.model.parameters import FaultParameters, FaultType
 
 
 class NodeCordonParameters(FaultParameters):
-    """Marks the node as unschedulable. With pods as targets: the nodes that they are on."""
+    """Marks the node as unschedulable. If the targets are pods, the nodes on which they run are marked."""
 
     in_pods = True
 

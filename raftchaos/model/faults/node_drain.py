@@ -1,4 +1,4 @@
-"""node_drain: a node of Kubernetes loses its pods."""
+"""The `node_drain` fault: the pods of a Kubernetes node are evicted."""
 
 from __future__ import annotations
 
@@ -6,8 +6,10 @@ from raftchaos.model.parameters import FaultParameters, FaultType
 
 
 class NodeDrainParameters(FaultParameters):
-    """Cordons the node, and evicts its pods as far as their disruption budgets allow. Pods of DaemonSets
-    and of `kube-system` stay."""
+    """Cordons the node and evicts its pods, as far as their disruption budgets allow.
+
+    Pods of DaemonSets and pods in `kube-system` are not evicted.
+    """
 
     in_pods = True
 

@@ -1,4 +1,4 @@
-"""packet_loss: part of the packets between the node and other hosts vanish."""
+"""The `packet_loss` fault: some of the packets between the node and other hosts are dropped."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from raftchaos.model.values import SomePercent
 
 
 class PacketLossParameters(NetworkParameters):
-    """Each packet is lost by chance, whatever became of those before it."""
+    """Drops each packet at random, independently of the packets before it."""
 
     percent: Annotated[SomePercent, "Share of the packets that vanish, above 0, at most 100; default 10."] = 10.0
     direction: Annotated[

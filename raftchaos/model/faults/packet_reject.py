@@ -1,4 +1,4 @@
-"""packet_reject: what the node and other hosts send each other is refused, and the sender is told."""
+"""The `packet_reject` fault: packets between the node and other hosts are rejected with an error."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from raftchaos.model.violations import FieldConflict, Violation
 
 
 class PacketRejectParameters(NetworkParameters):
-    """Senders get an answer at once, as of a closed port or a firewall."""
+    """Rejects packets. The sender gets an immediate error, as from a closed port or a firewall."""
 
     answer: Annotated[
         Literal["tcpReset", "portUnreachable", "hostUnreachable", "adminProhibited"],

@@ -1,4 +1,4 @@
-"""partition: the node and other hosts do not hear each other any more."""
+"""The `partition` fault: the node is cut off from other hosts."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from raftchaos.model.parameters.network import Direction, NetworkParameters
 
 
 class PartitionParameters(NetworkParameters):
-    """Packets vanish without a word, as in a network that is cut."""
+    """Drops packets silently, as in a network partition."""
 
     direction: Annotated[
         Direction, "Which packets vanish: both (the default), incoming (to this node), or outgoing (to the hosts)."

@@ -1,4 +1,4 @@
-"""pod_failure: pods stay, and none of their containers runs."""
+"""The `pod_failure` fault: pods continue to exist, but none of their containers runs."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from raftchaos.model.parameters import FaultParameters, FaultType
 
 
 class PodFailureParameters(FaultParameters):
-    """Gives the containers an image that does not exist, so that they end, and the pod is not ready."""
+    """Replaces the containers' images with one that does not exist, so that they stop and the pod is not ready."""
 
     in_pods = True
     only_in_pods = True

@@ -1,4 +1,4 @@
-"""pod_kill: pods are deleted."""
+"""The `pod_kill` fault: Kubernetes pods are deleted."""
 
 from __future__ import annotations
 

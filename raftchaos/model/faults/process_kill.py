@@ -1,4 +1,4 @@
-"""process_kill: a signal to processes of the node, SIGKILL unless another is wanted."""
+"""The `process_kill` fault: selected processes receive a signal, SIGKILL by default."""
 
 from __future__ import annotations
 
@@ -13,11 +13,35 @@ from raftchaos.model.part import Checked, Written
 from raftchaos.model.violations import InvalidValue, Violation
 
 SIGNALS: Final = (
-    "SIGHUP", "SIGINT", "SIGQUIT", "SIGILL", "SIGTRAP", "SIGABRT", "SIGBUS", "SIGFPE", "SIGKILL", "SIGUSR1", "SIGSEGV",
-    "SIGUSR2", "SIGPIPE", "SIGALRM", "SIGTERM", "SIGSTKFLT", "SIGCHLD", "SIGCONT", "SIGURG", "SIGXCPU", "SIGXFSZ",
-    "SIGVTALRM", "SIGPROF", "SIGWINCH", "SIGIO", "SIGPWR", "SIGSYS",
-)  # fmt: skip
-"""Every signal of signal(7) but those that stop a process: what was stopped has to be continued."""
+    "SIGHUP",
+    "SIGINT",
+    "SIGQUIT",
+    "SIGILL",
+    "SIGTRAP",
+    "SIGABRT",
+    "SIGBUS",
+    "SIGFPE",
+    "SIGKILL",
+    "SIGUSR1",
+    "SIGSEGV",
+    "SIGUSR2",
+    "SIGPIPE",
+    "SIGALRM",
+    "SIGTERM",
+    "SIGSTKFLT",
+    "SIGCHLD",
+    "SIGCONT",
+    "SIGURG",
+    "SIGXCPU",
+    "SIGXFSZ",
+    "SIGVTALRM",
+    "SIGPROF",
+    "SIGWINCH",
+    "SIGIO",
+    "SIGPWR",
+    "SIGSYS",
+)
+"""Every signal in signal(7) except those that stop a process, which would have to be continued afterward."""
 _STOPPING: Final = ("SIGSTOP", "SIGTSTP", "SIGTTIN", "SIGTTOU")
 
 
@@ -32,7 +56,7 @@ def _signal(name: str) -> Violation | None:
 
 
 class ProcessKillParameters(SelectedProcesses):
-    """Sends a signal to processes, once or again and again."""
+    """Sends a signal to processes, once or repeatedly."""
 
     signal: Annotated[
         str, Written(_with_sig), Checked(_signal), "The signal's name, with or without SIG; default SIGKILL."

@@ -1,4 +1,4 @@
-"""process_pause: processes of the node are frozen, and continue afterwards."""
+"""The `process_pause` fault: selected processes are frozen until the fault is reverted."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from raftchaos.model.parameters.selection import SelectedProcesses
 
 
 class ProcessPauseParameters(SelectedProcesses):
-    """Stops processes (SIGSTOP); they keep their memory, their files and their connections, and answer nothing."""
+    """Stops processes with SIGSTOP. They keep their memory, files and connections, but do not respond."""
 
     pulse: Pulses = None
 

@@ -1,4 +1,4 @@
-"""process_restart: a service of the node is restarted, as systemd or a command of its operator does it."""
+"""The `process_restart` fault: a service is restarted by systemd or by a command that the operator allows."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""scale: another number of pods."""
+"""The `scale` fault: a Kubernetes Deployment or StatefulSet is scaled up or down."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from raftchaos.model.parameters import FaultParameters, FaultType
 
 
 class ScaleParameters(FaultParameters):
-    """Changes how many pods the Deployment or StatefulSet of the chosen pods has."""
+    """Changes the number of replicas of the Deployment or StatefulSet that owns the selected pods."""
 
     in_pods = True
     only_in_pods = True

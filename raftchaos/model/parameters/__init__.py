@@ -1,4 +1,8 @@
-"""What every fault says about itself, and what the parameters of all faults have in common."""
+"""The base classes of all fault parameters, and `FaultType`, the catalog entry that describes a fault.
+
+A *continuous* fault stays active until it is reverted, and may pulse. A *one-shot* fault, such as killing a process,
+cannot be reverted, and may repeat.
+"""
 
 from __future__ import annotations
 
@@ -11,14 +15,16 @@ from raftchaos import limits
 from raftchaos.model.part import Part, words_of
 from raftchaos.model.violations import FieldConflict, Violation
 
-_RHYTHM_SHORTEST: Final = 0.1  # of a pulse or a repetition: an injection takes the undo journal's lock each time
+_RHYTHM_SHORTEST: Final = 0.1
+"""The shortest pulse or repetition interval. It is limited because every injection locks the undo journal."""
 _Span = Annotated[float, Meta(ge=_RHYTHM_SHORTEST, le=limits.STEP_DURATION)]
 
 
 class Pulse(Part):
-    """A continuous fault that comes and goes: constant errors are what clients give up on, flapping finds retry storms.
+    """Switches a continuous fault on and off.
 
-    It is one run with one undo record; the run is active as long as its step says, dormant or not.
+    Clients tend to give up when errors are constant, whereas a flapping fault exposes retry storms. A pulsing fault is
+    still one run with one undo record, and the run stays active for the whole step, including the dormant periods.
     """
 
     active_seconds: Annotated[_Span, "How long the fault is active each time, in seconds, 0.1 to a day."]
@@ -31,7 +37,7 @@ class Pulse(Part):
 
 
 class Every(Part):
-    """A one-shot fault that is done again and again as long as its step lasts, the first time at once."""
+    """Repeats a one-shot fault for as long as its step lasts. The first injection is immediate."""
 
     seconds: Annotated[_Span | None, "A fixed interval, in seconds, 0.1 to a day."] = None
     mean_seconds: Annotated[
@@ -46,29 +52,37 @@ class Every(Part):
 
 
 class Parameters(Part):
-    """Parameters of any fault, in camelCase with the unit in the name. Nothing is converted: "5" is no number."""
+    """The parameters of any fault.
+
+    Names are in camelCase and include their unit. Values are never converted, so "5" is not a number.
+    """
 
     in_pods: ClassVar[bool] = False
-    """Whether the fault can be done to pods of Kubernetes."""
+    """Whether the fault can target Kubernetes pods."""
     only_in_pods: ClassVar[bool] = False
-    """Whether it can be done to nothing else."""
+    """Whether the fault can target nothing but pods."""
     of_makers: ClassVar[bool] = False
-    """Whether it is done to what has made the pods. One pod of each is chosen then: else several nodes would do it."""
+    """Whether the fault acts on the controllers of the pods, such as their Deployments.
+
+    If so, only one pod of each controller is selected. Otherwise, several nodes would inject the same fault.
+    """
 
     @classmethod
     def merged(cls, defaults: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
-        """The parameters of a scenario with those of a step over them, both by their names in documents."""
+        """Return a scenario's parameters overridden by those of a step. Both use the names in documents."""
         return {**defaults, **overrides}
 
     @classmethod
     def all_inside(cls, parameters: dict[str, Any]) -> dict[str, Any]:
-        """These parameters, by their names in documents, for a fault that is done to all that is in a pod unless they
-        say more."""
+        """Return the parameters with the defaults that make the fault affect everything in a pod.
+
+        The parameters use the names in documents. A narrower selection that they already contain is kept.
+        """
         return parameters
 
     @classmethod
     def field_names(cls) -> list[str]:
-        """The names that documents use: the fault's own in the order of the class, then those that all faults have."""
+        """Return the parameter names that documents use, in declaration order but with `pulse` and `every` last."""
         return sorted(words_of(cls), key=lambda name: name in SHARED)
 
 
@@ -87,51 +101,53 @@ Repetitions = Annotated[
 
 
 class FaultParameters(Parameters):
-    """Parameters of a continuous fault."""
+    """The parameters of a continuous fault."""
 
     pulse: Pulses = None
 
 
 class OneShotParameters(Parameters):
-    """Parameters of a one-shot fault."""
+    """The parameters of a one-shot fault."""
 
     every: Repetitions = None
 
 
 SHARED: Final = ("pulse", "every")
-"""Parameters that say when a fault is active, not what it does."""
+"""The parameters that determine when a fault is active, rather than what it does."""
 
 WHERE: Final = ("namespace", "container", "pidFile", "proxy")
-"""Parameters that say where on a node; a fault in a pod has none of them."""
+"""The parameters that locate a target on a node. A fault in a pod has none of them."""
 
 ParametersClass = type[Parameters]
 Shows = Literal["slow", "down", "wrong", "overloaded", "other"]
-"""What users of a service notice of a fault."""
+"""The way in which the users of a service notice a fault."""
 
 
 class FaultType(Struct, frozen=True, kw_only=True):
-    """An entry of the catalogue.
-
-    `kind` is "continuous" (has an undo, lives on a lease; its parameters have a `pulse`) or "oneShot" (no undo and no
-    lease; they have an `every`). `needs` are names of `faults.needs`. `protocol` is what the proxied bytes must be,
-    if the fault is done by a proxy. `revert_seconds` is how long the revert takes at most; with the lateness of
-    `limits` it fits into `limits.REVERT`. `deed` ends the sentence "no request reached proxy payments while it was
-    slowed". `shows` is how users notice it, by which lists are grouped. `example` are the fewest parameters that make
-    sense, by their names in documents.
-    """
+    """An entry in the catalog of faults."""
 
     type: str
     kind: Literal["continuous", "oneShot"]
+    """A continuous fault has an undo record, is bound to the lease, and has the parameter `pulse`.
+
+    A one-shot fault has neither an undo record nor a lease, and has the parameter `every`.
+    """
     parameters: ParametersClass
     summary: str
     shows: Shows = "other"
+    """The symptom that users notice. Lists of faults are grouped by it."""
     needs: tuple[str, ...] = ()
+    """The capabilities that a node must have, by their names in `raftchaos.faults.needs`."""
     protocol: Literal["tcp", "http"] | None = None
+    """The protocol that the proxied traffic must use, or None if the fault is not injected by a proxy."""
     revert_seconds: float
+    """The longest time that a revert takes. With the delays that `limits` allows, it fits in `limits.REVERT`."""
     deed: str = "under the fault"
+    """The end of a sentence such as "no request reached proxy payments *while it was slowed*"."""
     example: Mapping[str, Any] = field(default_factory=dict)
+    """The smallest useful set of parameters, by their names in documents."""
 
     def __post_init__(self) -> None:
-        expected = "every" if self.kind == "oneShot" else "pulse"
-        if expected not in self.parameters.__struct_fields__:
-            raise TypeError(f"the parameters of the {self.kind} fault {self.type} have no field `{expected}`")
+        timing_field = "every" if self.kind == "oneShot" else "pulse"
+        if timing_field not in self.parameters.__struct_fields__:
+            raise TypeError(f"the parameters of the {self.kind} fault {self.type} have no field `{timing_field}`")

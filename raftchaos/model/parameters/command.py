@@ -1,4 +1,4 @@
-"""A command of the operator's, as parameters name it: a file name of the plug-in folder, and arguments."""
+"""The type of a parameter that names an executable in the peer's plug-in folder, followed by its arguments."""
 
 from __future__ import annotations
 

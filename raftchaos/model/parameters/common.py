@@ -1,7 +1,7 @@
 """The fault parameters that can be read without knowing the type of the fault.
 
 The replicated state machine and the clients must handle faults whose parameter class they lack, such as those of a
-plug-in that is installed elsewhere. They read `CommonParameters`, which does not depend on the fault catalogue, so that
+plug-in that is installed elsewhere. They read `CommonParameters`, which does not depend on the fault catalog, so that
 every peer derives the same values from the same log entry.
 """
 

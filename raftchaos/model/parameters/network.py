@@ -1,4 +1,4 @@
-"""What the parameters of the faults of the kernel's network have in common: where, and which packets."""
+"""The shared parameters of the kernel-level network faults, which select a namespace, an interface and packets."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from raftchaos.model.parameters.selection import Word
 from raftchaos.model.part import ONE_OR_MORE, Checked, Expected, Part, Rule
 from raftchaos.model.violations import FieldConflict, InvalidValue, Violation
 
-_FAULT_HOSTS: Final = 64  # addresses, networks and names of one fault
-_FAULT_PORTS: Final = 64  # ports and ranges of one fault
-_FAULT_PID: Final = 2**22  # the largest process number of Linux (PID_MAX_LIMIT)
+_FAULT_HOSTS: Final = 64  # Addresses, networks and names in one fault.
+_FAULT_PORTS: Final = 64  # Ports and port ranges in one fault.
+_FAULT_PID: Final = 2**22  # Linux's PID_MAX_LIMIT.
 
 HOST_RULE: Final = "an IP address, a network such as 10.1.0.0/16, or a host name"
 PORT_RULE: Final = "a port from 1 to 65535, or a range such as 8000-8010"
@@ -30,10 +30,15 @@ _PORT_MAX: Final = 65_535
 
 
 def network_of(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | None:
-    """The network that an address or a CIDR means; None for a host name. Raises ValueError, also for host bits."""
+    """Parse an IP address or a CIDR network. Return None for a host name.
+
+    Raises:
+        ValueError: The text is none of these, or it has host bits or an IPv6 scope.
+    """
     if "/" not in text and _HOST_NAME.fullmatch(text):
         return None
-    if "%" in text:  # a scope: it may hold anything, and would stand in the text that nft is given
+    # An IPv6 scope may contain any characters, and they would end up in the script that is passed to nft.
+    if "%" in text:
         raise ValueError("an address has no scope here")
     return ipaddress.ip_network(text)
 
@@ -58,22 +63,22 @@ def _is_port(value: int | str) -> bool:
 
 
 def port_range(value: int | str) -> tuple[int, int]:
-    """First and last port of a port or a range; (0, 0) for what is neither."""
+    """Return the first and last port of a port or a port range, or (0, 0) if the value is neither."""
     if isinstance(value, int):
         return value, value
-    found = _RANGE.fullmatch(value)
-    return (int(found[1]), int(found[2])) if found else (0, 0)
+    match = _RANGE.fullmatch(value)
+    return (int(match[1]), int(match[2])) if match else (0, 0)
 
 
 Hosts = Annotated[list[Annotated[str, Checked(_host)]], Meta(min_length=1, max_length=_FAULT_HOSTS), ONE_OR_MORE]
-"""One or more addresses, networks or host names. Always a list once it is checked."""
+"""One or more addresses, networks or host names. After validation, it is always a list."""
 
 Ports = Annotated[
     list[Annotated[int | str, Rule(_is_port, PORT_RULE), Expected(PORT_RULE)]],
     Meta(min_length=1, max_length=_FAULT_PORTS),
     ONE_OR_MORE,
 ]
-"""One or more ports or ranges of ports. Always a list once it is checked."""
+"""One or more ports or port ranges. After validation, it is always a list."""
 
 Interface = Annotated[
     str, Rule(_INTERFACE.fullmatch, "the name of a network interface, such as eth0 (at most 15 characters)")
@@ -84,7 +89,7 @@ Direction = Literal["both", "incoming", "outgoing"]
 
 
 class Namespace(Part):
-    """A network namespace of the node, by its name or by a process or a container in it."""
+    """A network namespace on the node, identified by its name or by a process or container inside it."""
 
     name: Annotated[
         Annotated[str, Rule(_NAMESPACE.fullmatch, "the name of a network namespace, as `ip netns list` shows it")]
@@ -102,12 +107,12 @@ class Namespace(Part):
         return super().validate()
 
     def text(self) -> str:
-        """In one word."""
+        """Return a short label without spaces, such as `netns=blue` or `pid=42`."""
         return f"netns={self.name}" if self.name is not None else f"pid={self.pid}"
 
 
 class NamespaceParameters(FaultParameters):
-    """Parameters of a fault in one network namespace, on one interface or on all but loopback."""
+    """The parameters of a fault in one network namespace, on one interface or on all except loopback."""
 
     in_pods = True
 
@@ -129,9 +134,9 @@ class NamespaceParameters(FaultParameters):
 
 
 class NetworkParameters(NamespaceParameters):
-    """Which packets: those that fulfil everything that is said here.
+    """Selects the packets that match all given fields.
 
-    The other end is the *host*; a port is the host's, a local port the node's.
+    The remote end is called the *host*. `ports` are ports of that host, and `localPorts` are ports of the node.
     """
 
     hosts: Annotated[

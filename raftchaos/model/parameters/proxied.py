@@ -1,4 +1,8 @@
-"""What the faults that proxies do have in common: which connections and requests they touch."""
+"""The shared parameters of the proxy faults, which select the connections and requests that a fault affects.
+
+A *matcher* (`match`) selects traffic by its properties. A *sample* selects a stable percentage of the users, and leaves
+the others as a control group. `probability` then selects a random share of what remains.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +35,7 @@ _OF_CONNECTIONS: Final = ("client_address", "host")
 
 
 class ConnectionMatch(Part):
-    """Which connections: all fields must match, of a list any value."""
+    """Selects connections. All fields must match; a list matches if any of its values does."""
 
     client_address: Annotated[Networks | None, "IP address or network (CIDR) of the client, or a list of them."] = None
     host: Annotated[
@@ -42,19 +46,19 @@ class ConnectionMatch(Part):
 
     @property
     def http(self) -> bool:
-        """Whether it can be told only of HTTP."""
+        """Whether any field is set that goes beyond the connection, so that requests must be parsed."""
         return any(getattr(self, name) is not None for name in self.__struct_fields__ if name not in _OF_CONNECTIONS)
 
 
 class BodyRange(Part):
-    """Sizes of a body."""
+    """A range of body sizes."""
 
     min: Annotated[Traffic, "At least this many bytes; default 0."] = 0
     max: Annotated[Traffic | None, "At most this many bytes; absent: any."] = None
 
 
 class RequestMatch(ConnectionMatch):
-    """Which requests: all fields must match, of a list any value. In texts * stands for any characters."""
+    """Selects requests. All fields must match; a list matches if any of its values does. `*` is a wildcard."""
 
     method: Annotated[Tokens | None, "Method of the request, e.g. GET, or a list."] = None
     path: Annotated[
@@ -74,7 +78,7 @@ class RequestMatch(ConnectionMatch):
 
 
 class HttpMatch(RequestMatch):
-    """Which requests, also by their responses."""
+    """Selects requests by their own properties and by the status of their responses."""
 
     status: Annotated[
         Statuses | None, "Status of the service's response, as 200 or 5xx, or a list; the service has then seen it."
@@ -82,7 +86,7 @@ class HttpMatch(RequestMatch):
 
 
 class Sample(Part):
-    """A part of the users, by a keyed hash of the task's seed: who is in it is in it on every node."""
+    """A percentage of the users. A hash keyed with the task's seed selects the same users on every node."""
 
     percent: Annotated[Percent, "How many of them, in percent, 0 to 100."]
     by: Annotated[
@@ -94,12 +98,12 @@ class Sample(Part):
 
     @property
     def http(self) -> bool:
-        """Whether it can be told only of HTTP."""
+        """Whether users are identified by something that only HTTP requests contain."""
         return self.by == "trace" or self.by.startswith(("header:", "cookie:"))
 
 
 class ConnectionSample(Sample):
-    """A part of the clients or connections, by a keyed hash of the task's seed: who is in it is in it on every node."""
+    """A percentage of the clients or connections. A hash keyed with the task's seed selects the same on every node."""
 
     by: Annotated[
         Literal["clientAddress", "connection"], "clientAddress (the default), or connection: drawn anew for each."
@@ -107,8 +111,10 @@ class ConnectionSample(Sample):
 
 
 class ProxyParameters(FaultParameters):
-    """Parameters of any fault that a proxy does. They are those of one that touches connections, whatever they carry;
-    others say what they mean by them."""
+    """The parameters of any fault that a proxy injects.
+
+    Here, `probability`, `match` and `sample` select connections. Subclasses redeclare them to select something else.
+    """
 
     in_pods = True
 
@@ -136,16 +142,16 @@ class ProxyParameters(FaultParameters):
 
     @property
     def needs_stand_in(self) -> bool:
-        """Whether its proxies have to end TLS with certificates that the peer has made."""
+        """Whether the proxies must terminate TLS with certificates that the peer has issued."""
         return False
 
     def proxies(self, available: list[str]) -> list[str]:
-        """Which of the node's proxies are meant. Names that the node does not have are part of the answer."""
+        """Return the names of the targeted proxies. The result includes named proxies that are not `available`."""
         return list(available) if self.proxy is None else list(self.proxy)
 
 
 class ConnectionFaultParameters(ProxyParameters):
-    """Parameters of a fault that touches connections, whatever they carry."""
+    """The parameters of a fault that affects whole connections, regardless of their protocol."""
 
     sample: Annotated[
         ConnectionSample | None,
@@ -155,7 +161,7 @@ class ConnectionFaultParameters(ProxyParameters):
 
 
 class PickedRequestParameters(ProxyParameters):
-    """Parameters of a fault that HTTP requests are picked for."""
+    """The parameters of a fault that selects HTTP requests."""
 
     probability: Annotated[
         Probability, "Share of the requests that are touched, 0 to 1; default 1; 0 touches nothing."
@@ -172,13 +178,13 @@ class PickedRequestParameters(ProxyParameters):
 
 
 class RequestFaultParameters(PickedRequestParameters):
-    """Parameters of a fault that touches HTTP requests, without asking the service."""
+    """The parameters of a fault that affects HTTP requests without waiting for the service's response."""
 
     name_fault: Annotated[bool, "Whether the response header Raftchaos-Fault names the fault; default false."] = False
 
 
 class ResponseFaultParameters(RequestFaultParameters):
-    """Parameters of a fault that may look at the service's response first."""
+    """The parameters of a fault that can also select requests by the service's response."""
 
     match: Annotated[
         HttpMatch | None,
@@ -188,7 +194,7 @@ class ResponseFaultParameters(RequestFaultParameters):
 
 
 class EitherFaultParameters(ResponseFaultParameters):
-    """Parameters of a fault that touches connections, or requests once a field is given that only HTTP has."""
+    """The parameters of a fault that affects connections, or single requests if an HTTP-only field is set."""
 
     probability: Annotated[
         Probability,
@@ -197,16 +203,17 @@ class EitherFaultParameters(ResponseFaultParameters):
     ] = 1.0
 
     def asks_for_http(self) -> bool:
-        """Whether a matcher or the sample can be told only of HTTP requests."""
+        """Return whether the matcher or the sample requires HTTP requests to be parsed."""
         return (self.match is not None and self.match.http) or (self.sample is not None and self.sample.http)
 
     def validate(self) -> Violation | None:
-        named = self.name_fault and not self.asks_for_http()
-        return FieldConflict("nameFault together with a matcher of HTTP, as match: {path: /*}") if named else None
+        if self.name_fault and not self.asks_for_http():
+            return FieldConflict("nameFault together with a matcher of HTTP, as match: {path: /*}")
+        return None
 
 
 class ProxyFaultType(FaultType, frozen=True, kw_only=True):
-    """An entry of the catalogue for a fault that proxies do."""
+    """The catalog entry of a fault that a proxy injects."""
 
     parameters: type[ProxyParameters]
     protocol: Literal["tcp", "http"]

@@ -1,4 +1,4 @@
-"""Which processes of a node are meant: what the parameters of several faults have in common."""
+"""The parameters with which faults select processes on a node, and the value types that host faults share."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from raftchaos.model.parameters import Parameters
 from raftchaos.model.part import Rule
 from raftchaos.model.violations import MissingField, Violation
 
-_FAULT_PATTERN: Final = 256  # characters of a pattern of names
+_FAULT_PATTERN: Final = 256
 
 SELECTORS: Final = {
     "pid_file": "pidFile",
@@ -20,7 +20,7 @@ SELECTORS: Final = {
     "port": "port",
     "container": "container",
 }
-"""Fields that say which processes are meant, with their names in documents."""
+"""The fields that select processes, each with its name in documents."""
 SELECTION_RULE: Final = "pidFile, name, commandLine, port or container, to say which processes are meant"
 
 
@@ -37,21 +37,24 @@ def _is_word(text: str) -> bool:
 
 
 AbsolutePath = Annotated[str, Meta(max_length=limits.FAULT_PATH), Rule(_is_path, "an absolute path without ..")]
-"""A path from the root of the file system."""
+"""An absolute path without `..` components."""
 Pattern = Annotated[
     str, Meta(max_length=_FAULT_PATTERN), Rule(_is_pattern, "printable text, with * and ? for what may be there")
 ]
-"""A shell-style pattern: `*`, `?` and `[...]` stand for characters; the whole text must match."""
+"""A shell-style pattern with `*`, `?` and `[...]`. It must match the whole text."""
 Word = Annotated[str, Meta(min_length=1, max_length=_FAULT_PATTERN), Rule(_is_word, "printable text without spaces")]
-"""A name without special characters of a shell."""
+"""A printable name without whitespace."""
 Bytes = Annotated[int, Meta(ge=1, le=limits.FAULT_SPACE)]
 """A number of bytes, up to a pebibyte."""
 Room = Annotated[int, Meta(ge=2**20, le=limits.FAULT_SPACE)]
-"""Bytes that are used up: a user who writes 512 means megabytes, and nothing would notice less than one."""
+"""An amount of memory or disk space to use up, in bytes.
+
+The minimum is 1 MiB: a smaller amount has no noticeable effect, and a user who writes 512 probably means megabytes.
+"""
 
 
 class ProcessSelection(Parameters):
-    """Processes of the node, or of the pod, that fulfil everything that is said here."""
+    """Selects the processes of the node or pod that match all given fields."""
 
     in_pods = True
 
@@ -74,22 +77,22 @@ class ProcessSelection(Parameters):
 
     @classmethod
     def all_inside(cls, parameters: dict[str, Any]) -> dict[str, Any]:
-        """Without a selection every process of the container is meant."""
+        """Select every process of the container, unless the parameters already select some."""
         return parameters if parameters.keys() & SELECTORS.values() else {"name": "*", **parameters}
 
     @property
     def selects(self) -> bool:
-        """Whether anything is said."""
+        """Whether any field that selects processes is set."""
         return any(getattr(self, name) is not None for name in SELECTORS)
 
     def text(self) -> str:
-        """The selection in one line, as a target names it."""
-        said = ((word, getattr(self, name)) for name, word in SELECTORS.items())
-        return ",".join(f"{name}={value}" for name, value in said if value is not None)
+        """Return the selection as it appears in the name of a target, such as `name=nginx,port=80`."""
+        selectors = ((document_name, getattr(self, name)) for name, document_name in SELECTORS.items())
+        return ",".join(f"{name}={value}" for name, value in selectors if value is not None)
 
 
 class SelectedProcesses(ProcessSelection):
-    """Processes of which at least one has to be said."""
+    """A process selection in which at least one field is required."""
 
     def validate(self) -> Violation | None:
         return super().validate() if self.selects else MissingField(SELECTION_RULE)

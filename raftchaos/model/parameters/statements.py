@@ -1,4 +1,4 @@
-"""Parameters of faults that refuse statements of SQL."""
+"""The shared parameters of the faults that reject SQL statements."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from raftchaos.model.values import Globs, Probability
 
 
 class StatementMatch(ConnectionMatch):
-    """Which statements: all fields must match, of a list any value. * stands for any characters."""
+    """Selects statements. All fields must match; a list matches if any of its values does. `*` is a wildcard."""
 
     query: Annotated[
         Globs | None,
@@ -19,7 +19,7 @@ class StatementMatch(ConnectionMatch):
 
 
 class StatementFaultParameters(ConnectionFaultParameters):
-    """Parameters of a fault that refuses statements."""
+    """The parameters of a fault that rejects SQL statements."""
 
     probability: Annotated[
         Probability, "Share of these statements or sessions that are refused, 0 to 1; default 1; 0 refuses none."

@@ -1,4 +1,19 @@
-"""What the probes of a steady state ask and expect: one file for each type."""
+"""The declarations of the probe types, which check the steady state of a service.
+
+Each module is named after one probe type and defines three things:
+
+- The *parameters* say what the probe checks, such as a URL.
+- The *expectation* (`expect` in documents) says which results count as good.
+- `PROBE`, a `ProbeType`, is the catalog entry that combines the two with a summary and an example.
+
+Most probes are *polled*: a node repeats the check and records each result. The exception is `traffic`, which evaluates
+the requests that pass through the proxies anyway.
+
+`base` holds the value types and base classes that the probe types share. `failures` describes the ways in which a check
+can fail, `failure_text` turns those into sentences, and `counts` holds the counters of a probe's results.
+
+This package only describes probes. `raftchaos.probes` runs them.
+"""
 
 from __future__ import annotations
 
@@ -11,11 +26,11 @@ if TYPE_CHECKING:
 ProbeName = Literal[
     "traffic", "http", "tcp", "prometheus", "alert", "kubernetes", "health", "command", "process", "file"
 ]
-"""Their types, those first that most services need."""
+"""The probe types, with the most commonly needed ones first."""
 PROBES: Final[tuple[str, ...]] = get_args(ProbeName)
 
 
 def declared(name: str) -> ProbeType:
-    """The entry of a type in the catalogue."""
+    """Import and return the catalog entry of a probe type."""
     probe: ProbeType = import_module(f"{__name__}.{name}").PROBE
     return probe

@@ -1,4 +1,4 @@
-"""alert: none of these alerts fires."""
+"""The `alert` probe, which checks that no selected Prometheus or Alertmanager alert is firing."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from raftchaos.model.violations import MissingField, Violation
 
 
 class AlertParameters(ServerParameters):
-    """Which alerts of a Prometheus or Alertmanager server; `url` is the address of the server."""
+    """The alerts to watch. `url` is the address of the Prometheus or Alertmanager server."""
 
     names: Annotated[
         Annotated[list[Text], Meta(min_length=1, max_length=limits.MATCH_VALUES), ONE_OR_MORE] | None,
@@ -25,14 +25,19 @@ class AlertParameters(ServerParameters):
     ] = None
 
     def validate(self) -> Violation | None:
-        return super().validate() or (
-            MissingField("names or labels") if self.names is None and self.labels is None else None
-        )
+        if violation := super().validate():
+            return violation
+        if self.names is None and self.labels is None:
+            return MissingField("names or labels")
+        return None
 
 
 class AlertExpected(AnswersExpected):
-    """No fields: none of the alerts may fire. Pending, silenced and inhibited alerts do not count. The probe is unknown
-    once an alert has been pending three times, and if an Alertmanager takes one for over without news of it."""
+    """None of the alerts may be firing. Pending, silenced and inhibited alerts do not count.
+
+    The result is unknown once an alert has been pending three times, or if Alertmanager considers an alert resolved
+    only because it has received no update for it.
+    """
 
 
 PROBE = ProbeType(

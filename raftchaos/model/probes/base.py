@@ -1,4 +1,4 @@
-"""What all types of probes have in common."""
+"""The value types and base classes that all probe types share, and `ProbeType`, their catalog entry."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ from raftchaos.model.violations import FieldConflict, InvalidValue, Violation
 from raftchaos.patterns import problem_of
 
 Share = Annotated[float, Meta(gt=0, lt=1)]
-"""A part of all, above 0 and below 1."""
+"""A fraction strictly between 0 and 1."""
 
 Latency = Annotated[float, Meta(gt=0, le=limits.FAULT_DELAY_MS)]
-"""Milliseconds, above 0, at most ten minutes."""
+"""A duration in milliseconds, above 0 and at most ten minutes."""
 
 
 def is_url(text: str) -> bool:
-    """Whether it is a URL of HTTP."""
+    """Return whether the text is an HTTP or HTTPS URL with a host."""
     try:
         parts = urlsplit(text)
         port = parts.port
@@ -44,8 +44,8 @@ def _is_address(text: str) -> bool:
 
 
 def _regex(text: str) -> Violation | None:
-    wrong = problem_of(text)
-    return InvalidValue(f"a regular expression of RE2 ({wrong})") if wrong else None
+    problem = problem_of(text)
+    return InvalidValue(f"a regular expression of RE2 ({problem})") if problem else None
 
 
 def _is_path(text: str) -> bool:
@@ -53,30 +53,40 @@ def _is_path(text: str) -> bool:
 
 
 class Leads(NamedTuple):
-    """The mark of a type whose values say where a peer connects: rights are asked for each such place."""
+    """An annotation for types whose values make a peer connect to a host. Each such host needs authorization."""
 
     host: Callable[[str], str]
-    """The host in a value."""
+    """The function that returns the host that a value names."""
 
 
-def hosts_in(kind: Any, said: Any) -> Iterator[str]:
-    """Every host that a value of this type leads to, however deep in it; parts are given as documents have them."""
-    if said is None:
+def hosts_in(annotation: Any, value: Any) -> Iterator[str]:
+    """Yield every host to which a value makes a peer connect, searching nested values too.
+
+    Args:
+        annotation: The declared type of the value.
+        value: The value as plain data, in the form that documents use.
+    """
+    if value is None:
         return
-    inner = get_args(kind)
-    if leads := next((mark for mark in inner if isinstance(mark, Leads)), None):
-        yield leads.host(said)
-    elif isinstance(kind, type) and issubclass(kind, Part) and isinstance(said, Mapping):
-        yield from (host for field in fields_of(kind) for host in hosts_in(field.type, said.get(field.word)))
-    elif get_origin(kind) in (list, dict):
-        values = said.values() if isinstance(said, Mapping) else said if isinstance(said, list) else ()
-        yield from (host for one in values for host in hosts_in(inner[-1], one))
+    type_arguments = get_args(annotation)
+    if marker := next((argument for argument in type_arguments if isinstance(argument, Leads)), None):
+        yield marker.host(value)
+    elif isinstance(annotation, type) and issubclass(annotation, Part) and isinstance(value, Mapping):
+        for field in fields_of(annotation):
+            yield from hosts_in(field.type, value.get(field.word))
+    elif get_origin(annotation) in (list, dict):
+        if isinstance(value, Mapping | list):
+            elements = value.values() if isinstance(value, Mapping) else value
+            for element in elements:
+                yield from hosts_in(type_arguments[-1], element)
     else:
-        yield from (host for one in inner for host in hosts_in(one, said))
+        for argument in type_arguments:
+            yield from hosts_in(argument, value)
 
 
 def _host_of_url(url: str) -> str:
-    from yarl import URL  # late: only peers ask, and they connect by what this library reads
+    # Peers connect to the host as yarl parses it. Only they need this function, so the import is deferred.
+    from yarl import URL
 
     return URL(url).raw_host or ""
 
@@ -92,22 +102,22 @@ Url = Annotated[
     SECRET_URL,
     TO_URL,
 ]
-"""A URL of HTTP."""
+"""An HTTP or HTTPS URL."""
 
 Address = Annotated[
     str, Rule(_is_address, "HOST:PORT, as redis.example:6379 or [::1]:6379"), Leads(lambda text: parse_address(text)[0])
 ]
-"""Where a service listens."""
+"""The HOST:PORT address of a service."""
 
 Regex = Annotated[Text, Checked(_regex)]
-"""A regular expression, which matches anywhere in a text."""
+"""A regular expression that may match anywhere in a text."""
 
 FilePath = Annotated[str, Meta(max_length=limits.FAULT_PATH), Rule(_is_path, "an absolute path without ..")]
-"""A file of the node that asks."""
+"""The absolute path of a file on the node that runs the probe."""
 
 
 class KeptSecret(Part):
-    """A secret that the asking node has in a file. Neither the cluster nor its log ever gets it."""
+    """A reference to a secret file on the node that runs the probe. The secret never reaches the cluster or its log."""
 
     value_from: Annotated[
         str,
@@ -123,11 +133,11 @@ AskedHeaders = Annotated[
     ],
     Meta(max_length=limits.MATCH_VALUES),
 ]
-"""Headers of a question: they may hold credentials, or name them."""
+"""The headers of a probe's request. A value may be a credential or a reference to one."""
 
 
 class WebParameters(Part):
-    """How something is asked over HTTP."""
+    """The parameters of any probe that sends HTTP requests."""
 
     url: Annotated[Url, "URL, such as http://shop.example:8080/health; redirects are not followed."]
     headers: Annotated[
@@ -144,7 +154,7 @@ class WebParameters(Part):
 
     @property
     def secret(self) -> bool:
-        """Whether the asking peer sends a secret with it."""
+        """Whether any header refers to a secret file."""
         return any(isinstance(value, KeptSecret) for value in (self.headers or {}).values())
 
     def validate(self) -> Violation | None:
@@ -154,27 +164,29 @@ class WebParameters(Part):
             return None
         if any(name.lower() == "host" for name in self.headers or {}):
             return FieldConflict("no header Host beside a secret, which is for the host of the URL alone")
-        proved = self.verify and self.url.lower().startswith("https:")
-        return (
-            None if proved else FieldConflict("https and verify: true for a secret, or others could pose as its host")
-        )
+        is_authenticated = self.verify and self.url.lower().startswith("https:")
+        if not is_authenticated:
+            return FieldConflict("https and verify: true for a secret, or others could pose as its host")
+        return None
 
 
 class ServerParameters(WebParameters):
-    """How the API of a server that watches services is asked, and nothing else there."""
+    """The parameters of a probe that queries a monitoring server. The probe may reach only that server's API."""
 
     def validate(self) -> Violation | None:
-        return super().validate() or (
-            InvalidValue("a url without ? and #: the question follows it") if {*"?#"} & {*self.url} else None
-        )
+        if violation := super().validate():
+            return violation
+        if "?" in self.url or "#" in self.url:
+            return InvalidValue("a url without ? and #: the question follows it")
+        return None
 
 
 ERROR_SHARE: Final = 0.05
-"""Of the time that may be bad, unless a probe says otherwise."""
+"""The default share of the time during which a probe may fail."""
 
 
 class AnswersExpected(Part):
-    """What is expected of all answers of a probe that is asked again and again."""
+    """The expectations that all polled probes share."""
 
     error_share_below: Annotated[
         Share,
@@ -184,7 +196,7 @@ class AnswersExpected(Part):
 
 
 class TextExpected(Part):
-    """What a text contains."""
+    """The expected content of a text."""
 
     contains: Annotated[Text | None, "Text that it contains."] = None
     matches: Annotated[
@@ -196,15 +208,15 @@ _Part = type[Part]
 
 
 class ProbeType(NamedTuple):
-    """An entry of the catalogue of probes."""
+    """An entry in the catalog of probes."""
 
     type: str
     parameters: _Part
-    """What is asked."""
+    """The class that describes what the probe checks."""
     expect: _Part
-    """What is expected of the answer."""
+    """The class that describes the expected result."""
     summary: str
     example: Mapping[str, Any]
-    """`parameters` and `expect` of a valid probe."""
+    """The `parameters` and `expect` of a valid probe."""
     finds: str = ""
-    """Which number an answer has, for conditions of steps (`probes.NAME.found`); empty: none."""
+    """A description of the number that step conditions can read as `probes.NAME.found`, or "" if there is none."""

@@ -1,4 +1,4 @@
-"""command: an executable that the operator of the peer allows."""
+"""The `command` probe, which runs an executable that the peer's operator has allowed."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _Word = Annotated[str, Meta(max_length=limits.FAULT_PATH)]
 
 
 class CommandParameters(Part):
-    """Which command to run, without a shell."""
+    """The command to run. No shell is involved."""
 
     command: Annotated[
         list[_Word],
@@ -30,14 +30,14 @@ class CommandParameters(Part):
 
 
 class CommandExpected(AnswersExpected):
-    """How it must end; all given fields must match."""
+    """The expected result of the command. All given fields must match."""
 
     exit_code: Annotated[int, Meta(ge=0, le=255), "Its exit code, 0 to 255; default 0."] = 0
     output: Annotated[TextExpected | None, "What it prints: {contains, matches}; only the last 64 KiB are read."] = None
 
 
 def doubt(command: Sequence[str], *, reads_output: bool) -> str | None:
-    """Why this command proves less than it seems to; None if nothing is known."""
+    """Return a warning if the command is known to succeed even when its service is unusable, or else None."""
     if command[0] == "pg_isready":
         return "pg_isready succeeds also while nobody can log in: run a query with psql"
     if command[0] in ("redis-cli", "valkey-cli") and command[-1].lower() == "ping" and not reads_output:

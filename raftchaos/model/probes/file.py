@@ -1,4 +1,4 @@
-"""file: a file on the node that asks."""
+"""The `file` probe, which checks a file on the node that runs the probe."""
 
 from __future__ import annotations
 
@@ -13,14 +13,16 @@ from raftchaos.model.violations import FieldConflict, Violation
 
 
 class FileParameters(Part):
-    """Which file."""
+    """The file to check."""
 
     path: Annotated[FilePath, "Its path."]
 
 
 class FileExpected(AnswersExpected):
-    """What must be true of it; all given fields must match. `contains` and `matches` need a file that every user of the
-    machine may read."""
+    """The expected state of the file. All given fields must match.
+
+    `contains` and `matches` require a file that every user of the machine may read.
+    """
 
     contains: Annotated[Text | None, "Text that it contains."] = None
     matches: Annotated[
@@ -32,12 +34,10 @@ class FileExpected(AnswersExpected):
     ] = None
 
     def validate(self) -> Violation | None:
-        more = any(one is not None for one in (self.contains, self.matches, self.changed_within_seconds))
-        return (
-            FieldConflict("exists: false alone: nothing else can hold of a file that is not there")
-            if more > self.exists
-            else None
-        )
+        checks = (self.contains, self.matches, self.changed_within_seconds)
+        if not self.exists and any(check is not None for check in checks):
+            return FieldConflict("exists: false alone: nothing else can hold of a file that is not there")
+        return None
 
 
 PROBE = ProbeType(

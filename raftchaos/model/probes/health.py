@@ -1,4 +1,4 @@
-"""health: the health score of the nodes."""
+"""The `health` probe, which checks the health score of nodes."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from raftchaos.model.probes.base import AnswersExpected, ProbeType
 
 
 class HealthParameters(Part):
-    """None: each node that asks reads its own score."""
+    """There are no parameters. Each node that runs the probe reads its own score."""
 
 
 class HealthExpected(AnswersExpected):
-    """How healthy a node must be."""
+    """The minimum health of a node."""
 
     above: Annotated[
         float,

@@ -1,4 +1,4 @@
-"""http: a request, and what its answer is like."""
+"""The `http` probe, which sends a request and checks the response."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from raftchaos.model.violations import FieldConflict, InvalidValue, MissingField
 
 
 def _json_path(text: str) -> Violation | None:
-    from raftchaos.json_paths import problem_of_path  # late: few documents have one
+    from raftchaos.json_paths import problem_of_path  # Deferred, because few documents contain a JSONPath.
 
-    wrong = problem_of_path(text)
-    return InvalidValue(f"a JSONPath, as $.status or $.items[0].name ({wrong})") if wrong else None
+    problem = problem_of_path(text)
+    return InvalidValue(f"a JSONPath, as $.status or $.items[0].name ({problem})") if problem else None
 
 
 class HttpParameters(WebParameters):
-    """The request. It is sent once."""
+    """The request to send. It is not retried."""
 
     method: Annotated[Token, "Method of the request; default GET."] = "GET"
     body: Annotated[SentBody | None, "Body of the request: text, or data that is sent as JSON."] = None
@@ -33,7 +33,7 @@ class HttpParameters(WebParameters):
 
 
 class BodyExpected(TextExpected):
-    """What the body must contain; all given fields must match."""
+    """The expected content of the response body. All given fields must match."""
 
     json_path: Annotated[
         Annotated[Text, Checked(_json_path)] | None,
@@ -46,12 +46,13 @@ class BodyExpected(TextExpected):
     def validate(self) -> Violation | None:
         if self.equals is not None and self.json_path is None:
             return FieldConflict("jsonPath beside equals, to say where that value is")
-        said = (self.contains, self.matches, self.json_path)
-        return None if any(one is not None for one in said) else MissingField("contains, matches or jsonPath")
+        if self.contains is None and self.matches is None and self.json_path is None:
+            return MissingField("contains, matches or jsonPath")
+        return None
 
 
 class HttpExpected(AnswersExpected):
-    """The expected answer; all given fields must match."""
+    """The expected response. All given fields must match."""
 
     status: Annotated[Statuses | None, "Status of the answer, such as 200 or 2xx, or a list; default: any of 2xx."] = (
         None

@@ -1,4 +1,4 @@
-"""kubernetes: pods are ready, and their containers do not start again."""
+"""The `kubernetes` probe, which checks that pods are ready and that their containers do not restart."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _Label = Annotated[str, Rule(is_label, LABEL_RULE)]
 
 
 class KubernetesParameters(Part):
-    """Which pods. The peer that asks runs in Kubernetes."""
+    """The pods to check. The peer that runs the probe must itself run in Kubernetes."""
 
     selector: Annotated[
         Annotated[dict[_Label, _Label], Meta(min_length=1, max_length=limits.LABELS)] | None,
@@ -27,7 +27,7 @@ class KubernetesParameters(Part):
 
 
 class KubernetesExpected(AnswersExpected):
-    """What is expected of them together."""
+    """The expected state of the selected pods as a group."""
 
     ready_at_least: Annotated[_Count, "Minimum number that are ready; default 1."] = 1
     not_ready_at_most: Annotated[

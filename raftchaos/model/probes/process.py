@@ -1,4 +1,4 @@
-"""process: a program runs on the node that asks."""
+"""The `process` probe, which checks that a program is running on the node that runs the probe."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _Count = Annotated[int, Meta(ge=0, le=1_000_000)]
 
 
 class ProcessParameters(Part):
-    """Which processes; both must match if both are given."""
+    """The processes to count. If both patterns are given, both must match."""
 
     name: Annotated[
         Text | None, "Pattern of the process name, or of its program's file name, such as nginx or java*."
@@ -28,7 +28,7 @@ class ProcessParameters(Part):
 
 
 class ProcessExpected(AnswersExpected):
-    """How many of them must run; one that is frozen does not."""
+    """The expected number of running processes. A frozen process does not count as running."""
 
     at_least: Annotated[_Count, "At least this many; default 1."] = 1
     at_most: Annotated[_Count | None, "At most this many; absent: any number."] = None
@@ -36,8 +36,9 @@ class ProcessExpected(AnswersExpected):
     def validate(self) -> Violation | None:
         if not self.at_least and self.at_most is None:
             return FieldConflict("atMost beside atLeast: 0, or it always holds")
-        contradict = self.at_most is not None and self.at_most < self.at_least
-        return FieldConflict(f"an atLeast of no more than {self.at_most}, which is atMost") if contradict else None
+        if self.at_most is not None and self.at_most < self.at_least:
+            return FieldConflict(f"an atLeast of no more than {self.at_most}, which is atMost")
+        return None
 
 
 PROBE = ProbeType(

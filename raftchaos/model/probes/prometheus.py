@@ -1,4 +1,4 @@
-"""prometheus: the values of an instant query."""
+"""The `prometheus` probe, which checks the values of an instant query."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _Value = Annotated[float, Meta(ge=-1e300, le=1e300)]
 
 
 class PrometheusParameters(ServerParameters):
-    """A query to Prometheus, or to anything with the same API; `url` is the address of the server."""
+    """A query to Prometheus or a compatible server. `url` is the address of the server."""
 
     query: Annotated[
         Text,
@@ -23,7 +23,7 @@ class PrometheusParameters(ServerParameters):
 
 
 class PrometheusExpected(AnswersExpected):
-    """What must be true of each value that the query finds; at least one of these."""
+    """The range in which every value of the query must lie. At least one field is required."""
 
     above: Annotated[_Value | None, "Each value is above this."] = None
     below: Annotated[_Value | None, "Each value is below this."] = None

@@ -1,4 +1,4 @@
-"""tcp: a connection is accepted."""
+"""The `tcp` probe, which checks that a service accepts connections."""
 
 from __future__ import annotations
 
@@ -9,14 +9,17 @@ from raftchaos.model.probes.base import Address, AnswersExpected, Latency, Probe
 
 
 class TcpParameters(Part):
-    """Where to connect; nothing is sent. A connection that is closed at once does not count: a proxy does so if its
-    service is down. That a process is frozen shows only in a probe that gets an answer, such as http."""
+    """The address to connect to. No data is sent.
+
+    A connection that is closed immediately counts as a failure, because a proxy does that when its service is down. To
+    detect a frozen process, use a probe that waits for a response, such as `http`.
+    """
 
     address: Annotated[Address, "HOST:PORT of the service."]
 
 
 class TcpExpected(AnswersExpected):
-    """How fast it must connect; that it connects at all is always expected."""
+    """The time limit for connecting. The connection is always expected to succeed."""
 
     below_ms: Annotated[Latency | None, "It connects in less than this many milliseconds."] = None
 

@@ -1,4 +1,4 @@
-"""traffic: what the proxies of the peers relay anyway."""
+"""The `traffic` probe, which evaluates the requests that the proxies relay. It sends none of its own."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _Endpoint = Annotated[str, Meta(min_length=1, max_length=limits.EVENT_NAME)]
 
 
 class TrafficParameters(Part):
-    """Which requests, on all nodes together."""
+    """The requests to evaluate, combined across all nodes."""
 
     proxy: Annotated[
         Annotated[str, Meta(min_length=1, max_length=limits.PROXY_NAME)] | None,
@@ -30,19 +30,19 @@ class TrafficParameters(Part):
     ] = None
 
     def validate(self) -> Violation | None:
-        given = [one for one in (self.proxy, self.endpoint, self.load) if one is not None]
-        return FieldConflict("only one of proxy, endpoint and load") if len(given) > 1 else None
+        selectors = [selector for selector in (self.proxy, self.endpoint, self.load) if selector is not None]
+        return FieldConflict("only one of proxy, endpoint and load") if len(selectors) > 1 else None
 
 
 class LatencyPromise(Part):
-    """How fast most requests must be answered."""
+    """A latency objective: the share of requests that must be answered within a time limit."""
 
     below_ms: Annotated[Latency, "Milliseconds in which they get their whole response."]
     for_share: Annotated[Share, "Share of the requests that must be so fast, above 0 and below 1; default 0.95."] = 0.95
 
 
 class TrafficExpected(Part):
-    """What must be true of the traffic; at least one of these."""
+    """The objectives that the traffic must meet. At least one is required."""
 
     error_share_below: Annotated[
         Share | None,
@@ -57,12 +57,10 @@ class TrafficExpected(Part):
     ] = None
 
     def validate(self) -> Violation | None:
-        promises = (self.error_share_below, self.latency, self.requests_per_second_above)
-        return (
-            None
-            if any(one is not None for one in promises)
-            else MissingField("at least one expectation, as errorShareBelow: 0.01")
-        )
+        objectives = (self.error_share_below, self.latency, self.requests_per_second_above)
+        if all(objective is None for objective in objectives):
+            return MissingField("at least one expectation, as errorShareBelow: 0.01")
+        return None
 
 
 PROBE = ProbeType(

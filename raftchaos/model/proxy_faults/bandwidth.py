@@ -1,4 +1,4 @@
-"""bandwidth: a proxy relays a limited number of bytes a second."""
+"""The `bandwidth` fault: a proxy limits the number of bytes that it relays per second."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""blackhole: nothing comes through a proxy any more, as behind a cable that was pulled."""
+"""The `blackhole` fault: a proxy stops relaying data, as if a cable had been unplugged."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from raftchaos.model.values import Direction, Milliseconds
 
 
 class BlackholeParameters(ConnectionFaultParameters):
-    """Holds the data that flows through a proxy; connections stay open."""
+    """Holds back the data that flows through a proxy, while the connections stay open."""
 
     close_after_ms: Annotated[
         Milliseconds,
@@ -25,7 +25,8 @@ class BlackholeParameters(ConnectionFaultParameters):
         "What happens to a connection when the fault ends: resume (the default): held data arrives, as when a "
         "network heals; close: it is closed, and held data is lost.",
     ] = "resume"
-    data: Annotated[Literal["held", "dropped"], INTERNAL] = "held"  # the second for toxiproxy's clients
+    # The toxiproxy API sets "dropped", which discards the data instead of holding it.
+    data: Annotated[Literal["held", "dropped"], INTERNAL] = "held"
 
 
 FAULT = ProxyFaultType(

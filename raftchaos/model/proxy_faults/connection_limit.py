@@ -1,4 +1,4 @@
-"""connection_limit: a proxy takes a limited number of connections at a time."""
+"""The `connection_limit` fault: a proxy accepts only a limited number of concurrent connections."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from raftchaos.model.parameters.proxied import ConnectionFaultParameters, ProxyF
 
 
 class ConnectionLimitParameters(ConnectionFaultParameters):
-    """Resets connections through a proxy that are too many, as a service whose pool is full."""
+    """Resets connections that exceed a limit, like a service whose connection pool is full."""
 
     max_connections: Annotated[
         int,

@@ -1,4 +1,4 @@
-"""connection_refused: who connects to a proxy is refused."""
+"""The `connection_refused` fault: a proxy refuses new connections."""
 
 from __future__ import annotations
 
@@ -9,17 +9,20 @@ from raftchaos.model.part import INTERNAL
 
 
 class ConnectionRefusedParameters(ConnectionFaultParameters):
-    """Closes the port of a proxy: who connects is refused, as if nothing ran there. Open connections stay.
+    """Closes the port of a proxy, so that new connections are refused. Open connections are not affected.
 
-    The kernel refuses connections and tells nobody. So the port is closed when the first client comes: it is accepted
-    and reset at once, as by a server that is just ending, and counted. If nobody comes the fault has touched nothing.
+    The kernel does not report the connections that it refuses. The port therefore stays open until the first client
+    connects. That connection is accepted, counted and reset, as if the server were shutting down. If no client
+    connects, the fault has had no effect.
 
-    With `probability`, `match` or `sample` the port stays open, and the connections that are picked are reset.
+    With `probability`, `match` or `sample`, the port stays open and the selected connections are reset.
     """
 
-    unseen: Annotated[bool, INTERNAL] = False  # the port is closed at once, and nobody learns whether anybody comes
+    # If true, the port is closed immediately, so it remains unknown whether any client tried to connect.
+    unseen: Annotated[bool, INTERNAL] = False
 
-    in_pods = False  # without a listener they would go to the pod; `packet_reject` refuses them
+    # Without a listener, connections would go straight to the pod. Use `packet_reject` to refuse them there.
+    in_pods = False
 
 
 FAULT = ProxyFaultType(

@@ -1,4 +1,4 @@
-"""corrupt: bytes that flow through a proxy arrive changed, or not at all."""
+"""The `corrupt` fault: a proxy changes or drops some of the bytes that it relays."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from raftchaos.model.violations import FieldConflict, Violation
 
 
 class CorruptParameters(ConnectionFaultParameters):
-    """Damages the data that flows through a proxy, whatever it is."""
+    """Corrupts the data that flows through a proxy, regardless of its protocol."""
 
     mode: Annotated[
         Literal["bitFlips", "randomBytes", "truncation"],
@@ -26,8 +26,9 @@ class CorruptParameters(ConnectionFaultParameters):
     )
 
     def validate(self) -> Violation | None:
-        most_is_whole = self.mode == "truncation" or self.rate <= limits.DAMAGE
-        return None if most_is_whole else FieldConflict("a rate of at most 0.1, unless mode is truncation")
+        if self.mode == "truncation" or self.rate <= limits.DAMAGE:
+            return None
+        return FieldConflict("a rate of at most 0.1, unless mode is truncation")
 
 
 FAULT = ProxyFaultType(

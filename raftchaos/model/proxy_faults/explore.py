@@ -1,6 +1,7 @@
-"""explore: the proxies of a search for weak spots give tickets to requests, and inject what these name.
+"""The internal `explore` fault, which makes proxies take part in a search for weak spots.
 
-It is internal: `spec.explore` resolves to it, and no document may name it.
+The proxies add trial tokens to requests and inject the faults that those tokens name. `spec.explore` resolves to this
+fault; documents cannot name it directly. This module also defines which fault types a search can use as candidates.
 """
 
 from __future__ import annotations
@@ -14,53 +15,62 @@ from raftchaos.model.weak_spots import Exploration
 from raftchaos.records.record import from_plain
 
 PER_REQUEST: Final = ("blackhole", "grpc", "http_abort", "http_error", "http_modify", "latency", "reset_peer")
-"""The types that a ticket can name: they are injected into one request or call."""
+"""The types that a trial token can name, because they can be injected into a single request or gRPC call."""
 IN_TURNS: Final = (
     *PER_REQUEST,
     *("bandwidth", "corrupt", "kafka_error", "limit_data", "limit_time", "mysql_error"),
     *("postgresql_error", "rate_limit", "redis_error", "slicer", "slow_close", "websocket"),
 )
-"""The types that everybody can get. Missing are those that act before a connection is there."""
+"""The types that can be global faults. This excludes the types that act before a connection is established."""
 ON_BYTES: Final = ("blackhole", "latency", "reset_peer")
-"""If all requests get one of these, calls of gRPC do, too."""
+"""The types that act on the byte stream. If one of them affects all requests, it also affects gRPC calls."""
 _CHOOSING: Final = ("proxy", "calls", "match", "sample", "pulse")
+"""The parameters that select traffic. A candidate must not set them, because the search makes that selection."""
 
 
-def validate_candidate(type_: str, parameters: Mapping[str, Any], *, everybody: bool) -> Violation | None:
-    """Check that a search can inject this fault, and return None if it can. `parameters` are valid for the type, and
-    have the names that documents use. `everybody`: it is given in turns."""
-    types = IN_TURNS if everybody else PER_REQUEST
-    if type_ not in types:
-        turns = ", or this one only at proxies that `everybody` names" if type_ in IN_TURNS else ""
-        return FieldConflict(f"one of the types {', '.join(sorted(types))}{turns}")
-    chosen = [name for name in _CHOOSING if parameters.get(name) is not None]
+def validate_candidate(type_: str, parameters: Mapping[str, Any], *, is_global: bool) -> Violation | None:
+    """Return why a search cannot use this fault as a candidate, or None if it can.
+
+    Args:
+        parameters: Valid parameters of the fault type, by their names in documents.
+        is_global: Whether the candidate is a global fault rather than one that is injected into single requests.
+    """
+    allowed_types = IN_TURNS if is_global else PER_REQUEST
+    if type_ not in allowed_types:
+        hint = ", or this one only at proxies that `everybody` names" if type_ in IN_TURNS else ""
+        return FieldConflict(f"one of the types {', '.join(sorted(allowed_types))}{hint}")
+    selectors = [name for name in _CHOOSING if parameters.get(name) is not None]
     if parameters.get("probability", 1) != 1:
-        chosen.append("probability")
+        selectors.append("probability")
     if parameters.get("pattern", "random") != "random":
-        chosen.append("pattern")
-    return (
-        FieldConflict(f"a fault without {chosen[0]}: the search chooses the requests that get it") if chosen else None
-    )
+        selectors.append("pattern")
+    if selectors:
+        return FieldConflict(f"a fault without {selectors[0]}: the search chooses the requests that get it")
+    return None
 
 
 class ExploreParameters(ProxyParameters):
-    """Makes proxies take part in a search for weak spots. By itself it harms nobody."""
+    """Makes proxies take part in a search for weak spots. By itself, it does not affect any request."""
 
     in_pods = False
 
     exploration: Annotated[dict[str, Any], "What is searched: an `Exploration` as plain data."]
 
     def explored(self) -> Exploration:
-        """What is searched. Raises ValueError."""
+        """Decode the parameter `exploration`.
+
+        Raises:
+            ValueError: The data is not a valid `Exploration`.
+        """
         return from_plain(self.exploration, Exploration)
 
     def proxies(self, available: list[str]) -> list[str]:
-        """Unless it names some: the entry and the proxies of the candidates, as far as the node has them."""
+        """Return the named proxies, or else the entry and the candidates' proxies that are `available`."""
         if self.proxy is not None:
             return list(self.proxy)
         exploration = self.explored()
-        wanted = {exploration.entry, *(candidate.proxy for candidate in exploration.candidates)}
-        return [name for name in available if name in wanted]
+        involved_proxies = {exploration.entry, *(candidate.proxy for candidate in exploration.candidates)}
+        return [name for name in available if name in involved_proxies]
 
 
 FAULT = ProxyFaultType(

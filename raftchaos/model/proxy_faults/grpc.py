@@ -1,4 +1,4 @@
-"""grpc: gRPC calls over HTTP/2 without TLS are answered with a status, cut after some messages, or delayed."""
+"""The `grpc` fault: a proxy fails gRPC calls with a status, aborts them after some messages, or delays them."""
 
 from __future__ import annotations
 
@@ -29,20 +29,20 @@ StatusName = Literal[
     "DATA_LOSS",
     "UNAUTHENTICATED",
 ]
-"""The status codes of gRPC from 1 on, in the order of their numbers; OK, 0, is no error."""
+"""The gRPC error statuses in numeric order, starting at 1. Status 0, OK, is not an error."""
 HTTP_STATUSES: Final = (200, 499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 501, 500, 503, 500, 401)
-"""What each code, from 0, is in HTTP (google/rpc/code.proto)."""
+"""The HTTP equivalent of each gRPC status, indexed by its number (google/rpc/code.proto)."""
 DELAY_MS: Final = 1000.0
 _CODE = Expected("a status code of gRPC that is an error, as UNAVAILABLE or 14")
 
 
 def code_of(status: str | int) -> int:
-    """The number of a status that is given by its name or number."""
+    """Return the number of a gRPC status that is given by name or by number."""
     return status if isinstance(status, int) else 1 + get_args(StatusName).index(status)
 
 
 class CallMatch(ConnectionMatch):
-    """Which calls: all fields must match, of a list any value. In texts * stands for any characters."""
+    """Selects calls. All fields must match; a list matches if any of its values does. `*` is a wildcard."""
 
     path: Annotated[
         Paths | None, "Service and method, as /shop.Cart/* or */AddItem, or a list; * is any characters."
@@ -53,7 +53,7 @@ class CallMatch(ConnectionMatch):
 
 
 class GrpcParameters(ProxyParameters):
-    """Touches gRPC calls. TLS must have been ended before, by the proxy itself, or they pass as they are."""
+    """Fails, aborts or delays gRPC calls. Calls over TLS pass unchanged unless the proxy terminates TLS."""
 
     probability: Annotated[
         Probability, "Share of the calls that are touched, 0 to 1; default 1; 0 touches nothing."

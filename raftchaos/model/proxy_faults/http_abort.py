@@ -1,4 +1,4 @@
-"""http_abort: a proxy breaks the connection in the middle of a response's body."""
+"""The `http_abort` fault: a proxy interrupts an HTTP response partway through its body."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from raftchaos.model.values import Traffic
 
 
 class HttpAbortParameters(ResponseFaultParameters):
-    """Lets only the beginning of a response arrive. One without a body passes.
+    """Delivers only the beginning of a response. Responses without a body pass unchanged.
 
-    With `afterEvents` only streams of server-sent events are touched, as language models send them.
+    With `afterEvents`, only streams of server-sent events are affected, such as those that language models send.
     """
 
     after_bytes: Annotated[

@@ -1,4 +1,4 @@
-"""http_error: a proxy answers HTTP requests with an error in place of the service."""
+"""The `http_error` fault: a proxy answers HTTP requests with an error instead of forwarding them."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ Count = Annotated[int, Meta(ge=1, le=1_000_000)]
 
 
 class HttpErrorParameters(RequestFaultParameters):
-    """Answers HTTP requests with an error of the client (4xx) or of the server (5xx).
+    """Answers HTTP requests with a client error (4xx) or a server error (5xx).
 
-    The service never sees them. To change what it has answered, use `http_modify`.
+    The service never sees these requests. To change the service's own responses, use `http_modify`.
     """
 
     status_code: Annotated[
@@ -67,11 +67,13 @@ class HttpErrorParameters(RequestFaultParameters):
     ] = "clientAddress"
 
     @classmethod
-    def written(cls, said: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Of the two ways to give the status exactly one is in the result, so that readers need no rule."""
-        if said.get("statusCode") is None and said.get("statusCodes") is None:
-            said = {**said, "statusCode": DEFAULT_STATUS_CODE}
-        return {"contentType": "application/json", **said} if isinstance(said.get("body"), dict | list) else said
+    def written(cls, given: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Fill in the default status and content type, so that `statusCode` or `statusCodes` is always present."""
+        if given.get("statusCode") is None and given.get("statusCodes") is None:
+            given = {**given, "statusCode": DEFAULT_STATUS_CODE}
+        if isinstance(given.get("body"), dict | list):
+            return {"contentType": "application/json", **given}
+        return given
 
     def validate(self) -> Violation | None:
         if self.status_code is not None and self.status_codes is not None:
@@ -84,14 +86,14 @@ class HttpErrorParameters(RequestFaultParameters):
 
     @classmethod
     def merged(cls, defaults: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
-        """A step that gives a status, in either way, takes the place of those of the scenario."""
-        ways = {"statusCode", "statusCodes"}
-        if ways & overrides.keys():
-            defaults = {key: value for key, value in defaults.items() if key not in ways}
+        """Merge the parameters. A step's `statusCode` or `statusCodes` replaces both of the scenario's."""
+        status_fields = {"statusCode", "statusCodes"}
+        if status_fields & overrides.keys():
+            defaults = {key: value for key, value in defaults.items() if key not in status_fields}
         return {**defaults, **overrides}
 
     def codes(self) -> list[int]:
-        """All statuses that an answer may have."""
+        """Return all status codes that a response may have."""
         return list(self.status_codes) if self.status_codes else [self.status_code or DEFAULT_STATUS_CODE]
 
 

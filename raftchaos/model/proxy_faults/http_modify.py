@@ -1,4 +1,4 @@
-"""http_modify: HTTP responses or requests are changed on their way: status, headers, body."""
+"""The `http_modify` fault: a proxy changes the status, headers or body of HTTP responses or requests."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from raftchaos.model.violations import FieldConflict, MissingField, Violation
 _FEW: Final = Meta(min_length=1, max_length=32)
 
 FRAMING = frozenset({"content-length", "transfer-encoding", "connection", "upgrade", "expect", "trailer"})
-"""Headers that say where a message ends: changing them lets one message be taken for two."""
+"""The headers that determine where a message ends. Changing them could make one message be read as two."""
 
 _Name = Annotated[
     Token,
@@ -24,7 +24,7 @@ _Name = Annotated[
 
 
 class HttpModifyParameters(ResponseFaultParameters):
-    """Changes what responses or requests say. They stay valid: their length is that of the body that arrives."""
+    """Changes HTTP responses or requests. They remain valid, because their length is adjusted to the new body."""
 
     direction: Annotated[
         Literal["downstream", "upstream"], "Which messages: downstream (responses, the default) or upstream (requests)."
@@ -51,8 +51,15 @@ class HttpModifyParameters(ResponseFaultParameters):
     def validate(self) -> Violation | None:
         if self.direction == "upstream" and (self.status_code or (self.match and self.match.status)):
             return FieldConflict("direction: downstream, since requests have no status")
-        head = (self.status_code, self.set_headers, self.remove_headers)
-        if (*head, self.body, self.keep_bytes, self.corrupt_rate) == (None,) * 6:
+        changes = (
+            self.status_code,
+            self.set_headers,
+            self.remove_headers,
+            self.body,
+            self.keep_bytes,
+            self.corrupt_rate,
+        )
+        if all(change is None for change in changes):
             return MissingField("what to change: statusCode, setHeaders, removeHeaders, body, keepBytes or corruptRate")
         return None
 

@@ -1,4 +1,4 @@
-"""kafka_error: brokers of Kafka refuse requests with their own errors, or throttle a client."""
+"""The `kafka_error` fault: a proxy answers Kafka requests with broker errors, or throttles a client."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ KafkaApi = Literal[
 
 
 class KafkaMatch(ConnectionMatch):
-    """Which requests: all fields must match, of a list any value. * stands for any characters."""
+    """Selects requests. All fields must match; a list matches if any of its values does. `*` is a wildcard."""
 
     api: Annotated[
         Annotated[list[KafkaApi], Meta(min_length=1, max_length=16), ONE_OR_MORE] | None,
@@ -69,7 +69,10 @@ class KafkaMatch(ConnectionMatch):
 
 
 class KafkaErrorParameters(ConnectionFaultParameters):
-    """Refuses requests as a broker does. It never sees them, but for errors that brokers report after writing."""
+    """Rejects requests as a Kafka broker would.
+
+    The broker does not see a rejected request, except with errors that brokers report after writing the records.
+    """
 
     error: Annotated[
         KafkaErrorName,
@@ -92,10 +95,10 @@ class KafkaErrorParameters(ConnectionFaultParameters):
     ] = None
 
     @classmethod
-    def written(cls, said: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Kafka's logs have the names in capitals."""
-        said = super().written(said)
-        return {**said, "error": said["error"].lower()} if isinstance(said.get("error"), str) else said
+    def written(cls, given: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Convert the error name to lowercase, because users copy it in uppercase from Kafka's logs."""
+        given = super().written(given)
+        return {**given, "error": given["error"].lower()} if isinstance(given.get("error"), str) else given
 
     def validate(self) -> Violation | None:
         match = self.match or KafkaMatch()

@@ -1,4 +1,4 @@
-"""latency: the data that a proxy relays arrives later."""
+"""The `latency` fault: a proxy delays the data that it relays."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from raftchaos.model.part import Part, Rule
 from raftchaos.model.values import Direction, Milliseconds, Percent
 from raftchaos.model.violations import FieldConflict, Violation
 
-_QUANTILES: Final = 64  # points of a measured distribution
+_QUANTILES: Final = 64
 
 
 class Quantile(Part):
-    """A point of a measured distribution."""
+    """A point of a measured latency distribution."""
 
     percent: Annotated[Percent, "Percentage of the measured delays that were at most latencyMs."]
     latency_ms: Annotated[Milliseconds, "Milliseconds, 0 to 600000."]
@@ -38,7 +38,7 @@ _Quantiles = Annotated[
 
 
 class LatencyParameters(EitherFaultParameters):
-    """Delays the data that flows through a proxy; with a matcher of HTTP only the requests and responses that match."""
+    """Delays the data that flows through a proxy. With an HTTP matcher, only matching exchanges are delayed."""
 
     latency_ms: Annotated[
         Milliseconds, "Delay in milliseconds, 0 to 600000; the mean of those that are drawn; default 100."
@@ -70,23 +70,25 @@ class LatencyParameters(EitherFaultParameters):
     ] = False
 
     def validate(self) -> Violation | None:
+        if violation := super().validate():
+            return violation
         if self.quantiles is None:
-            delays = self.latency_ms or self.jitter_ms
-            return super().validate() or (
-                None if delays else FieldConflict("latencyMs or jitterMs above 0, or nothing would be delayed")
-            )
-        alone = (self.latency_ms, self.jitter_ms, self.distribution) == (100.0, 0.0, "uniform")
-        return super().validate() or (
-            None if alone else FieldConflict("quantiles, or latencyMs, jitterMs and distribution, not both")
-        )
+            if not (self.latency_ms or self.jitter_ms):
+                return FieldConflict("latencyMs or jitterMs above 0, or nothing would be delayed")
+            return None
+        has_default_delay = (self.latency_ms, self.jitter_ms, self.distribution) == (100.0, 0.0, "uniform")
+        if not has_default_delay:
+            return FieldConflict("quantiles, or latencyMs, jitterMs and distribution, not both")
+        return None
 
     @classmethod
     def merged(cls, defaults: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
-        """A step that gives the delays, in either way, takes the place of those of the scenario."""
-        ways = ({"quantiles"}, {"latencyMs", "jitterMs", "distribution"})
-        for way, other in (ways, ways[::-1]):
-            if way & overrides.keys():
-                defaults = {key: value for key, value in defaults.items() if key not in other}
+        """Merge the parameters. If a step gives the delay in one form, drop the other form from the scenario."""
+        measured_form = {"quantiles"}
+        parametric_form = {"latencyMs", "jitterMs", "distribution"}
+        for form, other_form in ((measured_form, parametric_form), (parametric_form, measured_form)):
+            if form & overrides.keys():
+                defaults = {key: value for key, value in defaults.items() if key not in other_form}
         return {**defaults, **overrides}
 
 

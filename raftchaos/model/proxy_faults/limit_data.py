@@ -1,4 +1,4 @@
-"""limit_data: a proxy closes connections after a number of bytes."""
+"""The `limit_data` fault: a proxy closes each connection after a number of bytes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from raftchaos.model.values import Traffic
 
 
 class LimitDataParameters(ConnectionFaultParameters):
-    """Closes connections through a proxy after a part of their data."""
+    """Closes each connection through a proxy after it has carried a given number of bytes."""
 
     limit_bytes: Annotated[Traffic, "Bytes that still pass on each connection, counted from when the fault touches it."]
     direction: Annotated[

@@ -1,4 +1,4 @@
-"""limit_time: a proxy closes connections after a time of traffic."""
+"""The `limit_time` fault: a proxy closes each connection a fixed time after its first byte."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from raftchaos.model.values import Milliseconds
 
 
 class LimitTimeParameters(ConnectionFaultParameters):
-    """Closes connections through a proxy a while after their first byte."""
+    """Closes each connection through a proxy a given time after its first byte."""
 
     limit_ms: Annotated[
         Milliseconds,

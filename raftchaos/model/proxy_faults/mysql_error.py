@@ -1,4 +1,4 @@
-"""mysql_error: MySQL or MariaDB refuses statements, in its own words."""
+"""The `mysql_error` fault: a proxy rejects MySQL or MariaDB statements with the server's own errors."""
 
 from __future__ import annotations
 
@@ -19,19 +19,23 @@ _OF_CLIENTS: Final = {
     "2006": "reset_peer",
     "2013": "reset_peer",
 }
-"""Errors that clients make of what happens to a connection, with the fault that does that."""
+"""The error numbers that clients generate when a connection fails, each with the fault that causes it."""
 
 
-def _named(said: object) -> object:
-    if fault := _OF_CLIENTS.get(str(said)):
+def _named(name_or_number: object) -> object:
+    """Replace a known error number with its name. Raise `ValueError` for an error that no server sends."""
+    if fault := _OF_CLIENTS.get(str(name_or_number)):
         raise ValueError(f"an error that a server sends; clients make this one themselves: use the fault {fault}")
-    return _NAMES.get(str(said), said)
+    return _NAMES.get(str(name_or_number), name_or_number)
 
 
 class MySqlErrorParameters(StatementFaultParameters):
-    """Refuses statements as a server does that is in this state. A replica says so when it is asked for
-    `read_only`. Connections with compression, or with TLS that the proxy does not end (`proxy add --tls`), pass as they
-    are, and make the verdict inconclusive."""
+    """Rejects statements as a MySQL or MariaDB server in the given state would.
+
+    With the error `read_only`, queries for the variable `read_only` also report a replica. Connections that use
+    compression, or TLS that the proxy does not terminate (`proxy add --tls`), pass unchanged and make the verdict
+    inconclusive.
+    """
 
     error: Annotated[
         MySqlErrorName,

@@ -1,4 +1,4 @@
-"""postgresql_error: PostgreSQL refuses statements or connections, in its own words."""
+"""The `postgresql_error` fault: a proxy rejects PostgreSQL statements or sessions with the server's own errors."""
 
 from __future__ import annotations
 
@@ -22,10 +22,11 @@ CODES: Final = {
 _NAMES: Final = {code: name for name, code in CODES.items()}
 
 
-def _named(said: object) -> object:
-    if str(said).startswith("08"):
+def _named(name_or_code: object) -> object:
+    """Replace a known SQLSTATE with its name. Raise `ValueError` for class 08, the connection exceptions."""
+    if str(name_or_code).startswith("08"):
         raise ValueError("an error that a server sends; a client makes this one of a broken connection: use reset_peer")
-    return _NAMES.get(str(said).upper(), said)
+    return _NAMES.get(str(name_or_code).upper(), name_or_code)
 
 
 PostgreSqlErrorName = Literal[
@@ -39,13 +40,16 @@ PostgreSqlErrorName = Literal[
     "cannot_connect_now",
     "too_many_connections",
 ]
-"""As PostgreSQL names its error codes (appendix A of its documentation)."""
+"""The names that PostgreSQL gives to these error codes (appendix A of its documentation)."""
 
 
 class PostgreSqlErrorParameters(StatementFaultParameters):
-    """Lets the server refuse statements. Transactions and pipelines fail as with any other error. A replica says so:
-    `in_hot_standby`, `transaction_read_only`, `pg_is_in_recovery()`. Connections with TLS that the proxy does
-    not end (`proxy add --tls`) pass as they are, and make the verdict inconclusive."""
+    """Makes PostgreSQL reject statements. Transactions and pipelines fail as they do with any other error.
+
+    With the error `read_only_sql_transaction`, `in_hot_standby`, `transaction_read_only` and `pg_is_in_recovery()` also
+    report a replica. Connections with TLS that the proxy does not terminate (`proxy add --tls`) pass unchanged and make
+    the verdict inconclusive.
+    """
 
     error: Annotated[
         PostgreSqlErrorName,

@@ -1,4 +1,4 @@
-"""rate_limit: a proxy answers HTTP requests that come too fast with 429."""
+"""The `rate_limit` fault: a proxy answers HTTP requests that exceed a rate with status 429."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def _counts_together(text: str) -> bool:
 
 
 class RateLimitParameters(RequestFaultParameters):
-    """Limits the rate of HTTP requests (a token bucket); the others are answered 429, with Retry-After."""
+    """Limits the rate of HTTP requests with a token bucket. Excess requests get status 429 with Retry-After."""
 
     requests_per_second: Annotated[float, Meta(ge=1e-6, le=1e6), "Requests a second that pass in the long run."]
     burst: Annotated[int, Meta(ge=1, le=1_000_000), "Requests that may arrive at once after a pause; default 1."] = 1

@@ -1,4 +1,4 @@
-"""redis_error: Redis refuses commands, in its own words."""
+"""The `redis_error` fault: a proxy rejects Redis commands with the server's own errors."""
 
 from __future__ import annotations
 
@@ -16,20 +16,22 @@ RedisErrorName = Annotated[
     Literal["readonly", "loading", "oom", "clusterdown", "masterdown", "noreplicas", "busy", "tryagain"],
     Written(lambda name: name.lower() if isinstance(name, str) else name),
 ]
-"""The first word of the error, in capitals or not."""
+"""The first word of the error reply, in any letter case."""
 
 
 class CommandMatch(ConnectionMatch):
-    """Which commands: all fields must match, of a list any value. * stands for any characters."""
+    """Selects commands. All fields must match; a list matches if any of its values does. `*` is a wildcard."""
 
     command: Annotated[Globs | None, "Name of the command, such as get or incr*, or a list."] = None
     key: Annotated[Globs | None, "Its first argument, which is a key for nearly all, such as cart:*, or a list."] = None
 
 
 class RedisErrorParameters(ConnectionFaultParameters):
-    """Refuses commands as a server does that is in this state. The server never sees them. Unless `match`
-    or `probability` chooses commands, INFO, ROLE, HELLO and CLUSTER INFO tell of that state too. What a script writes
-    is not seen: name EVAL and EVALSHA in `match`."""
+    """Rejects commands as a Redis server in the given state would. The server never sees these commands.
+
+    INFO, ROLE, HELLO and CLUSTER INFO also report that state, unless `match` or `probability` selects only some
+    commands. The proxy cannot see what a script writes; to reject scripts, name EVAL and EVALSHA in `match`.
+    """
 
     error: Annotated[
         RedisErrorName,

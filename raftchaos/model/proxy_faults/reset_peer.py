@@ -1,4 +1,4 @@
-"""reset_peer: a proxy resets connections (TCP RST)."""
+"""The `reset_peer` fault: a proxy resets connections (TCP RST)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from raftchaos.model.values import Direction, Milliseconds
 
 
 class ResetPeerParameters(ConnectionFaultParameters):
-    """Resets connections through a proxy, as a service does that dies."""
+    """Resets connections through a proxy, as if the service had crashed."""
 
     after_ms: Annotated[
         Milliseconds,

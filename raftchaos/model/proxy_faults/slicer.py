@@ -1,4 +1,4 @@
-"""slicer: a proxy relays data in small pieces, with pauses between them."""
+"""The `slicer` fault: a proxy relays data in small pieces, with pauses between them."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _Size = Annotated[int, Meta(ge=1, le=64 * 1024)]
 
 
 class SlicerParameters(ConnectionFaultParameters):
-    """Cuts the data that flows through a proxy, for readers that expect a whole message in one read."""
+    """Splits the data that flows through a proxy, to expose code that expects a whole message in one read."""
 
     average_bytes: Annotated[_Size, "Size of a piece, 1 to 65536 bytes; default 64."] = 64
     variation_bytes: Annotated[
@@ -27,11 +27,9 @@ class SlicerParameters(ConnectionFaultParameters):
     direction: Annotated[Direction, "Which data is cut: downstream (the default), upstream, or both."] = "downstream"
 
     def validate(self) -> Violation | None:
-        return (
-            None
-            if self.variation_bytes < self.average_bytes
-            else FieldConflict("variationBytes smaller than averageBytes")
-        )
+        if self.variation_bytes >= self.average_bytes:
+            return FieldConflict("variationBytes smaller than averageBytes")
+        return None
 
 
 FAULT = ProxyFaultType(

@@ -1,4 +1,4 @@
-"""slow_close: a connection that was closed at one end stays open at the other for a while."""
+"""The `slow_close` fault: after one end closes a connection, the other end stays open for a while."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from raftchaos.model.values import Direction, Milliseconds
 
 
 class SlowCloseParameters(ConnectionFaultParameters):
-    """Passes on the end of a connection later than it came."""
+    """Delays the closing of connections through a proxy."""
 
     delay_ms: Annotated[Milliseconds, "Delay of the end of a stream, in milliseconds, 0 to 600000; default 1000."] = (
         1000.0

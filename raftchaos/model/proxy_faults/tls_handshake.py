@@ -1,4 +1,4 @@
-"""tls_handshake: new clients of a proxy see a wrong certificate, or wait for the one they know."""
+"""The `tls_handshake` fault: new clients of a proxy get an invalid certificate or a delayed handshake."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ from raftchaos.model.violations import FieldConflict, Violation
 
 
 class TlsHandshakeParameters(ConnectionFaultParameters):
-    """Shows new clients a wrong certificate, or answers them late. Open connections stay. A client that accepts the
-    certificate reaches the service: the effect counts `connections`, and those that were `refused`.
+    """Presents an invalid certificate to new clients, or delays their handshake.
+
+    Open connections are not affected. A client that accepts the certificate reaches the service. The fault's effect
+    counts the affected `connections` and, among them, those whose client `refused` the certificate.
     """
 
     problem: Annotated[
@@ -32,11 +34,9 @@ class TlsHandshakeParameters(ConnectionFaultParameters):
     def validate(self) -> Violation | None:
         if self.needs_stand_in and self.delay_ms is not None:
             return FieldConflict("delayMs with problem: slow")
-        return (
-            FieldConflict("match without host: clients name it later")
-            if self.match is not None and self.match.host
-            else None
-        )
+        if self.match is not None and self.match.host:
+            return FieldConflict("match without host: clients name it later")
+        return None
 
 
 FAULT = ProxyFaultType(

@@ -1,4 +1,4 @@
-"""websocket: messages of WebSocket connections are dropped, delayed or damaged, or the connection is closed."""
+"""The `websocket` fault: a proxy drops, delays or corrupts WebSocket messages, or closes the connection."""
 
 from __future__ import annotations
 
@@ -11,14 +11,16 @@ from raftchaos.model.part import Rule
 from raftchaos.model.values import Damage, Direction, Milliseconds, Probability
 
 _NEVER_SENT = frozenset({1004, 1005, 1006, 1015})
+"""The close codes that must not appear in a close frame (RFC 6455, 7.4)."""
 
 
 def _may_be_sent(code: int) -> bool:
+    """Return whether a close frame may carry this code. Codes from 1016 to 2999 are reserved for the protocol."""
     return code not in _NEVER_SENT and not 1016 <= code < 3000
 
 
 class WebsocketParameters(PickedRequestParameters):
-    """Touches messages of WebSocket connections, those that are open already, too (RFC 6455)."""
+    """Drops, delays or corrupts WebSocket messages (RFC 6455), also on connections that are already open."""
 
     probability: Annotated[
         Probability, "Share of the messages that are touched, 0 to 1; default 1; 0 touches nothing."

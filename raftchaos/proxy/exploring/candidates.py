@@ -93,7 +93,7 @@ def for_everybody(candidate: Candidate, seed: int) -> list[Fault]:
 
 
 def _decode(candidate: Candidate) -> CandidateFault:
-    if violation := validate_candidate(candidate.type, candidate.parameters, everybody=candidate.everybody):
+    if violation := validate_candidate(candidate.type, candidate.parameters, is_global=candidate.everybody):
         raise ValueError(format_problem(f"{candidate.type} as {candidate}", violation))
     return decode_candidate(candidate)
 

@@ -1,4 +1,8 @@
-"""bandwidth: data continues no faster than a limit, evenly; the sender is held back."""
+"""The `bandwidth` fault, which paces data at a fixed rate and applies backpressure to the sender.
+
+It simulates a link that carries one slice of data at a time. Each slice is sent when its last byte would have crossed
+that link.
+"""
 
 from __future__ import annotations
 
@@ -11,20 +15,24 @@ from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.http1_messages import Exchange
 from raftchaos.proxy.toxic import DIRECTIONS, Chunks, Client
 
-_SLICE_SECONDS = 0.01  # how long a piece takes, so that the flow is even
+_SLICE_SECONDS = 0.01
+"""The time that one slice occupies the link. Short slices keep the flow even."""
 _SLICE_LEAST = 256
-_FELT = 0.001  # a smaller delay does not count: the limit was not reached
-_WINDOW_SECONDS = 0.5  # how much may wait: enough for a steady flow when a timer is late
+_FELT = 0.001
+"""Data that is delayed by less than this has not reached the limit, and is not counted as affected."""
+_WINDOW_SECONDS = 0.5
+"""The amount of traffic that may be buffered. It is enough to keep the flow steady when a timer fires late."""
 
 
 class BandwidthToxic(ConnectionToxic["Bandwidth"]):
-    """Slows one connection."""
+    """Paces the data of one connection."""
 
     __slots__ = ("_free",)
 
     def __init__(self, fault: Bandwidth, position: int) -> None:
         super().__init__(fault, position)
-        self._free = fault.shared_link_free_at or [0.0, 0.0]  # by direction: when the link is free again
+        # For each direction, the time at which the link is free again.
+        self._free = fault.shared_link_free_at or [0.0, 0.0]
 
     def window(self, direction: int) -> int:
         return int(min(max(limits.PROXY_SHAPED / 4, self.fault.rate * _WINDOW_SECONDS), limits.PROXY_DELAYED))
@@ -34,31 +42,31 @@ class BandwidthToxic(ConnectionToxic["Bandwidth"]):
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
         fault = self.fault
-        free = max(self._free[direction], at)
+        free_at = max(self._free[direction], at)
         chunks: Chunks = []
         for start in range(0, len(data), fault.slice):
             piece = data[start : start + fault.slice] if len(data) > fault.slice else data
-            free += len(piece) / fault.rate  # when its last byte arrives
-            chunks.append((free, piece))
-        self._free[direction] = free
-        if free - at >= _FELT:
+            free_at += len(piece) / fault.rate  # The time at which its last byte arrives.
+            chunks.append((free_at, piece))
+        self._free[direction] = free_at
+        if free_at - at >= _FELT:
             fault.effect.touch("bytes", len(data))
         return chunks
 
 
 class Bandwidth(ConnectionFault):
-    """`kilobytesPerSecond`, `sharedBy`, `direction`."""
+    """Limits the throughput of each connection, or of all connections of the proxy together."""
 
     type: ClassVar[str] = "bandwidth"
     seen_as: ClassVar[str] = SHAPED
-    counts: ClassVar[str] = "connections"  # `touched` are bytes
+    counts: ClassVar[str] = "connections"  # `touched` counts bytes.
 
     def __init__(self, parameters: BandwidthParameters, seed: int) -> None:
         super().__init__(parameters, seed)
         self.rate = 1000 * parameters.kilobytes_per_second
         self.slice = max(_SLICE_LEAST, int(self.rate * _SLICE_SECONDS))
         self.shared_link_free_at = [0.0, 0.0] if parameters.shared_by == "proxy" else None
-        """By direction, when the link that all connections share is free again; None if each has its own."""
+        """For each direction, the time at which the shared link is free again; None if connections share no link."""
         self.directions = DIRECTIONS[parameters.direction]
 
     def touch(self, position: int, client: Client, now: float) -> BandwidthToxic:

@@ -1,4 +1,7 @@
-"""blackhole: data is held as if the cable were pulled; the connection stays open, or is closed after a while."""
+"""The `blackhole` fault, which holds back data as if a cable had been unplugged.
+
+The connection stays open, unless the parameters close it after a delay or when the fault is reverted.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from raftchaos.proxy.toxic import DIRECTIONS, Chunks, Client
 
 
 class BlackholeToxic(ConnectionToxic["Blackhole"]):
-    """Holds what one connection carries."""
+    """Holds back the data of one connection until the fault is reverted."""
 
     __slots__ = ("_touched",)
 
@@ -62,7 +65,7 @@ class BlackholeToxic(ConnectionToxic["Blackhole"]):
 
 
 class DroppingBlackholeToxic(BlackholeToxic):
-    """Drops what one connection carries, and ends the stream when nothing has come for a while."""
+    """Discards the data of one connection, and optionally closes it after a period without data."""
 
     __slots__ = ()
 
@@ -78,15 +81,17 @@ class DroppingBlackholeToxic(BlackholeToxic):
 
     def wake(self, now: float) -> None:
         super().wake(now)
-        self.cut, self.ending = Ending.CLOSE, None
+        self.cut = Ending.CLOSE
+        self.ending = None
 
     def leave(self, now: float) -> None:
         super().leave(now)
-        self.cut, self.ending = self.ending and Ending.CLOSE, None
+        self.cut = None if self.ending is None else Ending.CLOSE
+        self.ending = None
 
 
 class Blackhole(ConnectionFault):
-    """`closeAfterMs`, `direction`, `afterwards`. `data`, not for documents, is `dropped` for toxiproxy's clients."""
+    """Holds back data or, if it was set through the toxiproxy API, discards it."""
 
     type: ClassVar[str] = "blackhole"
 
@@ -101,4 +106,5 @@ class Blackhole(ConnectionFault):
         self.closes = False
 
     def touch(self, position: int, client: Client, now: float) -> BlackholeToxic:
-        return (DroppingBlackholeToxic if self._drops else BlackholeToxic)(self, position, now)
+        toxic_class = DroppingBlackholeToxic if self._drops else BlackholeToxic
+        return toxic_class(self, position, now)

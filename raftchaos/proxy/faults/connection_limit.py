@@ -1,4 +1,4 @@
-"""connection_limit: while `maxConnections` are open, further ones are reset at once."""
+"""The `connection_limit` fault, which resets new connections while `maxConnections` are open."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from raftchaos.proxy.toxic import Client
 
 
 class ConnectionLimitToxic(ConnectionToxic["ConnectionLimit"]):
-    """One connection that counts."""
+    """Occupies one slot of the limit until its connection closes, unless the connection was rejected."""
 
     __slots__ = ()
 
@@ -23,7 +23,7 @@ class ConnectionLimitToxic(ConnectionToxic["ConnectionLimit"]):
 
 
 class ConnectionLimit(ConnectionFault):
-    """`maxConnections`."""
+    """Counts the open connections and rejects new ones that exceed the limit."""
 
     type: ClassVar[str] = "connection_limit"
 

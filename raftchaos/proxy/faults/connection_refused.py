@@ -1,8 +1,9 @@
-"""connection_refused: who connects to a proxy is refused.
+"""The `connection_refused` fault, which makes a proxy refuse new connections.
 
-The kernel refuses connections to a closed port and tells nobody. So the first ones are accepted and reset, as by a
-server that is just going: then it is certain that somebody comes, and the port is closed. If the fault is for only some
-connections, the port has to stay, and each of them is reset.
+The kernel does not report the connections that it refuses at a closed port. The listener therefore accepts and resets
+the first connections, like a server that is shutting down. That proves that clients are connecting, and it then closes
+the port. If the fault selects only some connections, the port must stay open, and a toxic resets each selected
+connection.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from raftchaos.proxy.toxic import Client
 
 
 class ConnectionRefusedToxic(ConnectionToxic["ConnectionRefused"]):
-    """Refuses one connection."""
+    """Resets one new connection immediately."""
 
     __slots__ = ()
 
@@ -29,19 +30,20 @@ class ConnectionRefusedToxic(ConnectionToxic["ConnectionRefused"]):
 
 
 class ConnectionRefused(ConnectionFault):
-    """Open connections stay."""
+    """Refuses new connections. Open connections are not affected."""
 
     type: ClassVar[str] = "connection_refused"
 
     def __init__(self, parameters: ConnectionRefusedParameters, seed: int) -> None:
         super().__init__(parameters, seed)
         self.refuses = self.probability == 1 and self.sample is None and parameters.match is None
-        """Whether it is for all connections."""
+        """Whether the fault applies to all connections, in which case the listener refuses them and no toxic is needed.
+        """
         self.met = parameters.unseen
         """Whether the port may be closed: a client has been refused, or no evidence of one is needed."""
 
     def meet(self, count: int) -> None:
-        """This many connections were reset."""
+        """Record that `count` connections were reset."""
         self.met = True
         self.effect.touch("connections", count)
 

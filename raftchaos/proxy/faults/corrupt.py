@@ -1,4 +1,7 @@
-"""corrupt: bytes arrive changed, or not at all."""
+"""The `corrupt` fault, which changes random bytes or drops the second half of random bursts.
+
+A *burst* is the data that one read from the socket returned.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from raftchaos.proxy.toxic import DIRECTIONS, Chunks, Client
 
 
 class CorruptToxic(ConnectionToxic["Corrupt"]):
-    """Damages what one connection carries."""
+    """Corrupts the data of one connection."""
 
     __slots__ = ("_bursts", "_damage")
 
@@ -33,17 +36,17 @@ class CorruptToxic(ConnectionToxic["Corrupt"]):
             half = len(data) // 2
             fault.effect.touch("bytes", len(data) - half)
             return [(at, data[:half])]
-        data, count = self._damage[direction].apply(data)
-        if count:
-            fault.effect.touch("bytes", count)
+        data, corrupted_bytes = self._damage[direction].apply(data)
+        if corrupted_bytes:
+            fault.effect.touch("bytes", corrupted_bytes)
         return [(at, data)]
 
 
 class Corrupt(ConnectionFault):
-    """`mode`, `rate`, `direction`."""
+    """Corrupts data regardless of its protocol. `rate` is the share of bytes or, for truncation, of bursts."""
 
     type: ClassVar[str] = "corrupt"
-    counts: ClassVar[str] = "connections"  # `touched` are bytes
+    counts: ClassVar[str] = "connections"  # `touched` counts bytes.
 
     def __init__(self, parameters: CorruptParameters, seed: int) -> None:
         super().__init__(parameters, seed)

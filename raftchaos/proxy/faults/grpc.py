@@ -1,4 +1,7 @@
-"""grpc: gRPC calls over HTTP/2 without TLS are answered with a status, cut after some messages, or delayed."""
+"""The `grpc` fault, which fails gRPC calls with a status, aborts them after some messages, or delays them.
+
+It acts on HTTP/2 that is unencrypted or whose TLS the proxy terminates.
+"""
 
 from __future__ import annotations
 
@@ -14,16 +17,16 @@ from raftchaos.proxy.toxic import DIRECTIONS, Client, Toxic
 
 
 class GrpcTouch(Touch):
-    """The fault on one call."""
+    """The action of the fault on one call."""
 
     __slots__ = ("_counted", "_place", "_toxic")
 
-    def __init__(self, toxic: GrpcToxic, place: tuple[int, int]) -> None:
+    def __init__(self, toxic: GrpcToxic, call_position: tuple[int, int]) -> None:
         fault = toxic.fault
         super().__init__(() if fault.action == "status" and not fault.delays else fault.directions)
         self._toxic = toxic
-        self._place = place
-        self._counted = [-1, -1]  # by direction: the message that was counted last
+        self._place = call_position
+        self._counted = [-1, -1]  # One index for each direction.
         self.at_once = fault.action == "status"
         self.delays = fault.delays
         self.after = fault.after if fault.action == "abort" else 0
@@ -34,11 +37,11 @@ class GrpcTouch(Touch):
     def gone(self) -> bool:
         return self._toxic.gone
 
-    def due(self, direction: int, number: int, now: float) -> float:
+    def due(self, direction: int, message_index: int, now: float) -> float:
         fault = self._toxic.fault
-        delay = fault.delay(*self._place, direction, number)
-        if delay and number > self._counted[direction]:
-            self._counted[direction] = number
+        delay = fault.delay(*self._place, direction, message_index)
+        if delay and message_index > self._counted[direction]:
+            self._counted[direction] = message_index
             fault.effect.touch("messages")
             fault.effect.delay(delay)
         return now + delay
@@ -48,7 +51,7 @@ class GrpcTouch(Touch):
 
 
 class GrpcToxic(Toxic):
-    """Touches calls of one connection."""
+    """Selects the gRPC calls of one connection."""
 
     __slots__ = ("_client", "_count", "_position", "fault")
 
@@ -79,10 +82,7 @@ class GrpcToxic(Toxic):
 
 
 class Grpc(HttpFault):
-    """`action` with `status` and `message`, `afterMessages`, or `delayMs` and `jitterMs`; `direction`.
-
-    `probability` is the part of the calls that are touched.
-    """
+    """Fails, aborts or delays calls. `probability` is the share of calls that it affects."""
 
     type: ClassVar[str] = "grpc"
 
@@ -102,7 +102,7 @@ class Grpc(HttpFault):
         return [(b"grpc-status", b"%d" % code_of(status)), (b"grpc-message", percent_encoded(message)), *self.name]
 
     def delay(self, *position: int) -> float:
-        """Seconds by which the message at this position is delayed, never below 0."""
+        """Return the delay in seconds for the message at this position. It is never negative."""
         if not self._jitter:
             return self._delay
         return max(0.0, self._delay + self._jitter * (2 * draw(self.seed, *position) - 1))
@@ -112,7 +112,7 @@ class Grpc(HttpFault):
 
 
 def percent_encoded(text: str) -> bytes:
-    """The encoding of grpc-message: UTF-8, with %XX for the percent sign and all but printable ASCII."""
+    """Encode a `grpc-message` value: UTF-8, with %XX for the percent sign and all bytes outside printable ASCII."""
     return b"".join(
         bytes([byte]) if 0x20 <= byte <= 0x7E and byte != 0x25 else b"%%%02X" % byte for byte in text.encode()
     )

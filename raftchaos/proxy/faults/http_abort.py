@@ -1,4 +1,8 @@
-"""http_abort: only the beginning of a response arrives; then its connection ends, or nothing more comes."""
+"""The `http_abort` fault, which delivers only the beginning of a response.
+
+After that beginning, the connection is reset or closed, the response stalls, or the response ends as if it were
+complete.
+"""
 
 from __future__ import annotations
 
@@ -19,21 +23,26 @@ _ENDINGS: Final = {"reset": Ending.BREAK, "close": Ending.CLOSE}
 
 
 class StallToxic(ResponseToxic):
-    """Holds the rest of a response until the fault ends."""
+    """Holds back the rest of a response until the fault is reverted.
+
+    It uses `edit` only to select a response. The response itself passes unedited, and `shape` delays its tail.
+    """
 
     __slots__ = ("_events", "_left", "_number", "_stalled")
 
     def __init__(self, fault: HttpAbort, position: int, client: Client) -> None:
         super().__init__(fault, position, client)
-        self._number = -1  # of the request whose response was picked last
-        self._events, self._left = Events(0), 0
+        self._number = -1  # The number of the exchange that was selected last.
+        self._events = Events(0)
+        self._left = 0
         self._stalled = False
 
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
         if super().edit(direction, exchange, now) is not None:
             self._number = exchange.number
-            # the head ends like an event
-            self._events, self._left = Events(1 + (self.fault.changes.events or 0)), self.fault.changes.keep or 0
+            # The response head ends with an empty line, so it counts as one more event.
+            self._events = Events(1 + (self.fault.changes.events or 0))
+            self._left = self.fault.changes.keep or 0
         return None
 
     def shapes(self, direction: int) -> bool:
@@ -44,21 +53,22 @@ class StallToxic(ResponseToxic):
             return [(NEVER, data)]
         if exchange is None or exchange.number != self._number:
             return [(at, data)]
-        first = self._events.take(data)
-        kept = min(len(data), first + self._left)
-        self._left -= kept - first
-        if kept == len(data):
+        event_bytes = self._events.take(data)
+        kept_bytes = min(len(data), event_bytes + self._left)
+        self._left -= kept_bytes - event_bytes
+        if kept_bytes == len(data):
             return [(at, data)]
         self._stalled = True
         self.fault.effect.touch("responses")
-        return [(at, data[:kept])] * (kept > 0) + [(NEVER, data[kept:])]
+        held_chunk = (NEVER, data[kept_bytes:])
+        return [(at, data[:kept_bytes]), held_chunk] if kept_bytes > 0 else [held_chunk]
 
     def end(self, direction: int, at: float) -> float:
         return NEVER if self._stalled else at
 
 
 class HttpAbort(ChangingFault):
-    """`afterBytes`, `afterEvents`, `ending`."""
+    """Truncates responses after a number of body bytes or server-sent events."""
 
     type: ClassVar[str] = "http_abort"
 

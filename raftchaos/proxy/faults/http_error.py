@@ -1,4 +1,7 @@
-"""http_error: the proxy answers requests with an error; the service never sees them, and the connection stays open."""
+"""The `http_error` fault, which answers HTTP requests with an error instead of forwarding them.
+
+The service never sees those requests, and the connection stays open.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ _BODY = "raftchaos: this error was injected by an experiment\n"
 
 
 class HttpErrorToxic(HttpToxic["HttpError"]):
-    """Answers requests of one connection."""
+    """Answers the selected requests of one connection with an error."""
 
     __slots__ = ()
 
@@ -28,13 +31,17 @@ class HttpErrorToxic(HttpToxic["HttpError"]):
             return None
         fault = self.fault
         fault.effect.touch("requests")
-        answer = fault.error(fault.status(self._position, self._count), exchange.head)
-        return Answer(answer, now + fault.delay if fault.delay else 0.0)
+        response = fault.error(fault.status(self._position, self._count), exchange.head)
+        return Answer(response, now + fault.delay if fault.delay else 0.0)
 
 
 class HttpError(HttpFault):
-    """`statusCode`, `statusCodes`, `provider`, `body`, `contentType`, `headers`, `delayMs`, `pattern`,
-    `errorsInRow`, `passesInRow`, `per`."""
+    """Selects requests by a pattern and builds their error responses.
+
+    The pattern `random` selects each request independently. With `burst`, each randomly selected request starts a
+    series of errors. With `sequential`, each client gets a series of errors first, optionally alternating with a series
+    of requests that pass.
+    """
 
     type: ClassVar[str] = "http_error"
 
@@ -45,7 +52,7 @@ class HttpError(HttpFault):
         self._provider = parameters.provider
         self._headers = parameters.headers or {}
         self.delay = parameters.delay_ms / 1000
-        """Until the answer; it is given at once when the fault ends."""
+        """The delay before the error is sent. If the fault is reverted meanwhile, it is sent immediately."""
         self._pattern = parameters.pattern
         self._errors = parameters.errors_in_row
         self._passes = parameters.passes_in_row or 0
@@ -55,45 +62,49 @@ class HttpError(HttpFault):
         self._errors_made: dict[tuple[int, bool, bool], bytes] = {}
 
     def error(self, status: int, request: RequestHead) -> bytes:
-        """The answer with this status; each of the few that there are is made once."""
+        """Return the encoded response with this status. There are few distinct responses, so they are cached."""
         key = status, request.keep_alive, request.method == "HEAD"
         if key not in self._errors_made:
-            kind, body, own = self._shape if self._provider is None else error_of(self._provider, status)
-            lines = {name.lower(): f"{name}: {value}" for name, value in {**own, **self._headers}.items()}
-            self._errors_made[key] = self.answer(status, body.encode(), request, *lines.values(), kind=kind)
+            content_type, body, provider_headers = (
+                self._shape if self._provider is None else error_of(self._provider, status)
+            )
+            lines = {name.lower(): f"{name}: {value}" for name, value in {**provider_headers, **self._headers}.items()}
+            self._errors_made[key] = self.answer(
+                status, body.encode(), request, *lines.values(), content_type=content_type
+            )
         return self._errors_made[key]
 
     def status(self, *position: int | str) -> int:
-        """The status of the answer at this position."""
+        """Return the status code for the request at this position."""
         if len(self._codes) == 1:
             return self._codes[0]
         return self._codes[int(draw(self.seed, "status", *position) * len(self._codes))]
 
-    def picks_request(self, position: int, count: int, client: Client, exchange: Exchange | Call) -> bool:
-        """Of the matching requests in the sample, those that the pattern picks."""
+    def picks_request(self, position: int, request_number: int, client: Client, exchange: Exchange | Call) -> bool:
+        """Return whether the request matches, is in the sample, and is selected by the pattern."""
         if self._pattern == "burst":
-            return self._in_burst(position, count, client, exchange)
-        if not super().picks_request(position, count, client, exchange):
+            return self._in_burst(position, request_number, client, exchange)
+        if not super().picks_request(position, request_number, client, exchange):
             return False
         if self._pattern == "sequential":
             return self._turn(self._per.of(client.address, position, exchange.head) or "") or self.passed()
         return True
 
-    def _in_burst(self, position: int, count: int, client: Client, exchange: Exchange | Call) -> bool:
+    def _in_burst(self, position: int, request_number: int, client: Client, exchange: Exchange | Call) -> bool:
         if self._errors_left_in_burst and self.match.request(exchange.head):
             if not self.takes_in(position, client, exchange):
                 return False
             self._errors_left_in_burst -= 1
             return True
-        if not super().picks_request(position, count, client, exchange):
+        if not super().picks_request(position, request_number, client, exchange):
             return False
         self._errors_left_in_burst = self._errors - 1
         return True
 
-    def _turn(self, client: str) -> bool:
-        """Whether the pattern has an error for this client's next request."""
-        request_number = self._requests_by_client.get(client, 0)
-        self._requests_by_client.put(client, request_number + 1)
+    def _turn(self, client_key: str) -> bool:
+        """Count a request of this client, and return whether the sequential pattern has an error at that point."""
+        request_number = self._requests_by_client.get(client_key, 0)
+        self._requests_by_client.put(client_key, request_number + 1)
         if self._passes:
             request_number %= self._errors + self._passes
         return request_number < self._errors

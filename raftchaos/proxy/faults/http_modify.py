@@ -1,4 +1,4 @@
-"""http_modify: responses or requests say something else than was sent."""
+"""The `http_modify` fault, which changes the status, headers or body of HTTP responses or requests."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from raftchaos.proxy.toxic import DIRECTIONS
 
 
 class HttpModify(ChangingFault):
-    """`statusCode`, `setHeaders`, `removeHeaders`, `body`, `keepBytes`, `corruptRate`; `direction`."""
+    """Translates the parameters into an `EditSpec`, which the base class applies to the selected messages."""
 
     type: ClassVar[str] = "http_modify"
 

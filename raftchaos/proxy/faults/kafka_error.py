@@ -1,4 +1,9 @@
-"""kafka_error: brokers of Kafka refuse requests with their own errors, or throttle a client."""
+"""The `kafka_error` fault, which answers Kafka requests with broker errors or throttles a client.
+
+It imitates where a real broker reports each error. Most errors are answered without forwarding the request. If only
+some of a request's topics match, the others are forwarded and the errors are merged into the broker's response.
+Metadata errors, errors that follow a write, and throttling are applied by rewriting the response.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +25,8 @@ _READS: Final = (kafka.FETCH, kafka.LIST_OFFSETS)
 _OF_LEADERS: Final = (*_WRITES, *_READS)
 _OF_MEMBERS: Final = (kafka.SYNC_GROUP, kafka.HEARTBEAT, kafka.OFFSET_COMMIT)
 _OF_LOADED: Final = (kafka.JOIN_GROUP, kafka.SYNC_GROUP, kafka.OFFSET_COMMIT, kafka.OFFSET_FETCH, kafka.GROUP_HEARTBEAT)
-_OF_COORDINATORS: Final = (*_OF_LOADED, kafka.HEARTBEAT)  # one that loads its groups accepts these
+# A coordinator that is still loading its groups rejects the requests above, but accepts heartbeats.
+_OF_COORDINATORS: Final = (*_OF_LOADED, kafka.HEARTBEAT)
 
 _ERRORS: Final[dict[str, tuple[int, tuple[Api, ...]]]] = {
     "unknown_server_error": (-1, (kafka.PRODUCE, kafka.FETCH)),
@@ -51,21 +57,27 @@ _ERRORS: Final[dict[str, tuple[int, tuple[Api, ...]]]] = {
     "unknown_leader_epoch": (75, _READS),
     "invalid_record": (87, _WRITES),
 }
-"""Kafka's number of each, and the requests that brokers answer with it."""
-_THROTTLE, _NO_LEADER, _NOT_LEADER, _NO_SESSION = 0, 5, 6, 70
+"""For each error, Kafka's error code and the requests that brokers answer with it."""
+_THROTTLE = 0
+_NO_LEADER = 5
+_NOT_LEADER = 6
+_NO_SESSION = 70
 _AFTER_WRITING: Final = (7, 20)
+"""The codes of REQUEST_TIMED_OUT and NOT_ENOUGH_REPLICAS_AFTER_APPEND, with which the records are still written."""
 _BY_TOPIC: Final = (*_OF_LEADERS, kafka.OFFSET_COMMIT)
 _BY_NAME: Final = {api.name.lower(): api for api in kafka.APIS.values()}
 
 
 class _Toxic(KafkaToxic):
-    """Changes what one connection asks for, and what it is told."""
+    """Rewrites the requests and responses of one Kafka connection."""
 
     __slots__ = ("_count", "_deaf_until", "_fault", "_position")
 
     def __init__(self, fault: KafkaError, position: int) -> None:
         super().__init__()
-        self._fault, self._position, self._count = fault, position, -1
+        self._fault = fault
+        self._position = position
+        self._count = -1
         self._deaf_until = 0.0
 
     def not_http(self, kind: str, count: int = 1) -> None:
@@ -82,7 +94,7 @@ class _Toxic(KafkaToxic):
         return key in self._fault.keys
 
     def _hits(self, matched: object) -> bool:
-        """Whether this request, which has `matched` or not, gets the error."""
+        """Return whether the current request gets the error, and count it. `matched` is tested for truth."""
         fault = self._fault
         if not matched:
             return fault.unmatched()
@@ -93,128 +105,159 @@ class _Toxic(KafkaToxic):
         return True
 
     def change(self, request: Request, frame: bytes) -> Change | None:
-        fault, api = self._fault, request.api
+        fault = self._fault
+        api = request.api
         assert api is not None
         if api is kafka.METADATA:
-            return Change(frame, amend=lambda answer, now: self._metadata(request, answer))
+            return Change(frame, amend=lambda response, now: self._metadata(request, response))
         message = request.read(frame, api.request)
         if api not in _BY_TOPIC:
             return self._of_group(request, message.fields)
         topics = message.fields["topics"] or []
-        meant = [one for one in topics if fault.means(one, message.fields.get("group"))]
-        if fault.code == _THROTTLE:  # the Fetch of a session may name no topic at all
-            hits = request.answered and self._hits(meant or not fault.topics)
-            return Change(frame, amend=lambda answer, now: self._throttled(request, answer, now)) if hits else None
+        matching_topics = [topic for topic in topics if fault.means(topic, message.fields.get("group"))]
+        if fault.code == _THROTTLE:  # A Fetch request within a session may name no topic at all.
+            is_selected = request.answered and self._hits(matching_topics or not fault.topics)
+            return (
+                Change(frame, amend=lambda response, now: self._throttled(request, response, now))
+                if is_selected
+                else None
+            )
         if api is kafka.PRODUCE and fault.code in _AFTER_WRITING:
-            hits = request.answered and self._hits(meant)
-            return Change(frame, amend=lambda answer, now: self._unconfirmed(request, answer)) if hits else None
+            is_selected = request.answered and self._hits(matching_topics)
+            return (
+                Change(frame, amend=lambda response, now: self._unconfirmed(request, response)) if is_selected else None
+            )
         if api is kafka.FETCH and "epoch" in message.fields:
-            # Requests of a session name only what has changed. A broker that has forgotten it answers so, and the
-            # client names everything again; no new session begins.
+            # Requests within a fetch session name only the partitions that have changed. Answer like a broker that has
+            # lost the session, so that the client names all of them again. Epoch -1 then prevents a new session.
             if message.fields["epoch"] > 0:
                 return Change(answer=request.answer({"error": _NO_SESSION}))
             message.fields["epoch"] = -1
-        if not self._hits(meant):
+        if not self._hits(matching_topics):
             return Change(message.frame()) if api is kafka.FETCH else None
-        return self._refused(request, message, meant)
+        return self._refused(request, message, matching_topics)
 
-    def _refused(self, request: Request, message: Message, meant: list[Fields]) -> Change:
-        """These topics get the error; the broker is asked for the others."""
-        api, code = request.api, _NOT_LEADER if self._fault.code == _NO_LEADER else self._fault.code
+    def _refused(self, request: Request, message: Message, matching_topics: list[Fields]) -> Change:
+        """Fail the matching topics of a request, and forward the other topics to the broker."""
+        api = request.api
+        code = _NOT_LEADER if self._fault.code == _NO_LEADER else self._fault.code
         assert api is not None
-        failed = [
+        failed_topics = [
             {
                 **{name: topic[name] for name in ("name", "id") if name in topic},
-                "partitions": [{"index": one["index"], "error": code} for one in topic["partitions"] or ()],
+                "partitions": [{"index": partition["index"], "error": code} for partition in topic["partitions"] or ()],
             }
-            for topic in meant
+            for topic in matching_topics
         ]
-        gone = set(map(id, meant))
-        message.fields["topics"] = [topic for topic in message.fields["topics"] if id(topic) not in gone]
+        failed_ids = set(map(id, matching_topics))
+        message.fields["topics"] = [topic for topic in message.fields["topics"] if id(topic) not in failed_ids]
         if not message.fields["topics"]:
-            return Change(answer=request.answer({"topics": failed}))
-        message.fields["wait"] = 0  # of Fetch: an error is told at once
+            return Change(answer=request.answer({"topics": failed_topics}))
+        message.fields["wait"] = 0  # A broker answers a Fetch request with an error immediately.
 
-        def amend(answer: bytes, now: float) -> bytes:
-            said = request.read_answer(answer, api.beginning or api.answer)
+        def amend(response_frame: bytes, now: float) -> bytes:
+            response = request.read_answer(response_frame, api.beginning or api.answer)
             if api is not kafka.FETCH:
-                said.fields["topics"] = [*failed, *(said.fields["topics"] or ())]
-                return said.frame()
-            said.fields["count"] = (said.fields["count"] or 0) + len(failed)
-            topic = api.answer[-1].kind
-            assert isinstance(topic, tuple)
-            layout = (*topic, Field(TAGS, TAGS))
-            return said.frame(b"".join(written(layout, one, request.version, said.cursor.flexible) for one in failed))
+                response.fields["topics"] = [*failed_topics, *(response.fields["topics"] or ())]
+                return response.frame()
+            response.fields["count"] = (response.fields["count"] or 0) + len(failed_topics)
+            topic_schema = api.answer[-1].kind
+            assert isinstance(topic_schema, tuple)
+            schema = (*topic_schema, Field(TAGS, TAGS))
+            return response.frame(
+                b"".join(
+                    written(schema, failed_topic, request.version, response.cursor.flexible)
+                    for failed_topic in failed_topics
+                )
+            )
 
         return Change(message.frame(), amend=amend)
 
-    def _of_group(self, request: Request, asked: Fields) -> Change | None:
-        if asked.get("count", 1) != 1:
+    def _of_group(self, request: Request, fields: Fields) -> Change | None:
+        """Answer a request about consumer groups with the error, if all of its groups match."""
+        if fields.get("count", 1) != 1:
             raise Unreadable
-        groups = [one["group"] for one in (asked["groups"] or () if "groups" in asked else [asked])]
-        of_group = not asked.get("type")  # else a producer looks for the coordinator of its transactions
-        if not self._hits(of_group and groups and all(self._fault.means(None, group) for group in groups)):
+        group_entries = (fields["groups"] or ()) if "groups" in fields else [fields]
+        groups = [entry["group"] for entry in group_entries]
+        # Any other key type means that a producer is looking for its transaction coordinator.
+        is_about_group = not fields.get("type")
+        if not self._hits(is_about_group and groups and all(self._fault.means(None, group) for group in groups)):
             return None
         error = self._fault.code
-        answer = {"error": error, "groups": [{"group": group, "error": error} for group in groups]}
+        response = {"error": error, "groups": [{"group": group, "error": error} for group in groups]}
         if request.api is kafka.JOIN_GROUP:
-            answer["member"] = asked["member"]
-        elif request.api is kafka.OFFSET_FETCH and request.version < 2:  # only partitions have errors
-            answer["topics"] = [
-                {"name": one["name"], "partitions": [{"index": at, "error": error} for at in _numbers(one["indexes"])]}
-                for one in asked["topics"] or ()
+            response["member"] = fields["member"]
+        elif request.api is kafka.OFFSET_FETCH and request.version < 2:
+            # These versions have no top-level error code, only one for each partition.
+            response["topics"] = [
+                {
+                    "name": topic["name"],
+                    "partitions": [{"index": index, "error": error} for index in _numbers(topic["indexes"])],
+                }
+                for topic in fields["topics"] or ()
             ]
-        return Change(answer=request.answer(answer))
+        return Change(answer=request.answer(response))
 
-    def _metadata(self, request: Request, answer: bytes) -> bytes:
-        said, code = request.read_answer(answer, kafka.METADATA.answer), self._fault.code
-        meant = [topic for topic in said.fields["topics"] or () if self._fault.means(topic, None)]
-        if self.gone or not self._hits(meant):
-            return answer
-        for topic in meant:
+    def _metadata(self, request: Request, frame: bytes) -> bytes:
+        """Add the error to the matching topics of a Metadata response."""
+        response = request.read_answer(frame, kafka.METADATA.answer)
+        code = self._fault.code
+        matching_topics = [topic for topic in response.fields["topics"] or () if self._fault.means(topic, None)]
+        if self.gone or not self._hits(matching_topics):
+            return frame
+        for topic in matching_topics:
             if code == _NO_LEADER:
-                topic["partitions"] = [{**one, "error": code, "leader": -1} for one in topic["partitions"] or ()]
+                topic["partitions"] = [
+                    {**partition, "error": code, "leader": -1} for partition in topic["partitions"] or ()
+                ]
             else:
                 topic |= {"error": code, "partitions": []}
-        return said.frame()
+        return response.frame()
 
-    def _unconfirmed(self, request: Request, answer: bytes) -> bytes:
-        said = request.read_answer(answer, kafka.PRODUCE.answer)
-        for topic in said.fields["topics"] or ():
-            for partition in (topic["partitions"] or ()) if self._fault.means(topic, None) else ():
+    def _unconfirmed(self, request: Request, frame: bytes) -> bytes:
+        """Report an error for the matching topics of a Produce response, although the records were written."""
+        response = request.read_answer(frame, kafka.PRODUCE.answer)
+        for topic in response.fields["topics"] or ():
+            if not self._fault.means(topic, None):
+                continue
+            for partition in topic["partitions"] or ():
                 partition["error"] = partition["error"] or self._fault.code
-        return said.frame()
+        return response.frame()
 
-    def _throttled(self, request: Request, answer: bytes, now: float) -> bytes:
-        """A broker answers at once, and then does not listen to that client until its time is over."""
+    def _throttled(self, request: Request, frame: bytes, now: float) -> bytes:
+        """Add a throttle time to a response and, like a broker, ignore the client for that time."""
         assert request.api is not None
-        said = request.read_answer(answer, request.api.beginning or request.api.answer)
-        said.fields["throttle"] = self._fault.throttle_ms
+        response = request.read_answer(frame, request.api.beginning or request.api.answer)
+        response.fields["throttle"] = self._fault.throttle_ms
         self._deaf_until = now + self._fault.throttle_ms / 1000
-        return said.frame()
+        return response.frame()
 
 
 def _numbers(data: bytes | None) -> list[int]:
-    return [int.from_bytes(data[at : at + 4], signed=True) for at in range(0, len(data), 4)] if data else []
+    return [int.from_bytes(data[offset : offset + 4], signed=True) for offset in range(0, len(data), 4)] if data else []
 
 
 class KafkaError(Fault):
-    """`error`. Its `probability` is the part of the requests that get it."""
+    """Injects one Kafka error. `probability` is the share of matching requests that get it."""
 
     type: ClassVar[str] = "kafka_error"
 
     def __init__(self, parameters: KafkaErrorParameters, seed: int) -> None:
         super().__init__(parameters, seed)
         match = parameters.match or KafkaMatch()
-        self.code, apis = _ERRORS[parameters.error]
+        self.code, default_apis = _ERRORS[parameters.error]
         self.throttle_ms = parameters.throttle_ms
         self.topics = [Glob(topic) for topic in match.topic or ()]
         self._groups = [Glob(group) for group in match.group or ()]
-        named = [_BY_NAME[name.replace("_", "")] for name in match.api or ()]
-        self.keys = {api.key for api in named or apis if not (self._groups and api in (*_OF_LEADERS, kafka.METADATA))}
+        named_apis = [_BY_NAME[name.replace("_", "")] for name in match.api or ()]
+        self.keys = {
+            api.key
+            for api in named_apis or default_apis
+            if not (self._groups and api in (*_OF_LEADERS, kafka.METADATA))
+        }
 
     def means(self, topic: Fields | None, group: bytes | None) -> bool:
-        """Whether its matcher fits a topic of a request and its group; None for what the request does not have."""
+        """Return whether the matcher accepts a topic and a consumer group. Pass None for one that the request lacks."""
         name = None if topic is None else topic.get("name") or TOPICS.get(topic.get("id", 0))
         return all(
             not globs or (value is not None and any(glob.matches(value.decode(errors="replace")) for glob in globs))

@@ -1,6 +1,7 @@
-"""latency: data arrives later, in order and with its throughput kept.
+"""The `latency` fault, which delays data while preserving its order and throughput.
 
-If its matcher or sample needs HTTP, it delays matching requests and responses; otherwise all data of connections.
+If the matcher or the sample needs HTTP, only the matching requests and responses are delayed. Otherwise, all data of
+the selected connections is.
 """
 
 from __future__ import annotations
@@ -20,13 +21,16 @@ from raftchaos.proxy.http1_messages import Exchange
 from raftchaos.proxy.http_fault import HttpFault, HttpToxic
 from raftchaos.proxy.toxic import DIRECTIONS, Chunks, Client, Toxic
 
-_PARETO_SHAPE = 3.0  # the smallest integer with a finite standard deviation
+_PARETO_SHAPE = 3.0  # The smallest integer shape with a finite standard deviation.
 _PARETO_MEAN = _PARETO_SHAPE / (_PARETO_SHAPE - 1)
 _PARETO_DEVIATION = math.sqrt(_PARETO_SHAPE / (_PARETO_SHAPE - 2)) / (_PARETO_SHAPE - 1)
 
 
 class LatencyToxic(HttpToxic["Latency"]):
-    """Delays one connection. In HTTP all parts of a message get the same delay, otherwise each burst its own."""
+    """Delays the data of one connection.
+
+    All parts of an HTTP message get the same delay. In other protocols, each burst (the data of one read) gets its own.
+    """
 
     __slots__ = ("_bursts", "_delays", "_due", "_event", "_stream", "_touched")
 
@@ -35,13 +39,16 @@ class LatencyToxic(HttpToxic["Latency"]):
     def __init__(self, fault: Latency, position: int, client: Client) -> None:
         super().__init__(fault, position, client)
         self._bursts = 0
-        self._touched = -1  # the newest request that was counted
-        self._stream = -1  # the request that is answered by a stream of events
-        self._event, self._due = Events(1), 0.0  # its present one, and when that is sent
-        self._delays: list[tuple[int, float]] = [(-1, 0.0), (-1, 0.0)]  # by direction: (request, its delay)
+        self._touched = -1
+        # The number of the exchange whose response is a stream of server-sent events.
+        self._stream = -1
+        self._event = Events(1)
+        self._due = 0.0
+        # For each direction, the number of the current exchange and its delay.
+        self._delays: list[tuple[int, float]] = [(-1, 0.0), (-1, 0.0)]
 
     def not_http(self, kind: str, count: int = 1) -> None:
-        pass  # it delays that, too
+        pass  # Traffic that is not HTTP is delayed too, so nothing is skipped.
 
     def shapes(self, direction: int) -> bool:
         return direction in self.fault.directions
@@ -53,28 +60,30 @@ class LatencyToxic(HttpToxic["Latency"]):
             if delay:
                 self.fault.effect.delay(delay, "bursts")
         else:
-            known, delay = self._delays[direction]
-            if known != exchange.number:
+            exchange_number, delay = self._delays[direction]
+            if exchange_number != exchange.number:
                 delay = self._delay(direction, exchange)
                 self._delays[direction] = (exchange.number, delay)
         if not delay:
             return [(at, data)]
         self.fault.effect.add("bytes", len(data))
-        answer = exchange.response if exchange is not None and self.fault.every_event else None
-        if exchange is not None and answer is not None and direction == DOWNSTREAM and is_stream(answer):
+        response = exchange.response if exchange is not None and self.fault.every_event else None
+        if exchange is not None and response is not None and direction == DOWNSTREAM and is_stream(response):
             return self._by_events(exchange.number, at, data, delay)
         return [(at + delay, data)]
 
-    def _by_events(self, number: int, at: float, data: bytes, delay: float) -> Chunks:
-        """Each event waits for the one before. The head of the response, which ends like an event, does not."""
-        if number != self._stream:
-            self._stream, self._event = number, Events(1)
+    def _by_events(self, exchange_number: int, at: float, data: bytes, delay: float) -> Chunks:
+        """Send each server-sent event `delay` seconds after the previous one. The response head is not delayed."""
+        if exchange_number != self._stream:
+            self._stream = exchange_number
+            self._event = Events(1)  # The head ends with an empty line, like an event.
         chunks: Chunks = []
         self._due = max(self._due, at)
         while data:
-            over = self._event.over
-            size = len(data) - len(data.lstrip(b"\r\n")) if over else 0  # of a chunk's end, or clients do not read it
-            if over and not size:
+            event_ended = self._event.over
+            # The line break that ends an HTTP chunk is sent with its event, or clients would not read the event yet.
+            size = len(data) - len(data.lstrip(b"\r\n")) if event_ended else 0
+            if event_ended and not size:
                 self._event = Events(1)
                 self._due += delay
             size = size or self._event.take(data)
@@ -83,20 +92,23 @@ class LatencyToxic(HttpToxic["Latency"]):
         return chunks
 
     def _delay(self, direction: int, exchange: Exchange) -> float:
+        """Draw the delay for one direction of an exchange, and record it in the effect counters."""
         exchange.touched = True
-        fault, number = self.fault, exchange.number
+        fault = self.fault
+        number = exchange.number
         delay = fault.constant or fault.delay(self._position, direction, number)
-        # a request that is delayed both ways is one request; the oldest open one is never behind by more
-        new = number > self._touched
-        if new:
+        # An exchange that is delayed in both directions counts once. Exchanges are numbered in order, so it is enough
+        # to remember the highest number.
+        is_new_exchange = number > self._touched
+        if is_new_exchange:
             self._touched = number
         if delay:
-            fault.effect.delay(delay, "requests" if new else "")
+            fault.effect.delay(delay, "requests" if is_new_exchange else "")
         return delay
 
 
 class EventLatencyToxic(LatencyToxic):
-    """Has to see whether a response is a stream of events."""
+    """A latency toxic for `everyEvent`, which needs response heads to recognize event streams."""
 
     __slots__ = ()
 
@@ -104,7 +116,7 @@ class EventLatencyToxic(LatencyToxic):
 
 
 class PickyLatencyToxic(LatencyToxic):
-    """Delays those requests and responses of one connection that match."""
+    """Delays only the matching requests and responses of one connection."""
 
     __slots__ = ("_picked",)
 
@@ -113,7 +125,8 @@ class PickyLatencyToxic(LatencyToxic):
 
     def __init__(self, fault: Latency, position: int, client: Client) -> None:
         super().__init__(fault, position, client)
-        self._picked: dict[int, bool] = {}  # by the number of the request, once it is known; the open ones
+        # The decisions that have been made for exchanges that are still open, by exchange number.
+        self._picked: dict[int, bool] = {}
 
     def not_http(self, kind: str, count: int = 1) -> None:
         self.fault.effect.add(kind, count)
@@ -125,8 +138,8 @@ class PickyLatencyToxic(LatencyToxic):
 
     def _delay(self, direction: int, exchange: Exchange) -> float:
         if direction == DOWNSTREAM:
-            for number_ in [known for known in self._picked if known < exchange.number]:
-                del self._picked[number_]
+            for finished_number in [number for number in self._picked if number < exchange.number]:
+                del self._picked[finished_number]
         return super()._delay(direction, exchange) if self._touches(exchange) else 0.0
 
     def _touches(self, exchange: Exchange) -> bool:
@@ -135,18 +148,19 @@ class PickyLatencyToxic(LatencyToxic):
         return self._picked[exchange.number]
 
     def _may_touch(self, exchange: Exchange) -> bool:
-        match, response = self.fault.match, exchange.response
+        match = self.fault.match
+        response = exchange.response
         matches = not match.statuses or (response is not None and match.response(response.status))
         return matches or self.fault.unmatched()
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
         if exchange is None or (self.fault.match.statuses and exchange.response is None):
-            return [(at, data)]  # not HTTP, or not yet known whether it matches
+            return [(at, data)]  # This is not HTTP, or the status that the matcher needs is not known yet.
         return super().shape(direction, exchange, at, data)
 
 
 class Mark(Edit):
-    """Names the fault in a response."""
+    """Adds the header that names the fault to a response."""
 
     def __init__(self, fault: Latency) -> None:
         super().__init__()
@@ -157,9 +171,9 @@ class Mark(Edit):
 
 
 class Latency(HttpFault):
-    """`latencyMs`, `jitterMs`, `distribution`, or `quantiles`; `direction`.
+    """Draws delays from a parametric distribution or from measured quantiles.
 
-    `probability` is the part of the connections that are touched, or of the requests if it matches requests.
+    `probability` is the share of connections that are affected, or the share of requests if the fault selects requests.
     """
 
     type: ClassVar[str] = "latency"
@@ -178,7 +192,7 @@ class Latency(HttpFault):
         self._by_request = parameters.asks_for_http()
 
     def delay(self, *position: int | str) -> float:
-        """The delay at this position, in seconds, never below 0."""
+        """Return the delay in seconds for this position. It is never negative."""
         if self._quantiles:
             return _between(self._quantiles, draw(self.seed, *position))
         if not self._jitter:
@@ -187,14 +201,14 @@ class Latency(HttpFault):
         return min(max(0.0, delay), limits.FAULT_DELAY_MS / 1000)
 
     def _deviation(self, *position: int | str) -> float:
-        """How far from the mean, in units of the jitter."""
-        chance = draw(self.seed, *position)
+        """Return a random distance from the mean, in units of the jitter."""
+        uniform = draw(self.seed, *position)
         if self._distribution == "uniform":
-            return 2 * chance - 1
-        if self._distribution == "normal":  # Box and Muller
+            return 2 * uniform - 1
+        if self._distribution == "normal":  # The Box-Muller transform.
             angle = 2 * math.pi * draw(self.seed, *position, "angle")
-            return math.sqrt(-2 * math.log(1 - chance)) * math.cos(angle)
-        return (math.pow(1 - chance, -1 / _PARETO_SHAPE) - _PARETO_MEAN) / _PARETO_DEVIATION
+            return math.sqrt(-2 * math.log(1 - uniform)) * math.cos(angle)
+        return (math.pow(1 - uniform, -1 / _PARETO_SHAPE) - _PARETO_MEAN) / _PARETO_DEVIATION
 
     def toxic(self, position: int, client: Client, now: float) -> Toxic | None:
         if self._by_request:
@@ -202,18 +216,23 @@ class Latency(HttpFault):
         if not self.picks_connection(position, client):
             return None
         self.effect.add("connections")
-        return (EventLatencyToxic if self.every_event else LatencyToxic)(self, position, client)
+        toxic_class = EventLatencyToxic if self.every_event else LatencyToxic
+        return toxic_class(self, position, client)
 
 
 Points = list[tuple[float, float]]
-"""Part of the draws, and the delay in seconds that this many are at most."""
+"""Points of a cumulative distribution: a fraction of all delays, and the seconds that they do not exceed."""
 
 
-def _between(points: Points, chance: float) -> float:
-    """The delay at this quantile of a distribution given by these points; interpolates between two of them."""
-    before, low = points[0]
-    for part, delay in points:
-        if chance <= part:
-            return delay if part == before else low + (delay - low) * (chance - before) / (part - before)
-        before, low = part, delay
-    return low
+def _between(points: Points, quantile: float) -> float:
+    """Return the delay at a quantile between 0 and 1, interpolating linearly between the points."""
+    previous_fraction, previous_delay = points[0]
+    for fraction, delay in points:
+        if quantile <= fraction:
+            if fraction == previous_fraction:
+                return delay
+            rise = (delay - previous_delay) * (quantile - previous_fraction)
+            return previous_delay + rise / (fraction - previous_fraction)
+        previous_fraction = fraction
+        previous_delay = delay
+    return previous_delay

@@ -1,4 +1,4 @@
-"""limit_data: a connection is closed after `limitBytes` in one direction."""
+"""The `limit_data` fault, which closes a connection after `limitBytes` have passed in one direction."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from raftchaos.proxy.toxic import DIRECTIONS, Chunks, Client, Toxic
 
 
 class LimitDataToxic(ConnectionToxic["LimitData"]):
-    """Counts what one connection carries."""
+    """Counts the bytes of one connection and closes it at the limit."""
 
     __slots__ = ("_over", "_passed")
 
@@ -23,27 +23,27 @@ class LimitDataToxic(ConnectionToxic["LimitData"]):
         self._passed = 0
         self._over = False
 
-    def succeed(self, before: Toxic) -> None:
-        if isinstance(before, LimitDataToxic):
-            self._passed = before._passed
+    def succeed(self, predecessor: Toxic) -> None:
+        if isinstance(predecessor, LimitDataToxic):
+            self._passed = predecessor._passed
 
     def shapes(self, direction: int) -> bool:
         return direction in self.fault.directions
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
-        left = max(0, self.fault.limit - self._passed)
-        kept = data[:left] if len(data) > left else data
-        self._passed += len(kept)
-        self.fault.effect.add("bytes", len(kept))
-        if len(kept) == left and not self._over:
+        bytes_left = max(0, self.fault.limit - self._passed)
+        allowed_data = data[:bytes_left] if len(data) > bytes_left else data
+        self._passed += len(allowed_data)
+        self.fault.effect.add("bytes", len(allowed_data))
+        if len(allowed_data) == bytes_left and not self._over:
             self._over = True
             self.fault.effect.touch("connections")
             self.cut = Ending.CLOSE
-        return [(at, kept)] if kept else []
+        return [(at, allowed_data)] if allowed_data else []
 
 
 class LimitData(ConnectionFault):
-    """`limitBytes`, `direction`."""
+    """Limits the number of bytes that each selected connection may carry."""
 
     type: ClassVar[str] = "limit_data"
 

@@ -1,4 +1,4 @@
-"""limit_time: a connection is closed a while after its first byte."""
+"""The `limit_time` fault, which closes a connection `limitMs` after its first byte."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from raftchaos.proxy.toxic import Chunks, Client
 
 
 class LimitTimeToxic(ConnectionToxic["LimitTime"]):
-    """Cuts one connection off."""
+    """Starts a timer at the first byte of one connection, and closes the connection when it expires."""
 
     __slots__ = ("_began",)
 
@@ -39,7 +39,7 @@ class LimitTimeToxic(ConnectionToxic["LimitTime"]):
 
 
 class LimitTime(ConnectionFault):
-    """`limitMs`."""
+    """Limits the time for which each selected connection may carry data."""
 
     type: ClassVar[str] = "limit_time"
 

@@ -1,4 +1,4 @@
-"""mysql_error: MySQL or MariaDB refuses statements, in its own words."""
+"""The `mysql_error` fault, which rejects MySQL or MariaDB statements with the server's own errors."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ _ERRORS: Final = {
     "disk_full": ("HY000", "Disk full; waiting for someone to free some space..."),
     "too_many_connections": ("08004", "Too many connections"),
 }
-"""SQLSTATE and words of MariaDB 10.11."""
+"""The SQLSTATE and message of each error, as MariaDB 10.11 sends them."""
 _SHOWS: Final = re.compile(r"\s*show\s+(global\s+)?variables\s+like\s+'read_only'[\s;]*", re.IGNORECASE)
 _SELECTS: Final = re.compile(r"\s*select\s+(@@(?:global\.)?read_only)[\s;]*", re.IGNORECASE)
 
 
 class MySqlError(StatementFault):
-    """`error`."""
+    """Rejects statements or logins. A request is the text of a statement, or "" for a login."""
 
     type: ClassVar[str] = "mysql_error"
     protocol: ClassVar[str] = "mysql"
@@ -38,16 +38,16 @@ class MySqlError(StatementFault):
         self._replica = parameters.error == "read_only" and not self.chooses
 
     def answer(self, request: str) -> bytes | None:
-        """For a statement, or for "", which is a login."""
-        refused = not request if self._logins else request and self.command(request)
-        return self._error if refused else None
+        if self._logins:
+            return None if request else self._error
+        return self._error if request and self.command(request) else None
 
     def amend(self, request: str) -> bytes | None:
-        """The statement that the server gets instead."""
+        """Replace a query for the variable `read_only` with one that reports it as enabled."""
         if self._replica and _SHOWS.fullmatch(request):
             return b"SELECT 'read_only' AS Variable_name, 'ON' AS Value"
-        found = _SELECTS.fullmatch(request) if self._replica else None
-        return None if found is None else f"SELECT 1 AS `{found[1]}`".encode()
+        match = _SELECTS.fullmatch(request) if self._replica else None
+        return None if match is None else f"SELECT 1 AS `{match[1]}`".encode()
 
     def kind(self, request: str) -> str:
         return "statements" if request else "connections"

@@ -1,4 +1,4 @@
-"""postgresql_error: PostgreSQL refuses statements or connections, in its own words."""
+"""The `postgresql_error` fault, which rejects PostgreSQL statements or sessions with the server's own errors."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from raftchaos.proxy.statement_fault import StatementFault
 
 
 class _Failure(NamedTuple):
-    """An error of PostgreSQL 15."""
+    """An error as PostgreSQL 15 reports it."""
 
     words: str
-    """{} is the command, such as UPDATE."""
+    """The error message, in which {} stands for the SQL command, such as UPDATE."""
     of: str = "statements"
-    """What fails: `sessions` that are there, or `logins`."""
+    """The thing that fails: "statements", open "sessions", or "logins"."""
 
 
 _FAILURES: Final = {
@@ -36,35 +36,46 @@ _RECOVERS: Final = re.compile(r"\b(?:pg_catalog\.)?pg_is_in_recovery\(\)", re.IG
 
 
 class PostgreSqlError(StatementFault):
-    """`error`."""
+    """Rejects statements, terminates sessions or refuses logins, depending on the error."""
 
     type: ClassVar[str] = "postgresql_error"
     protocol: ClassVar[str] = "postgresql"
 
     def __init__(self, parameters: PostgreSqlErrorParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self._code, self._failure = CODES[parameters.error], _FAILURES[parameters.error]
+        self._code = CODES[parameters.error]
+        self._failure = _FAILURES[parameters.error]
         self._replica = parameters.error == "read_only_sql_transaction" and not self.chooses
 
     def answer(self, request: Asked) -> bytes | None:
-        code, (words, of) = self._code, self._failure
+        code = self._code
+        message, scope = self._failure
         if request.begins or request.rests:
-            return error("FATAL", code, words) if of == ("logins" if request.begins else "sessions") else None
-        command = None if of == "logins" else self.command(request.statement, reads=of == "sessions")
-        return error("FATAL" if of == "sessions" else "ERROR", code, words.format(command)) if command else None
+            request_scope = "logins" if request.begins else "sessions"
+            return error("FATAL", code, message) if scope == request_scope else None
+        if scope == "logins":
+            return None
+        ends_session = scope == "sessions"
+        command = self.command(request.statement, include_reads=ends_session)
+        if not command:
+            return None
+        return error("FATAL" if ends_session else "ERROR", code, message.format(command))
 
     def amend(self, request: Asked) -> bytes | None:
-        """The statement that the server gets instead; for none, whether it is a replica."""
+        """Replace a query about the server's role with one that reports a replica.
+
+        For an idle session, which has no statement, return b"on" to indicate that the server is a replica.
+        """
         if not self._replica:
             return None
         if request.rests:
             return b"on"
-        if found := _SHOWS.fullmatch(request.statement):
-            return f"SELECT 'on'::text AS {found[1]}".encode()
+        if match := _SHOWS.fullmatch(request.statement):
+            return f"SELECT 'on'::text AS {match[1]}".encode()
         if "'" in request.statement or not request.statement.lstrip().lower().startswith("select"):
-            return None  # the name may be data
-        text, count = _RECOVERS.subn("(SELECT true AS pg_is_in_recovery)", request.statement)
-        return text.encode() if count else None
+            return None  # The function name might be part of the data rather than a call.
+        text, replacements = _RECOVERS.subn("(SELECT true AS pg_is_in_recovery)", request.statement)
+        return text.encode() if replacements else None
 
     def kind(self, request: Asked) -> str:
         return "statements" if request.statement else "connections"

@@ -1,4 +1,4 @@
-"""rate_limit: requests that come faster than a token bucket fills are answered with 429 and Retry-After."""
+"""The `rate_limit` fault, which answers requests that exceed a token bucket with status 429 and Retry-After."""
 
 from __future__ import annotations
 
@@ -14,27 +14,31 @@ from raftchaos.proxy.matching import Key, path_of
 from raftchaos.proxy.toxic import Answer, Client, Toxic
 
 _BODY = b"raftchaos: an experiment limits the rate of requests\n"
+_ROUNDING_TOLERANCE_SECONDS = 1e-9
 
 
 class RateLimitToxic(HttpToxic["RateLimit"]):
-    """Limits requests of one connection."""
+    """Applies the rate limit to the requests of one connection."""
 
     __slots__ = ()
 
     def request(self, exchange: Exchange, now: float) -> Answer | None:
         if not self.picks(exchange):
             return None
-        wait = self.fault.wait(self.client, self.place[0], exchange, now)
-        if wait == 0:
+        wait_seconds = self.fault.wait(self.client, self.place[0], exchange, now)
+        if wait_seconds == 0:
             self.fault.passed()
             return None
         self.fault.effect.touch("requests")
-        retry = f"Retry-After: {math.ceil(wait)}"
-        return Answer(self.fault.answer(429, _BODY, exchange.head, retry))
+        retry_header = f"Retry-After: {math.ceil(wait_seconds)}"
+        return Answer(self.fault.answer(429, _BODY, exchange.head, retry_header))
 
 
 class RateLimit(HttpFault):
-    """`requestsPerSecond`, `burst`, `per`. A bucket is stored as the instant at which it will be full again."""
+    """Keeps a token bucket for each client, for each route, or for the whole proxy.
+
+    A bucket is stored as the time at which it will be full again (the generic cell rate algorithm).
+    """
 
     type: ClassVar[str] = "rate_limit"
     seen_as: ClassVar[str] = RATE_LIMITED
@@ -48,13 +52,13 @@ class RateLimit(HttpFault):
         self._full_at = LruTable[float]()
 
     def wait(self, client: Client, position: int, exchange: Exchange, now: float) -> float:
-        """Take a token for this request; returns 0, or the seconds until there is one."""
+        """Take a token for this request and return 0, or return the seconds until a token is available."""
         bucket = self._bucket(client, position, exchange)
-        begin = max(self._full_at.get(bucket, now), now)
-        wait = begin + self._interval - now - self._burst * self._interval
-        if wait > 1e-9:
-            return wait
-        self._full_at.put(bucket, begin + self._interval)
+        full_at = max(self._full_at.get(bucket, now), now)
+        wait_seconds = full_at + self._interval - now - self._burst * self._interval
+        if wait_seconds > _ROUNDING_TOLERANCE_SECONDS:
+            return wait_seconds
+        self._full_at.put(bucket, full_at + self._interval)
         return 0.0
 
     def _bucket(self, client: Client, position: int, exchange: Exchange) -> str:

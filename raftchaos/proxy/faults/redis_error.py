@@ -1,4 +1,8 @@
-"""redis_error: Redis refuses commands, in its own words."""
+"""The `redis_error` fault, which rejects Redis commands with the server's own errors.
+
+Each error corresponds to a state of the server, such as being a replica or being out of memory. The state determines
+which commands are rejected, and what INFO, ROLE and HELLO report.
+"""
 
 from __future__ import annotations
 
@@ -32,36 +36,36 @@ _FREES: Final = _words(
     " xclaim xdel xgroup xreadgroup xtrim zmpop zpopmax zpopmin zrem zremrangebylex zremrangebyrank"
     " zremrangebyscore hpersist hgetdel hgetex"
 )
-"""Of these a server does more when its memory is full."""
+"""The write commands that a server still executes when its memory is full."""
 _ALWAYS: Final = _words(
     "auth client command config debug discard echo exec hello info lastsave multi psubscribe publish punsubscribe quit"
     " readonly readwrite replconf reset role select shutdown spublish ssubscribe subscribe sunsubscribe time"
     " unsubscribe unwatch watch acl latency monitor pubsub slowlog"
 )
-"""A server answers them while it loads its data."""
+"""The commands that a server answers while it loads its data."""
 _STALE: Final = _ALWAYS | _words("cluster failover replicaof slaveof")
-"""A replica does without its primary."""
+"""The commands that a replica answers after it has lost its primary."""
 _BUSY: Final = _words("auth discard hello multi quit replconf reset shutdown unwatch watch")
-"""A server does while a script runs."""
+"""The commands that a server answers while a script is running."""
 _KEYLESS: Final = _STALE | _words(
     "asking bgrewriteaof bgsave dbsize flushall flushdb function keys lolwut module ping randomkey save scan script"
     " swapdb wait"
 )
 _REPLICA: Final = {b"role:master": b"role:slave\r\nmaster_link_status:up"}
 _ROLE: Final = b"*5\r\n$5\r\nslave\r\n$9\r\n127.0.0.1\r\n:0\r\n$9\r\nconnected\r\n:0\r\n"
-"""Of a replica whose primary nobody can reach."""
+"""A replica's reply to ROLE. It names the primary at port 0, which no client can connect to."""
 
 
 class _State(NamedTuple):
-    """A server that refuses commands."""
+    """A state in which a server rejects some commands."""
 
     words: str
-    """Those of Redis 7.0."""
+    """The error message, as Redis 7.0 sends it."""
     only: frozenset[str] = frozenset()
-    """What it refuses; empty: all but `never`."""
+    """The commands that are rejected. If empty, all commands except `allowed` are rejected."""
     never: frozenset[str] = frozenset()
     info: Mapping[bytes, bytes] = {}
-    """Lines of INFO and CLUSTER INFO, and what they say instead."""
+    """Lines of the replies to INFO and CLUSTER INFO, each with its replacement."""
 
 
 _STATES: Final = {
@@ -91,7 +95,7 @@ _READONLY: Final = f"-{_STATES['readonly'].words}\r\n".encode()
 
 
 class RedisError(RefusingFault):
-    """`error`."""
+    """Rejects the commands that a server in the chosen state would reject, or those that the matcher names."""
 
     type: ClassVar[str] = "redis_error"
     protocol: ClassVar[str] = "redis"
@@ -105,12 +109,14 @@ class RedisError(RefusingFault):
         self._error = f"-{self._state.words}\r\n".encode()
 
     def answer(self, request: RedisCommand) -> bytes | None:
-        name, state = request.name, self._state
-        wanted = name in state.only if state.only else name not in state.never
+        name = request.name
+        state = self._state
+        is_rejected = name in state.only if state.only else name not in state.never
         if self._names:
-            wanted = any(glob.matches(name) for glob in self._names)
-        if wanted and (not self._keys or any(glob.matches(request.argument) for glob in self._keys)):
-            return _READONLY if state is _STATES["masterdown"] and name in _WRITES else self._error  # as any replica
+            is_rejected = any(glob.matches(name) for glob in self._names)
+        if is_rejected and (not self._keys or any(glob.matches(request.argument) for glob in self._keys)):
+            # A replica rejects writes as READONLY, even when its primary is down.
+            return _READONLY if state is _STATES["masterdown"] and name in _WRITES else self._error
         self.unmatched()
         return None
 
@@ -118,23 +124,31 @@ class RedisError(RefusingFault):
         return "commands"
 
     def amend(self, request: RedisCommand) -> Callable[[bytes], bytes] | None:
-        """What makes the answer of a server in this state of the true one. With a matcher it is in no state."""
-        name, lines = request.name, {} if self._names or self._keys else self._state.info
-        if lines and (name == "info" or (name, request.argument.lower()) == ("cluster", "info")):
-            return partial(_info, lines)
-        return _as_replica if name in ("role", "hello") and b"role:master" in lines else None
+        """Return a function that rewrites the true reply to report the imitated state, or None.
+
+        With a matcher, only some commands fail, so the server keeps reporting its true state.
+        """
+        name = request.name
+        replacements = {} if self._names or self._keys else self._state.info
+        if replacements and (name == "info" or (name, request.argument.lower()) == ("cluster", "info")):
+            return partial(_info, replacements)
+        return _as_replica if name in ("role", "hello") and b"role:master" in replacements else None
 
 
-def _info(lines: Mapping[bytes, bytes], answer: bytes) -> bytes:
-    if answer[:1] not in b"$=":  # an error, or it is queued
-        return answer
-    text = answer.partition(b"\r\n")[2][:-2]
-    kind = text[:4] if answer[:1] == b"=" else b""
-    text = kind + b"\r\n".join(lines.get(line, line) for line in text[len(kind) :].split(b"\r\n"))
-    return b"%s%d\r\n%s\r\n" % (answer[:1], len(text), text)
+def _info(replacements: Mapping[bytes, bytes], reply: bytes) -> bytes:
+    """Replace lines in a reply to INFO, which is a bulk string (`$`) or a RESP3 verbatim string (`=`)."""
+    if reply[:1] not in b"$=":  # The reply is an error, or QUEUED within a transaction.
+        return reply
+    text = reply.partition(b"\r\n")[2][:-2]
+    format_prefix = text[:4] if reply[:1] == b"=" else b""
+    text = format_prefix + b"\r\n".join(
+        replacements.get(line, line) for line in text[len(format_prefix) :].split(b"\r\n")
+    )
+    return b"%s%d\r\n%s\r\n" % (reply[:1], len(text), text)
 
 
-def _as_replica(answer: bytes) -> bytes:
-    if answer.startswith(b"*3\r\n$6\r\nmaster\r\n"):
+def _as_replica(reply: bytes) -> bytes:
+    """Rewrite a primary's reply to ROLE or HELLO into that of a replica."""
+    if reply.startswith(b"*3\r\n$6\r\nmaster\r\n"):
         return _ROLE
-    return answer.replace(b"role\r\n$6\r\nmaster\r\n", b"role\r\n$7\r\nreplica\r\n")
+    return reply.replace(b"role\r\n$6\r\nmaster\r\n", b"role\r\n$7\r\nreplica\r\n")

@@ -1,4 +1,8 @@
-"""reset_peer: connections are reset (TCP RST) `afterMs` after they opened, or after the fault began if later."""
+"""The `reset_peer` fault, which resets connections (TCP RST) after a delay of `afterMs`.
+
+The delay starts when the connection opens or the fault is injected, whichever is later. With `since: firstByte`, it
+starts at the first byte after that.
+"""
 
 from __future__ import annotations
 
@@ -14,14 +18,14 @@ from raftchaos.proxy.toxic import DIRECTIONS, Chunks, Client
 
 
 class ResetToxic(ConnectionToxic["ResetPeer"]):
-    """Resets one connection, a while after it opened."""
+    """Resets one connection when its timer expires."""
 
     __slots__ = ()
 
     ends: ClassVar[bool] = True
 
     def begin(self, at: float) -> None:
-        """Start the wait at this instant."""
+        """Schedule the reset for `afterMs` after the time `at`."""
         self.wake_at = at + self.fault.after
 
     def wake(self, now: float) -> None:
@@ -31,7 +35,7 @@ class ResetToxic(ConnectionToxic["ResetPeer"]):
 
 
 class FirstByteResetToxic(ResetToxic):
-    """Resets one connection, a while after its first byte, which does not arrive."""
+    """Starts the timer at the first byte of one connection, and holds back the data until the reset."""
 
     __slots__ = ("_began",)
 
@@ -59,11 +63,12 @@ class FirstByteResetToxic(ResetToxic):
 
     def wake(self, now: float) -> None:
         super().wake(now)
-        self.cut, self.ending = self.ending, None
+        self.cut = self.ending
+        self.ending = None
 
 
 class ResetPeer(ConnectionFault):
-    """`afterMs`, `since`, `direction`."""
+    """Resets the selected connections."""
 
     type: ClassVar[str] = "reset_peer"
 

@@ -1,4 +1,4 @@
-"""slicer: data is sent on in small pieces, with a pause before each."""
+"""The `slicer` fault, which forwards data in small pieces with a pause before each."""
 
 from __future__ import annotations
 
@@ -12,11 +12,12 @@ from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.http1_messages import Exchange
 from raftchaos.proxy.toxic import DIRECTIONS, Chunks, Client
 
-_UNFELT: Final = 0.001  # seconds; data that arrives whole and so late is no evidence that its reader survives pieces
+_UNFELT: Final = 0.001
+"""Data that fits in one piece and is delayed by at most this much does not test its reader, so it is not counted."""
 
 
 class SlicerToxic(ConnectionToxic["Slicer"]):
-    """Cuts what one connection carries."""
+    """Splits the data of one connection into pieces."""
 
     __slots__ = ("_free", "_pieces")
 
@@ -33,23 +34,23 @@ class SlicerToxic(ConnectionToxic["Slicer"]):
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> Chunks:
         fault = self.fault
-        free = max(self._free[direction], at)
+        send_at = max(self._free[direction], at)
         chunks: Chunks = []
         start = 0
         while start < len(data):
             end = start + fault.size(self.position, self._pieces)
             self._pieces += 1
-            free += fault.pause
-            chunks.append((free, data[start:end]))
+            send_at += fault.pause
+            chunks.append((send_at, data[start:end]))
             start = end
-        self._free[direction] = free
+        self._free[direction] = send_at
         if len(chunks) > 1 or fault.pause > _UNFELT:
             fault.effect.touch("pieces", len(chunks))
         return chunks
 
 
 class Slicer(ConnectionFault):
-    """`averageBytes`, `variationBytes`, `delayMs`, `direction`."""
+    """Slices data into pieces whose sizes are uniformly distributed around an average."""
 
     type: ClassVar[str] = "slicer"
     seen_as: ClassVar[str] = SHAPED
@@ -61,11 +62,11 @@ class Slicer(ConnectionFault):
         self.pause = parameters.delay_ms / 1000
         self.directions = DIRECTIONS[parameters.direction]
 
-    def size(self, *place: int | str) -> int:
-        """How large the piece at this place is."""
+    def size(self, *position: int | str) -> int:
+        """Return the size in bytes of the piece at this position."""
         if not self._variation:
             return self._average
-        return self._average - self._variation + int(draw(self.seed, "size", *place) * (2 * self._variation + 1))
+        return self._average - self._variation + int(draw(self.seed, "size", *position) * (2 * self._variation + 1))
 
     def touch(self, position: int, client: Client, now: float) -> SlicerToxic:
         self.effect.add("connections")

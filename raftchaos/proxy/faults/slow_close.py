@@ -1,4 +1,4 @@
-"""slow_close: the end of a connection is passed on later."""
+"""The `slow_close` fault, which delays forwarding the end of a stream (TCP FIN)."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from raftchaos.proxy.toxic import DIRECTIONS, Client
 
 
 class SlowCloseToxic(ConnectionToxic["SlowClose"]):
-    """Holds the ends of one connection."""
+    """Delays the end of the streams of one connection."""
 
     __slots__ = ()
 
@@ -25,7 +25,7 @@ class SlowCloseToxic(ConnectionToxic["SlowClose"]):
 
 
 class SlowClose(ConnectionFault):
-    """`delayMs`, `direction`."""
+    """Keeps one end of each selected connection open for `delayMs` after the other end has closed."""
 
     type: ClassVar[str] = "slow_close"
     seen_as: ClassVar[str] = SHAPED

@@ -1,4 +1,8 @@
-"""tls_handshake: new clients see a wrong certificate, or wait. All is over before the proxy has a connection."""
+"""The `tls_handshake` fault, which presents an invalid certificate to new clients or delays their handshake.
+
+The handshake ends before the proxy's engine sees the connection. The listener therefore consults this fault directly,
+and no toxic is attached.
+"""
 
 from __future__ import annotations
 
@@ -8,27 +12,27 @@ from raftchaos.model.proxy_faults.tls_handshake import TlsHandshakeParameters
 from raftchaos.proxy.connection_fault import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.toxic import Client
 
-_SLOW: Final = 5000.0  # milliseconds
+_SLOW: Final = 5000.0
 
 
 class TlsHandshake(ConnectionFault):
-    """`problem`, `delayMs`."""
+    """Selects the clients whose handshake is disturbed, and describes the disturbance."""
 
     type: ClassVar[str] = "tls_handshake"
 
     def __init__(self, parameters: TlsHandshakeParameters, seed: int) -> None:
         super().__init__(parameters, seed)
         self.certificate = parameters.problem if parameters.needs_stand_in else ""
-        """What is wrong with it; "" if it is the usual one."""
+        """The defect of the certificate, such as "expired", or "" if the regular certificate is used."""
         self.delay = (_SLOW if parameters.delay_ms is None else parameters.delay_ms) / 1000
-        """Seconds until a handshake with the usual one begins."""
+        """The time to wait before a handshake with the regular certificate begins."""
 
     def greets(self, address: str) -> bool:
-        """Whether it is done to the next client, which has this IP address."""
+        """Return whether the fault affects the next client, which has this IP address, and count the client."""
         return super().attach(Client(address), 0.0) is not None
 
     def attach(self, client: Client, now: float) -> None:
-        """Nothing: the handshake is over."""
+        """Attach no toxic, because the handshake is already over."""
 
     def touch(self, position: int, client: Client, now: float) -> ConnectionToxic[TlsHandshake]:
         self.effect.touch("connections")

@@ -1,4 +1,4 @@
-"""websocket: messages of WebSocket connections are dropped, delayed, damaged, or answered by closing."""
+"""The `websocket` fault, which drops, delays or corrupts WebSocket messages, or closes the connection."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from raftchaos.proxy.toxic import DIRECTIONS, Chunks, Client, Directed, Toxic
 
 
 class Uncompressed(Edit):
-    """Asks for a connection without compression, in which a message can be read only after all before it."""
+    """Removes the extensions from an upgrade request, because a compressed message depends on all earlier ones."""
 
     def head(self, head: Head) -> None:
         head.remove(b"Sec-WebSocket-Extensions")
 
 
 class WebsocketToxic(HttpToxic["Websocket"]):
-    """Touches messages of one connection."""
+    """Applies the fault's action to the selected messages of one connection."""
 
     __slots__ = ("_damage", "_delay", "_on", "_present")
 
@@ -31,8 +31,10 @@ class WebsocketToxic(HttpToxic["Websocket"]):
 
     def __init__(self, fault: Websocket, position: int, client: Client) -> None:
         super().__init__(fault, position, client)
-        self._on = False  # the connection is a WebSocket that matches
-        self._present = [-1, -1]  # by direction: the message being touched
+        # Whether the connection is a WebSocket that matches and is in the sample.
+        self._on = False
+        # The following lists have one element for each direction. A message index of -1 means none.
+        self._present = [-1, -1]
         self._delay = [0.0, 0.0]
         self._damage: list[Damage | None] = [None, None]
 
@@ -43,8 +45,8 @@ class WebsocketToxic(HttpToxic["Websocket"]):
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
         if direction != UPSTREAM:
             return None
-        wanted = exchange.head.upgrade and self.fault.match.request(exchange.head)
-        return Uncompressed() if wanted or self.fault.unmatched() else None
+        is_matching_upgrade = exchange.head.upgrade and self.fault.match.request(exchange.head)
+        return Uncompressed() if is_matching_upgrade or self.fault.unmatched() else None
 
     def upgraded(self, exchange: Exchange) -> None:
         fault = self.fault
@@ -75,13 +77,13 @@ class WebsocketToxic(HttpToxic["Websocket"]):
         return [(direction, self._changed(direction, piece))]
 
     def _open(self, direction: int, piece: FramePiece) -> None:
-        """A message begins: decide whether to touch it."""
+        """Decide whether the fault affects the message that starts with this piece."""
         fault = self.fault
         self._present[direction] = -1
         self._delay[direction] = 0.0
-        empty = piece.closes and len(piece.data) == piece.head
-        idle = (fault.action == "delay" and not fault.delay) or (fault.action == "corrupt" and empty)
-        if idle or not fault.hits(self._position, direction, piece.message):
+        is_empty = piece.closes and len(piece.data) == piece.head
+        has_no_effect = (fault.action == "delay" and not fault.delay) or (fault.action == "corrupt" and is_empty)
+        if has_no_effect or not fault.hits(self._position, direction, piece.message):
             fault.passed()
             return
         if fault.action == "drop" and piece.compressed:
@@ -91,25 +93,29 @@ class WebsocketToxic(HttpToxic["Websocket"]):
         self._present[direction] = piece.message
         self._delay[direction] = fault.delay
         if fault.action == "corrupt":
-            place = (self._position, direction, piece.message)
-            self._damage[direction] = damage = Damage(fault.rate, "bitFlips", fault.seed, *place)
-            damage.first()
+            message_position = (self._position, direction, piece.message)
+            self._damage[direction] = corruptor = Damage(fault.rate, "bitFlips", fault.seed, *message_position)
+            corruptor.first()
 
     def _changed(self, direction: int, piece: FramePiece) -> bytes:
-        damage = self._damage[direction]
-        if damage is None:
+        corruptor = self._damage[direction]
+        if corruptor is None:
             return piece.data
-        payload, count = damage.apply(piece.data[piece.head :])
-        self.fault.effect.add("bytes", count)
+        payload, corrupted_bytes = corruptor.apply(piece.data[piece.head :])
+        self.fault.effect.add("bytes", corrupted_bytes)
         return piece.data[: piece.head] + payload
 
     def _close(self, direction: int, between: tuple[bool, bool]) -> Directed:
-        """Close frames for both ends, except where a frame is incomplete; then the connection ends."""
+        """End the connection, and return a close frame for each direction that is not in the middle of a frame."""
         self.ending = Ending.CLOSE
         code = self.fault.code
         mask = int(draw(self.fault.seed, self._position, "mask") * (1 << 32)).to_bytes(4, "big")
         frames = [(UPSTREAM, close_frame(code, mask)), (DOWNSTREAM, close_frame(code))]
-        return [(way, frame) for way, frame in frames if way == direction or between[way]]
+        return [
+            (frame_direction, frame)
+            for frame_direction, frame in frames
+            if frame_direction == direction or between[frame_direction]
+        ]
 
     def shapes(self, direction: int) -> bool:
         return self.fault.action == "delay" and direction in self.fault.directions
@@ -119,7 +125,7 @@ class WebsocketToxic(HttpToxic["Websocket"]):
 
 
 class Websocket(HttpFault):
-    """`action` with `closeCode`, `delayMs` or `rate`; `direction`; `probability` is the part of the messages."""
+    """Disturbs WebSocket messages. `probability` is the share of messages that it affects."""
 
     type: ClassVar[str] = "websocket"
 

@@ -37,7 +37,7 @@ def test_the_type_is_in_no_catalogue_and_takes_no_fault_that_acts_before_a_conne
     assert {*PROXY_FAULTS} - {*IN_TURNS} >= {"connection_limit", "connection_refused", "tls_handshake"}
     for type_ in IN_TURNS:
         explore("stock", candidate(type_, everybody=True))
-    assert "everybody" in validate_candidate("redis_error", {}, everybody=False).requirement
+    assert "everybody" in validate_candidate("redis_error", {}, is_global=False).requirement
     with pytest.raises(ValueError, match="without match"):
         explore("stock", candidate("latency", match={"path": "/"}))
 
